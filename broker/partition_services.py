@@ -73,7 +73,7 @@ class PartitionServices:
             parts, self.led, self.rollovers, cluster.call, lambda: self._replication_parts().failover
         )
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
-        self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention)
+        self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention, store)
         self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
         self.cleaner = Cleaner(parts, lambda: self.sealed.changes, store, self.led)
         self._scrubber = Scrubber(parts, store, lambda: self.sealed.transfers)

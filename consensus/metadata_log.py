@@ -128,6 +128,7 @@ class MetadataLog:
         self._storage = GroupStorage(
             folder, files, first_term=first_term, log_file_bytes=log_file_bytes, mark_path=mark_path, is_copy=is_copy
         )
+        self.reserve = self._storage.reserve
         self._is_copy = is_copy
         self._is_member_away = is_member_away
         self._history_file = HistoryFile(folder, self._storage.reserve.files)
@@ -259,6 +260,11 @@ class MetadataLog:
         elif not self.propose_if_leader(command, response):
             self._forwarding.send(command, response, self._monotonic() + PROPOSAL_TIMEOUT_S)
         return response
+
+    async def refill_reserve(self) -> None:
+        """Give free space back to the reserve, if it lacks any. Each new entry does that too."""
+        if self.reserve.used_percent and self._is_running:
+            await self._writer.in_thread(self.reserve.fill)
 
     def propose_forwarded(self, command: bytes) -> asyncio.Future[Place]:
         """Queue a command that a follower has forwarded. The future gets the entry's index and term.

@@ -41,8 +41,25 @@ class Reserve:
         self._path = os.path.join(folder, "reserve")
         self._files = files
         self._size_bytes = RESERVE_BYTES
-        self.files = cast("Files", _DrawingFiles(files, self))
+        self.files = self.files_within(100)
         """A wrapper of the file system. If a write finds the disk full, it frees space from the reserve and retries."""
+        self.used_percent = 0
+        """How much of the reserve was missing after the last `fill`."""
+
+    def files_within(self, percent: int) -> Files:
+        """Like `files`, but a write fails if more than this much of the reserve would be in use after it."""
+        return cast("Files", _DrawingFiles(self._files, self, percent))
+
+    def percent_used_by(self, size_bytes: int) -> int:
+        """How much of the reserve is in use once this much more is written. 0 if the disk doesn't say."""
+        try:
+            room_bytes = self._files.free_bytes(os.path.dirname(self._path)) - size_bytes
+            if room_bytes < self._size_bytes:
+                room_bytes += self._files.size_of(self._path) or 0
+        except OSError as error:
+            logger.debug("%s can't be measured: %s", self._path, error)
+            return 0
+        return self._percent_missing(room_bytes)
 
     def grow(self, snapshot_bytes: int) -> None:
         """Reserve extra space for catching up with the cluster, even if the snapshot doubles in size meanwhile."""
@@ -52,14 +69,24 @@ class Reserve:
 
     def fill(self) -> None:
         """Grow to full size, or as far as the disk allows."""
-        self._fill_to(self._size_bytes)
+        if self._fill_to(self._size_bytes):
+            self.used_percent = 0
+            return
+        with contextlib.suppress(OSError):  # `_fill_to` has logged it
+            self.used_percent = self._percent_missing(self._files.size_of(self._path) or 0)
 
-    def _fill_to(self, wanted_bytes: int) -> None:
-        """The growth is synced. Otherwise a power loss would free the space, and another program could take it."""
+    def _percent_missing(self, left_bytes: int) -> int:
+        return max(0, 100 - 100 * left_bytes // self._size_bytes)
+
+    def _fill_to(self, wanted_bytes: int) -> bool:
+        """Return whether the file has this size now.
+
+        The growth is synced. Otherwise a power loss would free the space, and another program could take it.
+        """
         try:
             found_bytes = self._files.size_of(self._path)
             if (found_bytes or 0) >= wanted_bytes:
-                return
+                return True
             with self._opened() as (fd, size):
                 try:
                     for at in range(size, wanted_bytes, RESERVE_BYTES):
@@ -72,9 +99,11 @@ class Reserve:
                         self._files.sync_folder(os.path.dirname(self._path))
         except OSError as error:
             logger.debug("%s can't be filled yet: %s", self._path, error)
+            return False
+        return True
 
-    def release(self, wanted_bytes: int) -> bool:
-        """Free this much space, rounded up to whole blocks. Return False if there isn't enough left.
+    def release(self, wanted_bytes: int, percent: int = 100) -> bool:
+        """Free this much space, rounded up to whole blocks. Return False if that would use more than ``percent``.
 
         The rest stays reserved, because producers would immediately fill any extra free space.
         """
@@ -82,7 +111,7 @@ class Reserve:
             if not self._files.size_of(self._path):
                 return False
             with self._opened() as (fd, size):
-                if size < wanted_bytes:
+                if size - wanted_bytes < self._size_bytes * (100 - percent) // 100:
                     return False
                 self._files.ftruncate(fd, (size - wanted_bytes) // BLOCK_BYTES * BLOCK_BYTES)
         except OSError as error:
@@ -106,8 +135,9 @@ class _DrawingFiles:
     It loops, since another writer may use the space first.
     """
 
-    def __init__(self, files: Files, reserve: Reserve) -> None:
+    def __init__(self, files: Files, reserve: Reserve, percent: int) -> None:
         self._files = files
+        self._percent = percent
         self._reserve = reserve
         self._has_drawn = False
 
@@ -135,6 +165,6 @@ class _DrawingFiles:
             try:
                 return call()
             except OSError as error:
-                if error.errno not in NO_SPACE or not self._reserve.release(size_bytes):
+                if error.errno not in NO_SPACE or not self._reserve.release(size_bytes, self._percent):
                     raise
                 self._has_drawn = True

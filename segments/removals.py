@@ -50,7 +50,12 @@ class Removals:
 
     def hurry(self) -> None:
         """At shutdown, start all delayed removals now, and repeat none."""
-        waiting, self._waiting, self._is_stopping = self._waiting, {}, True
+        self._is_stopping = True
+        self.start_delayed()
+
+    def start_delayed(self) -> None:
+        """Start all delayed removals now."""
+        waiting, self._waiting = self._waiting, {}
         for timer, removal in waiting.items():
             timer.cancel()
             self._start(removal)

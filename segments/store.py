@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.chain import Chain
@@ -217,9 +218,13 @@ class SegmentStore:
         return [*followed, *filter(None, map(parse_folder_name, names))]
 
     async def accept_offer(
-        self, topic: str, topic_id: bytes, index: int, segment_id: int, first_offset: int, producers: bytes
-    ) -> None:
-        """Store what this node needs to lead or follow a partition's next segment. Raises OSError, struct.error."""
+        self, topic: str, topic_id: bytes, index: int, segment_id: int, first_offset: int, producers: bytes,
+        files: Files | None = None,
+    ) -> None:  # fmt: skip
+        """Store what this node needs to lead or follow a partition's next segment. Raises OSError, struct.error.
+
+        ``files`` writes it in place of the usual file system.
+        """
         key, folder = (topic_id, index), self.own_folder(topic, topic_id, index)
         in_use = self._partitions.get(key) or self.followed.get(key)
         if in_use is not None:
@@ -227,7 +232,7 @@ class SegmentStore:
             folder.is_made |= log.folder.is_made
             # If the journal still holds records of this log, the folder's creation may not be synced yet.
             folder.is_durable |= log.folder.is_durable and not self.resources.commit.journal.has(log)
-        await self._offers.accept(key, folder, segment_id, first_offset, producers)
+        await self._offers.accept(key, folder, segment_id, first_offset, producers, files)
         if folder.is_made:
             self.folders.register_folder(topic_id, index)
 
@@ -335,6 +340,13 @@ class SegmentStore:
         self.resources.producer_expiration_ms = expiration_ms
         for partition in self._partitions.values():
             partition.producers.expiration_ms = expiration_ms
+
+    def is_disk_full(self) -> bool:
+        """Whether space is so short that files are removed without ``file.delete.delay.ms``."""
+        try:
+            return DiskSpace.of(self.files, self.folder).is_full
+        except OSError:  # the writes report a disk that fails
+            return False
 
     def write_failures(self) -> list[str]:
         """The partitions that can't be written now and why, one line each."""

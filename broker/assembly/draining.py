@@ -8,6 +8,7 @@ those marks. If all live nodes are draining, the whole cluster is being stopped,
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 from collections.abc import Set
 from typing import Any
@@ -22,6 +23,8 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.partitions.controlled_shutdown import ROLLOVERS_AT_ONCE, redirect_clients
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.disk_space import FULL_BYTES
 from walrusmq.runtime.time_slicer import Steps, batches
 
 logger = logging.getLogger("walrusmq.node")
@@ -31,6 +34,8 @@ NO_MAJORITY_S = 5.0
 """A node stops draining after this long without a lease, since it can't serve anyway. An election takes less."""
 HAND_OVER_PATIENCE_S = 20.0
 """If no partition has moved for this long, the remaining ones fail over when the node stops."""
+LONGEST_PAUSE_S = 4.0
+"""The longest pause between two attempts to move a partition, while the other nodes take none."""
 WARN_EVERY_S = 30.0
 
 
@@ -132,7 +137,14 @@ class Drain:
                 )  # fmt: skip
             await asyncio.sleep(CHECK_EVERY_S)
         await redirect_clients(self._partitions.led)
-        logger.info("drained: the other nodes can continue without this one")
+        if left := self._image.led_counts[self._node_id]:
+            logger.warning(
+                "no other node has taken over %s from this one, so it stops without a full drain. Partitions with "
+                "other replicas fail over. To take one over, a node must not be draining, and needs %d MB free",
+                counted(left, "partition"), FULL_BYTES >> 20,
+            )  # fmt: skip
+        else:
+            logger.info("drained: the other nodes can continue without this one")
 
     async def _mark_draining(self) -> None:
         mark = NamedValue(name=DRAINING, value="true")
@@ -146,19 +158,26 @@ class Drain:
                 await asyncio.sleep(CHECK_EVERY_S)
 
     async def _hand_over(self) -> None:
+        """Each attempt seals a segment. So while none moves its partition, only one is tried, at growing pauses."""
         clock, rollovers = self._parts.awake, self._partitions.rollovers
-        fewest, progress_s = float("inf"), clock.monotonic()
-        while left := self._image.led_counts[self._node_id]:
-            if left < fewest:
-                fewest, progress_s = left, clock.monotonic()
-            elif clock.monotonic() - progress_s > rollovers.patience_s(HAND_OVER_PATIENCE_S):
-                logger.warning("no other node has taken over %s from this one", counted(left, "partition"))
+        fewest, progress_s, backoff = float("inf"), clock.monotonic(), Backoff(CHECK_EVERY_S, LONGEST_PAUSE_S)
+        for attempt in itertools.count():
+            if not (led := list(self._image.partitions_led_by(self._node_id))):
                 return
-            for some in batches(list(self._image.partitions_led_by(self._node_id)), ROLLOVERS_AT_ONCE):
+            if len(led) < fewest:
+                fewest, progress_s = len(led), clock.monotonic()
+                backoff.reset()
+            elif clock.monotonic() - progress_s > rollovers.patience_s(HAND_OVER_PATIENCE_S):
+                return
+            else:
+                led = [led[attempt % len(led)]]
+            for some in batches(led, ROLLOVERS_AT_ONCE):
                 partitions = [self._partitions.led.get(topic.id, index) for topic, index, _ in some]
                 if begun := [rollovers.begin(each, "drain") for each in partitions if each is not None]:
                     await asyncio.wait(begun, timeout=HAND_OVER_PATIENCE_S)
-            await asyncio.sleep(CHECK_EVERY_S)
+            await asyncio.sleep(
+                backoff.advance_s() if self._image.led_counts[self._node_id] >= fewest else CHECK_EVERY_S
+            )
 
     async def _find_obstacle(self) -> str:
         """Say why the cluster needs this node, or return an empty string if it doesn't."""

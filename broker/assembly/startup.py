@@ -102,7 +102,7 @@ class Startup:
         self._parts.image.has_zero_epochs = me.has_zero_epochs
         has_lost_journal = self._partitions.start_store(first, self._opened)
         log = self._new_log(is_copy=Finding.COPIED_METADATA in first)
-        self._parts.proposer.attach_log(log)
+        self._parts.proposer.attach_log(log, self._parts.lifecycle)
         self._opened.push_async_callback(stop_log)
         await log.start()
         late = found._replace(

@@ -41,6 +41,8 @@ class Controller:
         self.sick_nodes = SickNodes(parts)
         self._tasks = Tasks(logger)
         self._was_alone = True
+        self._reserves_used: dict[int, int] = {}
+        """The percentage of its reserve that each voter has used, according to its last heartbeat."""
 
     def start(self) -> None:
         """Follow the image from here on."""
@@ -119,7 +121,15 @@ class Controller:
             answer.may_step_aside = bool(self.sick_nodes.healthy_majority())
         if request.disk_problem and self._image.is_live(request.node_id):
             answer.live_incarnation = self._image.nodes[request.node_id].incarnation
+        answer.reserve_used_percent = self._majoritys_reserve_used(request)
         return answer
+
+    def _majoritys_reserve_used(self, latest: NodeHeartbeatRequest) -> int:
+        """Commands need a majority of the voters to store them, and only the ones that are live can."""
+        reported = self._reserves_used | {latest.node_id: latest.reserve_used_percent}
+        voters = self._proposer.log.core.configuration.voters
+        self._reserves_used = {node_id: reported.get(node_id, 0) for node_id in voters if self._image.is_live(node_id)}
+        return max(sorted(self._reserves_used.values())[: len(voters) // 2 + 1], default=0)
 
     def _refused(self, refusal: Refusal) -> NodeHeartbeatResponse:
         return NodeHeartbeatResponse(

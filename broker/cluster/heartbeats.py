@@ -128,6 +128,7 @@ class Heartbeats:
         request = NodeHeartbeatRequest(
             node_id=self._me.node_id, incarnation=heartbeat.incarnation, applied_index=self._proposer.log.applied_index,
             disk_problem=self._aside.problem, is_aside=self._lifecycle.is_aside,
+            reserve_used_percent=self._proposer.log.reserve.used_percent,
         )  # fmt: skip
         try:
             response: NodeHeartbeatResponse = await self._send_request(controller, request, CALL_TIMEOUT_MS)
@@ -139,6 +140,7 @@ class Heartbeats:
         self._aside.answered(response)
         session = self._registration.session
         if response.error_code == ErrorCode.NONE:
+            self._proposer.shares.voters_used_percent = response.reserve_used_percent
             session.answered(heartbeat)
             self.update_lease()
         elif response.error_code in SESSION_ENDED and heartbeat.incarnation == session.incarnation >= 0:

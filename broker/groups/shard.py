@@ -53,7 +53,7 @@ from walrusmq.protocol.messages.group_records import (
     ResetFenceKey,
     SilentMembersKey,
 )
-from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA
+from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.clock import is_ahead
@@ -435,12 +435,15 @@ class GroupShard:
                 over = expired(
                     partitions, empty_since_ms=empty_since_ms, retention_ms=retention_ms, now_ms=now_ms, dated=dated
                 )
-                over = [index for index in over if not self._is_needed_cursor(topic, index, partitions[index])]
+                over = [
+                    index for index in over if not self._is_needed_cursor(group_id, topic, index, partitions[index])
+                ]
                 yield from [Removal(group_id, (topic, index), partitions[index]) for index in over]
 
-    def _is_needed_cursor(self, topic: str, index: int, committed: CommittedOffset) -> bool:
+    def _is_needed_cursor(self, group_id: str, topic: str, index: int, committed: CommittedOffset) -> bool:
         """Whether an offset is the cursor of one of our commands, which would repeat records without it."""
-        if committed.metadata != CURSOR_METADATA or self._is_stale(topic, committed):
+        is_cursor = committed.metadata == CURSOR_METADATA or group_id in (GET_CURSOR, REDRIVE_CURSOR)
+        if not is_cursor or self._is_stale(topic, committed):
             return False
         partitions = self.image.topics_by_name[topic].partitions
         return index < len(partitions) and partitions[index].log_start_offset < committed.offset

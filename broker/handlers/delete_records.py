@@ -11,6 +11,7 @@ from walrusmq.broker.handlers.guards.needs import DELETE, each_topic
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.metadata.proposer import propose_each
+from walrusmq.broker.metadata.reserve_shares import ReserveSpent
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH
 from walrusmq.broker.server.handling import handles
@@ -29,6 +30,7 @@ ALL = -1
 NO_OFFSET = -1
 #: Kafka waits only for followers, so a timeout of 0 works there. Here, the metadata log needs some time.
 MIN_TIMEOUT_MS = 1000
+RESERVE_RETRY_S = 0.5
 
 
 class _Move(NamedTuple):
@@ -57,7 +59,8 @@ async def delete_records(request: DeleteRecordsRequest, context: Context) -> Del
         except KafkaError as error:
             result.error_code = error.code
     timeout_ms = max(request.timeout_ms, MIN_TIMEOUT_MS)
-    outcomes = await propose_each(partial(_move, node), list(moves.values()), timeout_ms, context.slicer)
+    until_s = asyncio.get_running_loop().time() + timeout_ms / 1000
+    outcomes = await propose_each(partial(_move, node, until_s), list(moves.values()), timeout_ms, context.slicer)
     for key, outcome in zip(moves, outcomes, strict=True):
         audit(
             context,
@@ -96,7 +99,7 @@ def _plan(node: Services, name: str, index: int, offset: int) -> _Move:
     return _Move(partition, offset)
 
 
-async def _move(node: Services, move: _Move) -> int:
+async def _move(node: Services, until_s: float, move: _Move) -> int:
     """Advance a partition's start offset, unless it is already later. Returns the start offset.
 
     Raises a KafkaError if a sync or the metadata log fails.
@@ -105,7 +108,14 @@ async def _move(node: Services, move: _Move) -> int:
     if offset > partition.log_start_offset:
         await _make_durable(partition, offset)
         command = MoveLogStart(topic_id=partition.topic_id, partition=partition.index, log_start_offset=offset)
-        await node.proposer.propose(command)
+        while True:
+            try:
+                await node.proposer.propose(command)
+                break
+            except ReserveSpent:  # retention soon frees the partitions that have gone before this one
+                if asyncio.get_running_loop().time() + 2 * RESERVE_RETRY_S > until_s:
+                    raise
+                await asyncio.sleep(RESERVE_RETRY_S)
     return partition.log_start_offset
 
 

@@ -7,7 +7,7 @@ nodes that keep a sealed segment are its *holders*. Each registration of a node 
 - The image: ``image`` applies commands to the ``image_state``. That consists of ``image_parts``, ``first_epochs``,
   ``users``, ``acls``, ``quotas`` and ``store_claim``. ``snapshot`` saves it, and ``stored_image`` reads it offline.
 - Commands: ``commands`` declares them, and ``command_encoding`` turns them into bytes. ``proposer`` sends them to the
-  metadata log, and the controller validates ``forwarded_commands``.
+  metadata log, and the controller validates ``forwarded_commands``. On full disks, ``reserve_shares`` holds some back.
 - Their effects: ``appliers``, ``segment_appliers`` and ``node_removal``, which use ``command_checks`` and raise
   ``refusals``. ``transaction_facts`` handles transactions that span segments, and ``tails`` the uploaded pieces of
   open segments.

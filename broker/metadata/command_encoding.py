@@ -74,7 +74,7 @@ COMMAND_TYPES = (
     CommandType(4, DeleteTopic, (1,)),
     CommandType(5, CreatePartitions, (1, 2, 3)),
     CommandType(6, RolloverSegment, (1, 2, 3, 4)),
-    CommandType(7, MoveLogStart, (1,)),
+    CommandType(7, MoveLogStart, (1, 6)),
     CommandType(8, SetConfigs, (1,)),
     CommandType(9, AllocateProducerIds, (1,)),
     CommandType(10, SetFeatureLevel, (1,)),

@@ -322,14 +322,21 @@ class RolloverSegment:
     open_transactions: list[CommandTransaction] = field(Array(CommandTransaction), "3+")
     """The transactions that are still open when the next segment begins."""
 
+    @property
+    def is_discard(self) -> bool:
+        """Whether the segment had records, which are all deleted. It is sealed without them, and no node holds it."""
+        return bool(self.confirmed_by) and not self.members and self.end_offset > self.first_offset
 
-@message(api_key=None, kind="data", versions="0", flexible="0+")
+
+@message(api_key=None, kind="data", versions="0-1", flexible="0+")
 class MoveLogStart:
     """Delete the entries below an offset, and the sealed segments that lie entirely below it."""
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")
     log_start_offset: int = field(Int64, "0+")
+    open_segment_id: int = field(Int32, "1+")
+    """Unless it is 0, the command is refused once this segment is sealed. Its end may then lie before the offset."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")

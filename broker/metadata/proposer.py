@@ -10,14 +10,18 @@ from weakref import WeakValueDictionary
 from walrusmq.broker.metadata.command_encoding import encode_command, encode_command_in_steps
 from walrusmq.broker.metadata.commands import COPIES_LEVEL, MAX_BATCHED, CommandBatch
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.reserve_shares import ReserveShares
 from walrusmq.broker.metadata.transaction_facts import is_too_long_to_batch
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
 from walrusmq.runtime.batcher import Batcher
+from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
 
 #: How many commands are proposed in one turn of the event loop, since checking and writing one takes about 50 µs.
 COMMANDS_PER_TURN = 50
+#: The usual size of a command in a batch. Until the batch is proposed, its commands count with this size.
+BATCHED_BYTES = 128
 
 
 class Proposer:
@@ -25,6 +29,8 @@ class Proposer:
 
     log: MetadataLog
     """Set by `attach_log`. Until then, ``has_log`` is false."""
+    shares: ReserveShares
+    """Set by `attach_log` too."""
 
     def __init__(
         self, image: ClusterImage, slicer: TimeSlicer, others_have_applied: Callable[[], Awaitable[None]]
@@ -36,9 +42,10 @@ class Proposer:
         self._batcher: Batcher[Any, Any] = Batcher(self._propose_batch, MAX_BATCHED)
         self._config_locks: WeakValueDictionary[tuple[int, str], asyncio.Lock] = WeakValueDictionary()
 
-    def attach_log(self, log: MetadataLog) -> None:
+    def attach_log(self, log: MetadataLog, lifecycle: Lifecycle) -> None:
         """Call this before any proposal. The log is built late: it needs the node's id, which only startup finds."""
         self.log = log
+        self.shares = ReserveShares(log.reserve, self._image, lifecycle)
 
     @property
     def has_log(self) -> bool:
@@ -56,13 +63,15 @@ class Proposer:
         Raises a KafkaError if the command was refused, or if its outcome is unknown.
         """
         payload = await self._slicer.run(encode_command_in_steps(command, self._image.feature_level))
-        return await self.log.propose(payload)
+        with self.shares.admitted(command, len(payload)):
+            return await self.log.propose(payload)
 
     async def propose_batched(self, command: Any) -> Any:
         """Like `propose`, for the types in `BATCHED`. Concurrent commands share a log entry, and may be reordered."""
         if self._image.feature_level < COPIES_LEVEL or self.log.is_alone or is_too_long_to_batch(command):
             return await self.propose(command)
-        outcome = await self._batcher.call(command)
+        with self.shares.admitted(command, BATCHED_BYTES):
+            outcome = await self._batcher.call(command)
         if isinstance(outcome, KafkaError):
             raise outcome
         return outcome

@@ -123,7 +123,10 @@ def _check_holders(image: ImageState, old: OpenSegment, command: RolloverSegment
 def _move_log_start(image: ImageState, index: int, command: MoveLogStart) -> tuple[SealedSegment, ...]:
     if command.log_start_offset < 0:
         raise OffsetOutOfRange(f"{command.log_start_offset} isn't a valid offset")
-    dropped = image.partition(command.topic_id, command.partition).move_log_start(command.log_start_offset)
+    partition = image.partition(command.topic_id, command.partition)
+    if command.open_segment_id not in (0, partition.open.id):
+        raise StaleRollover(f"segment {command.open_segment_id} isn't open any more")
+    dropped = partition.move_log_start(command.log_start_offset)
     image.sealed_segment_count -= len(dropped)
     return dropped
 

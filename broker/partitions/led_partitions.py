@@ -432,6 +432,10 @@ class LedPartitions:
         self.moves.rolled_over(command.topic_id, command.partition, command.reason, rolled)
         self.hand_overs.moved((command.topic_id, command.partition))
         partition = self._named_by(command)
+        if partition is not None and command.is_discard:  # its unacknowledged batches are dropped, so it starts afresh
+            self._turn_away(partition, f"{partition} has discarded its deleted records")
+            self._leave(partition)
+            partition = None
         leader = rolled.open.leader
         if partition is None:
             if leader == self._me.node_id and self._image.partition(command.topic_id, command.partition).sealed:

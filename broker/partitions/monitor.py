@@ -17,11 +17,14 @@ from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.tasks import Tasks
+from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.monitor")
 
 #: How many partitions are checked before other work gets its turn: about a millisecond.
 PARTITIONS_PER_TURN = 500
+#: How often retention is checked while the disk is full, or a rollover may be waiting for space on another node.
+URGENT_RETENTION_S = 1.0
 
 
 class Monitor:
@@ -36,6 +39,7 @@ class Monitor:
         led: LedPartitions,
         rollovers: Rollovers,
         retention: Retention,
+        store: SegmentStore,
     ) -> None:
         self._settings = settings
         self._clock = clock
@@ -44,6 +48,8 @@ class Monitor:
         self._led = led
         self._rollovers = rollovers
         self._retention = retention
+        self._store = store
+        self._is_urgent = False
         self._tasks = Tasks(logger)
         self._last_retention_s = 0.0
         self._has_checked_copies = False
@@ -52,7 +58,11 @@ class Monitor:
         """Start the periodic checks. Retention may wait for other nodes, so it has a task of its own."""
         self._last_retention_s = self._clock.monotonic()
         self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, self._check_segments, "a segment check")
-        self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, self._check_retention, "a retention check")
+        self._tasks.every(self._retention_pause_s, self._check_retention, "a retention check")
+
+    def _retention_pause_s(self) -> float:
+        usual_s = self._settings.monitor_check_ms / 1000
+        return min(usual_s, URGENT_RETENTION_S) if self._is_urgent else usual_s
 
     async def stop(self) -> None:
         """Stop checking."""
@@ -86,8 +96,12 @@ class Monitor:
             )
 
     async def _check_retention(self) -> None:
-        now_s = self._clock.monotonic()
-        if now_s - self._last_retention_s >= self._settings.log_retention_check_interval_ms / 1000:
+        is_full, now_s = self._store.is_disk_full(), self._clock.monotonic()
+        self._is_urgent = is_full or self._rollovers.stuck_count > 0
+        if is_full:
+            self._store.resources.removals.start_delayed()
+        await self._proposer.log.refill_reserve()
+        if self._is_urgent or now_s - self._last_retention_s >= self._settings.log_retention_check_interval_ms / 1000:
             self._last_retention_s = now_s
             await self._retention.apply()
 

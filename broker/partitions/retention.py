@@ -2,11 +2,15 @@
 
 It only proposes the new log start. Once that command is applied, `move_log_start` removes the leader's files, and
 `Inventory` removes the copies on other nodes.
+
+On full disks, the open segment can't be sealed. Retention then counts it as if it were, and moves the log start to its
+end once it has expired. That lets its rollover use the reserve of disk space (see ``replication/seals.py``).
 """
 
 from __future__ import annotations
 
 import logging
+from operator import attrgetter
 
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.metadata.proposer import Proposer
@@ -16,6 +20,7 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.runtime.clock import Clock, is_ahead
+from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.chain import expired
 from walrusmq.segments.leader.partition import Partition
@@ -36,6 +41,8 @@ class _FileTimes:
     def __init__(self, partition: Partition, now_ms: int, unreachable: set[tuple[int, ...]]) -> None:
         """``unreachable`` collects the sets of nodes that didn't answer in this check. They aren't asked again."""
         self.sealed = list(partition.chain.sealed)
+        self.stopped = partition.sealed
+        """The open segment, if it waits for its rollover to be recorded."""
         self._partition = partition
         self._now_ms = now_ms
         self._unreachable = unreachable
@@ -53,6 +60,8 @@ class _FileTimes:
         """
         if not segment.size_bytes:
             return 0
+        if segment is self.stopped:
+            return open_written_ms(self._partition) or self._now_ms
         if segment.id > self._known_id:
             self._known_id, self._known_ms = await self._first_known(segment)
         return self._known_ms
@@ -98,6 +107,7 @@ class Retention:
         self._rollovers = rollovers
         self._metrics = metrics
         self._slicer = slicer
+        self._warnings = LogBudget(1)
         self._held_up: set[Partition] = set()
         """The partitions whose oldest segment is dated so far ahead that it stays for twice its retention or more."""
 
@@ -107,11 +117,14 @@ class Retention:
         return [f"retention is held up in {count} of its partitions: {FROM_THE_FUTURE}"] if count else []
 
     async def apply(self) -> None:
-        """Drop the segments that are past retention. A partition that fails is logged, and affects no other."""
+        """Drop the segments that are past retention. A partition that fails is logged, and affects no other.
+
+        The largest open segments go first, since the reserve of a full disk may last for only a few commands.
+        """
         now_ms = self._clock.now_ms()
         unreachable: set[tuple[int, ...]] = set()
         self._held_up = {each for each in self._held_up if not each.is_gone}
-        async for partition in self._slicer.each(self._led):
+        async for partition in self._slicer.each(sorted(self._led, key=attrgetter("log.position"), reverse=True)):
             try:
                 if not partition.is_gone:
                     await self._retain(partition, now_ms, _FileTimes(partition, now_ms, unreachable))
@@ -119,13 +132,14 @@ class Retention:
                 logger.exception("%s: retention failed; retrying at the next check", partition)
 
     async def _retain(self, partition: Partition, now_ms: int, times: _FileTimes) -> None:
-        config = partition.config
+        config, log = partition.config, partition.log
+        stopped = [times.stopped] if times.stopped is not None and self._rollovers.is_stuck(partition) else []
         start = await expired(
-            times.sealed,
+            times.sealed + stopped if stopped else times.sealed,
             now_ms,
             config.retention_ms,
             config.retention_bytes,
-            partition.log.position,
+            0 if stopped else log.position,
             partition.log_start_offset,
             times.written_ms,
         )
@@ -138,11 +152,18 @@ class Retention:
             self._held_up.add(partition)
             logger.warning("%s: retention is held up: %s", partition, FROM_THE_FUTURE)
         if start is not None:
-            await self._move_log_start(partition, start)
+            start = min(start, partition.high_watermark)  # records beyond it aren't acknowledged, and may be retried
+            oldest = partition.chain.sealed[:1]
+            if start > partition.log_start_offset or (oldest and oldest[0].end_offset <= start):
+                await self._move_log_start(partition, start)
+        if stopped and partition.is_all_deleted:
+            self._rollovers.retry_now(partition)
         # records may arrive already expired: seal them now, and the next check drops them, as in Kafka
         limits_ms = config.retention_ms, config.local_retention_ms if config.relies_on_store else -1
         retention_ms = min((each for each in limits_ms if each >= 0), default=-1)
-        if retention_ms >= 0 and partition.is_open and is_open_past(partition, now_ms - retention_ms):
+        if partition.is_open and (
+            partition.is_all_deleted or (retention_ms >= 0 and is_open_past(partition, now_ms - retention_ms))
+        ):
             self._rollovers.begin(partition, "age")
 
     async def _move_log_start(self, partition: Partition, offset: int) -> None:
@@ -152,7 +173,10 @@ class Retention:
                 MoveLogStart(topic_id=partition.topic_id, partition=partition.index, log_start_offset=offset)
             )
         except KafkaError as error:
-            logger.warning("%s: retention couldn't move the log's start to %d: %s", partition, offset, error)
+            if (others := self._warnings.admit(self._clock.monotonic())) is not None:
+                logger.warning(
+                    "%s: retention couldn't move the log's start to %d: %s%s", partition, offset, error, others
+                )
         else:
             self._metrics.retention_segments += len(sizes)
             self._metrics.retention_bytes += sum(sizes)

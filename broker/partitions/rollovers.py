@@ -8,6 +8,7 @@ is called *rotation*. ``segments/leader/sealing.py`` does the work on the files.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import math
 from collections import OrderedDict
@@ -43,6 +44,8 @@ logger = logging.getLogger("walrusmq.rollovers")
 
 #: The delay before retrying a proposal whose outcome is unknown.
 RETRY_S = 0.25
+#: While thousands of rollovers keep failing, as on full disks, each waits longer, so that all stay within this rate.
+RETRIES_PER_S = 200
 #: How often a proposal is repeated at once because the nodes have changed.
 MAX_STALE_TRIES = 3
 #: How long a node has to accept the next segment; producers wait meanwhile.
@@ -76,13 +79,15 @@ _Key = tuple["Partition", int]
 class _Rollover:
     """The rollover of one segment, from its request to its end."""
 
-    __slots__ = ("is_admitted", "next_leader", "reason", "stopped_s", "task")
+    __slots__ = ("is_admitted", "may_retry", "next_leader", "reason", "stopped_s", "task")
 
     def __init__(self, reason: str, next_leader: int | None) -> None:
         self.reason = reason
         self.next_leader = next_leader
         self.is_admitted = asyncio.Event()
         """Set when it may ask for one of the `Rollovers.slots`."""
+        self.may_retry = asyncio.Event()
+        """Set to end the pause after a failure."""
         self.stopped_s = math.inf
         self.task: asyncio.Task[None]
 
@@ -185,6 +190,21 @@ class Rollovers:
         """How long to wait for a rollover: ``usual_s``, or more while the disk is slow."""
         return self._disk.patience_s(usual_s, steps=2)
 
+    def is_stuck(self, partition: Partition) -> bool:
+        """Whether the partition's rollover has failed, and is being retried."""
+        key = partition, partition.log.segment.id
+        return key in self._running and key not in self._waiting and key not in self._admitted
+
+    @property
+    def stuck_count(self) -> int:
+        """For how many partitions `is_stuck` holds."""
+        return len(self._running) - len(self._waiting) - len(self._admitted)
+
+    def retry_now(self, partition: Partition) -> None:
+        """End the pause of a stuck rollover, because what it has failed on has changed."""
+        if (rollover := self._running.get((partition, partition.log.segment.id))) is not None:
+            rollover.may_retry.set()
+
     def count_older(self, age_s: float) -> int:
         """How many rollovers have been under way for longer than this. Their partitions take no records meanwhile."""
         before_s = asyncio.get_running_loop().time() - age_s
@@ -233,7 +253,10 @@ class Rollovers:
                     self._make_way(key)
                 if self._is_finishing:
                     return
-                await asyncio.sleep(RETRY_S)
+                rollover.may_retry.clear()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(max(RETRY_S, self.stuck_count / RETRIES_PER_S)):
+                        await rollover.may_retry.wait()
             else:
                 self._metrics.count_rollover(rollover.reason)
                 self._bursts.ended(asyncio.get_running_loop().time() - rollover.stopped_s)
@@ -261,8 +284,8 @@ class Rollovers:
         if (others := self._warnings.admit(asyncio.get_running_loop().time())) is not None:
             logger.warning(
                 "%s can't open its next segment, so it refuses records: the end of segment %d at offset %d couldn't "
-                "be recorded (%s); retrying every %d ms%s",
-                partition, partition.log.segment.id, partition.log.end_offset, error, RETRY_S * 1000, others,
+                "be recorded (%s); retrying%s",
+                partition, partition.log.segment.id, partition.log.end_offset, error, others,
             )  # fmt: skip
         why = f"{partition} can't open its next segment: {error}"
         if isinstance(error, NotEnoughReplicas):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from walrusmq.broker.metadata.reserve_shares import Share
 from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError, NotLeaderOrFollower
 from walrusmq.runtime.disk_space import DiskSpace
 
@@ -26,6 +27,8 @@ class Offer(NamedTuple):
     producers: bytes
     must_lead: bool
     """Whether this node would be the segment's only replica, so that it can accept only as the leader."""
+    frees_space: bool = False
+    """Whether the segment before it is discarded. A node with a full disk then accepts too, and uses its reserve."""
 
 
 async def accept_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> bool:
@@ -48,11 +51,12 @@ async def accept_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> b
             raise NotLeaderOrFollower("it is about to leave the cluster")
         if (why := _why_not_lead(parts, space)) is not None:
             raise NotLeaderOrFollower(why)
-    if space.is_exhausted:
+    if space.is_exhausted and not offer.frees_space:
         raise KafkaStorageError(str(space))
     name = image.topics[offer.topic_id].name
+    files = parts.proposer.log.reserve.files_within(Share.SEALING) if offer.frees_space else None
     await store.accept_offer(
-        name, offer.topic_id, offer.partition, offer.segment_id, offer.first_offset, offer.producers
+        name, offer.topic_id, offer.partition, offer.segment_id, offer.first_offset, offer.producers, files
     )
     return _why_not_lead(parts, space) is None
 

@@ -363,7 +363,7 @@ class Inventory:
             ):
                 findings.unneeded_since_s[generation] = None
                 return None
-            elif not self._is_leaving():  # a leaving node skips the delay, since it may be gone by then
+            elif not (self._is_leaving() or self._store.is_disk_full()):  # a leaving node may be gone after the delay
                 now_s = asyncio.get_running_loop().time()
                 since_s = findings.unneeded_since_s[generation] = findings.unneeded_since_s[generation] or now_s
                 if (wait_s := since_s + config.file_delete_delay_ms / 1000 - now_s) > 0:

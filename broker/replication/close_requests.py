@@ -145,10 +145,11 @@ class CloseHandler:
         return self._image.topics[question.topic_id], partition
 
     async def _accept_offer(self, question: Question) -> Answer:
-        topic, _ = self._open(question)
+        topic, partition = self._open(question)
+        is_discard = not question.size_bytes and partition.log_start_offset > partition.open.first_offset
         offer = Offer(
             topic.id, question.partition, question.segment_id + 1, question.next_first_offset, question.producers,
-            must_lead=False,
+            must_lead=False, frees_space=is_discard,
         )  # fmt: skip
         may_lead = await accept_offer(self._parts, self._store, offer)
         return Answer(may_lead=may_lead, is_synced=self._log_config(topic).effective_durability is Durability.BATCH)

@@ -21,7 +21,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from walrusmq.broker.metadata.commands import RolloverReason
+from walrusmq.broker.metadata.commands import AGEING_LEVEL, MoveLogStart, RolloverReason
 from walrusmq.broker.metadata.floors import offset_beyond
 from walrusmq.broker.metadata.image import PartitionImage, StaleIncarnation
 from walrusmq.broker.metadata.members import confirmations, min_insync
@@ -42,7 +42,7 @@ from walrusmq.broker.replication.failover_end import (
 )
 from walrusmq.broker.replication.seals import Seal, Seals
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import ErrorCode, KafkaError, ReplicaNotAvailable
+from walrusmq.protocol.errors import ErrorCode, KafkaError, NotEnoughReplicas, ReplicaNotAvailable
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.clock import perf_counter
@@ -50,9 +50,11 @@ from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.ranked_slots import RankedSlots
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.segments.chain import expired
 from walrusmq.segments.leader.sealing import metadata_of
+from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
-from walrusmq.segments.segment import PartitionKey
+from walrusmq.segments.segment import PartitionKey, SealedSegment
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.rollovers")
@@ -257,17 +259,50 @@ class Failover:
             dict.fromkeys([me, *sizes, *next_in_ring(image, me)]), key=lambda each: each not in partition.assigned
         )
         leaders = [each for each in leaders if each in image.nodes and not image.nodes[each].is_leaving]
-        await self._seals.record(
-            Seal(
-                *key, config, sealed, next_first_offset, encode_snapshot(snapshot), still_open,
-                RolloverReason.LEADER_LOST, confirmed, list(sizes), leaders, relies_on=list(sizes),
-            )
+        seal = Seal(
+            *key, config, sealed, next_first_offset, encode_snapshot(snapshot), still_open, RolloverReason.LEADER_LOST,
+            confirmed, list(sizes), leaders, relies_on=list(sizes),
         )  # fmt: skip
+        try:
+            await self._seals.record(seal)
+        except NotEnoughReplicas:
+            if not await self._apply_retention(seal, log):
+                raise
+            await self._seals.record(seal.discarding())
         name, do_all_agree = f"{topic.name}-{key[1]}", len(sizes) == len(members.all) and len(set(sizes.values())) == 1
         if end.may_lack_records and self._is_copy() and do_all_agree:
             self._report_copies(name, next_first_offset)
         else:
             _report(name, end, sealed.end_offset, next_first_offset)
+
+    async def _apply_retention(self, seal: Seal, log: OpenLog) -> bool:
+        """Apply retention in place of a leader, since the failover may be waiting for space on the disks.
+
+        Returns whether all of the segment's records are deleted now.
+        """
+        partition, sealed = self._fenced((seal.topic_id, seal.index), seal.sealed.id), seal.sealed
+        if partition is None:
+            return False
+        files = self._store.files
+
+        async def written_ms(_: SealedSegment) -> int:
+            """No earlier segment was written after the open one."""
+            if not log.position:
+                return now_ms
+            return await self._store.resources.searches.run(partial(files.modified_ms, log.file.path))
+
+        config, now_ms, old_start = seal.config, self._parts.clock.now_ms(), partition.log_start_offset
+        chain = [*partition.sealed, sealed]
+        start = await expired(chain, now_ms, config.retention_ms, config.retention_bytes, 0, old_start, written_ms) or 0
+        is_due = start > old_start or (len(chain) > 1 and start >= chain[0].end_offset)
+        if is_due and self._image.feature_level >= AGEING_LEVEL:
+            await self._parts.proposer.propose(
+                MoveLogStart(
+                    topic_id=seal.topic_id, partition=seal.index, log_start_offset=start, open_segment_id=sealed.id
+                )
+            )
+            old_start = start
+        return sealed.first_offset < sealed.end_offset <= old_start
 
     def _report_copies(self, name: str, next_first_offset: int) -> None:
         """Log the gap after all nodes were moved or restored.

@@ -5,14 +5,18 @@ A leader and a failover both use these steps. The first two overlap, since each 
 1. Gather holders: enough nodes confirm that they have the whole segment on their disks.
 2. Offer the next segment. Those that accept are its members.
 3. Propose the rollover. It is refused if one of these nodes has restarted or died in the meantime.
+
+On full disks, the first two steps fail. If all of the segment's records are deleted, the next attempt *discards* it:
+the segment is sealed as empty. That needs no holders, and the next members may use their reserves for the offer.
 """
 
 from __future__ import annotations
 
 import asyncio
+import copy
 import logging
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from walrusmq.broker.metadata.commands import Confirmation, RolloverReason
 from walrusmq.broker.metadata.image import PartitionImage
@@ -35,9 +39,9 @@ from walrusmq.protocol.messages.internal.close_segments import Answer, Question,
 from walrusmq.runtime.tasks import all_of
 from walrusmq.segments.leader import sealing
 from walrusmq.segments.leader.partition import Partition
-from walrusmq.segments.log.producer_snapshots import encode_snapshot
+from walrusmq.segments.log.producer_snapshots import encode_snapshot, up_to
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.segment import OpenTransaction, SealedSegment
+from walrusmq.segments.segment import NO_TIMESTAMP, OpenTransaction, SealedSegment
 
 logger = logging.getLogger("walrusmq.rollovers")
 
@@ -79,6 +83,16 @@ class Seal:
     refused: dict[int, str] = field(default_factory=dict)
     """The nodes that have refused the next segment, or timed out. They may still hold this one."""
 
+    is_discard: bool = False
+
+    def discarding(self) -> Seal:
+        """A new attempt, which seals the segment without its records."""
+        empty = replace(
+            self.sealed, size_bytes=0, max_timestamp=NO_TIMESTAMP, max_timestamp_offset=NO_TIMESTAMP, holders=(),
+            abort_count=0, crossing_aborts=(),
+        )  # fmt: skip
+        return replace(self, sealed=empty, is_discard=True, failed={}, accepted={}, refused={})
+
     @property
     def unable(self) -> dict[int, str]:
         """The nodes that can't be members of the next segment, with the reason."""
@@ -119,6 +133,9 @@ class Seals:
         confirmed = confirmations(self._image)
         if partition.is_gone or self._me.node_id not in confirmed:
             raise NotLeaderOrFollower("this node was declared dead, and must register again")
+        if partition.sealed is not None and partition.log.segment.is_replicated and partition.is_all_deleted:
+            await self.record(self._discard_of(partition, partition.sealed, confirmed))
+            return
         rotates = reason.name.lower() in ROTATING and partition.rotates_leader and not is_requested
         producers = encode_snapshot(partition.producers.snapshot(self._parts.clock.now_ms()))
         members = [node_id for node_id in self._image.current_members(known) if node_id not in lost]
@@ -127,6 +144,21 @@ class Seals:
             partition.log.transactions.still_open(), reason, confirmed, members, leaders, rotates,
         )  # fmt: skip
         await self.record(seal, partition)
+
+    def _discard_of(self, partition: Partition, sealed: SealedSegment, confirmed: Mapping[int, Confirmation]) -> Seal:
+        """End the segment at its high watermark, and forget the batches beyond it, so that their retries are stored.
+
+        The high watermark is final: the leader has synced its log, and each follower has all of it, or is lost. The
+        leader reopens the partition from an offer and in a new epoch, as after a failover.
+        """
+        end_offset, transactions = partition.high_watermark, copy.copy(partition.log.transactions)
+        transactions.rewind(end_offset)
+        producers = encode_snapshot(up_to(partition.producers.snapshot(self._parts.clock.now_ms()), end_offset))
+        members = self._image.current_members(self._image.partition(partition.topic_id, partition.index))
+        return Seal(
+            partition.topic_id, partition.index, partition.config, replace(sealed, end_offset=end_offset), end_offset,
+            producers, transactions.still_open(), RolloverReason.RECOVERY, confirmed, list(members), (),
+        ).discarding()  # fmt: skip
 
     async def record(self, seal: Seal, led: Partition | None = None) -> None:
         """Gather holders, offer the next segment, and propose. Raises NotEnoughReplicas and other KafkaErrors.
@@ -157,6 +189,8 @@ class Seals:
 
     async def _gather_holders(self, seal: Seal, needed: int) -> list[int]:
         """Return the nodes that confirm a complete copy. If too few members do, other nodes copy the segment."""
+        if seal.is_discard:
+            return []
         me = self._me.node_id
         holders = [me] if seal.reason is not RolloverReason.LEADER_LOST or not seal.sealed.size_bytes else []
         if not seal.sealed.size_bytes:
@@ -198,7 +232,7 @@ class Seals:
 
     def _stays(self, seal: Seal, leader: int) -> bool:
         """Whether this node leads both segments. It then needs no offer."""
-        return leader == self._me.node_id and seal.reason is not RolloverReason.LEADER_LOST
+        return leader == self._me.node_id and seal.reason is not RolloverReason.LEADER_LOST and not seal.is_discard
 
     def _unasked(self, seal: Seal, members: list[int]) -> list[int]:
         asked = members[1:] if members and self._stays(seal, members[0]) else members

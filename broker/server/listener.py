@@ -81,6 +81,8 @@ class Listener:
         self._on_closed = on_closed
         self.limits = limits
         self.max_frame_bytes = max_frame_bytes
+        self._spared: tuple[Connection | None, int, float] = None, 0, 0.0
+        """See `_reader_of_large_batch`: the connection, its unsent bytes, and when that number last changed."""
         self.clock = clock
         self.metrics = metrics
         self.memory = RequestMemory(limits.buffered_bytes)
@@ -359,12 +361,25 @@ class Listener:
     def _drop_unread(self, max_bytes: int) -> None:
         """Disconnect clients that don't read their responses, until unread responses fit into ``max_bytes``."""
         unread = [connection for connection in self.connections if connection.outgoing.is_sending]
+        if (spared := self._reader_of_large_batch(unread)) is not None:
+            unread.remove(spared)
         excess = sum(connection.outgoing.unsent_bytes for connection in unread) - max_bytes
         for connection in sorted(unread, key=lambda each: each.last_request_at):
             if excess <= 0:
                 return
             excess -= connection.outgoing.unsent_bytes
             connection.cut_off(f"unread responses take more than max.buffered.bytes ({self.limits.buffered_bytes})")
+
+    def _reader_of_large_batch(self, unread: list[Connection]) -> Connection | None:
+        """One response at a time may be larger than the whole limit, for as long as its client keeps reading it."""
+        now_s, (spared, before_bytes, read_s) = self._awake.monotonic(), self._spared
+        if spared not in unread:
+            too_large = (each for each in unread if each.outgoing.unsent_bytes > self.limits.buffered_bytes)
+            spared, before_bytes = next(too_large, None), -1
+        unsent_bytes = 0 if spared is None else spared.outgoing.unsent_bytes
+        read_s = read_s if unsent_bytes == before_bytes else now_s
+        self._spared = spared, unsent_bytes, read_s
+        return spared if now_s - read_s < SHORT_MEMORY_TIMEOUT_S else None
 
     def _close_idle(self, connection: Connection) -> None:
         if connection.outgoing.is_sending:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from walrusmq.runtime.files import Files
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.log.producer_files import write_producers
@@ -33,15 +34,16 @@ class Offers:
         """By partition: the offers for its next segment. Only the last offer's producer state is on the disk."""
 
     async def accept(
-        self, key: PartitionKey, folder: PartitionFolder, segment_id: int, first_offset: int, producers: bytes
-    ) -> None:
+        self, key: PartitionKey, folder: PartitionFolder, segment_id: int, first_offset: int, producers: bytes,
+        files: Files | None = None,
+    ) -> None:  # fmt: skip
         """Store an offer. If it has no producers, no folder is created. Raises OSError, struct.error."""
         snapshot = decode_snapshot(producers)
         offer = RecoveryPoint(segment_id, first_offset, first_offset, 0, NO_TIMESTAMP, -1, producers)
         if snapshot and self._offers.get(key, [])[-1:] == [offer]:
             return  # a repeat of the last offer, whose sender timed out
         if snapshot or folder.is_made:
-            start = SegmentStart(self._resources.files, folder, segment_id, first_offset, producers)
+            start = SegmentStart(files or self._resources.files, folder, segment_id, first_offset, producers)
             await store_start(self._resources, start, partial(self._prepare, start))
         known = self._offers.get(key, [])
         if known and known[0].segment_id > segment_id:

@@ -69,3 +69,5 @@ def _remove_segments(files: Files, log: OpenLog, segments: Sequence[SealedSegmen
     if log.unwritten_producers is not None:  # save the producer state: only these logs can rebuild it
         save_producers(files, log, log.unwritten_producers)
     log.folder.remove_segments((segment.id, segment.generation) for segment in segments)
+    if log.unwritten_producers is not None:  # a full disk has room for it now
+        save_producers(files, log, log.unwritten_producers)

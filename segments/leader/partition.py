@@ -657,6 +657,11 @@ class Partition:
         return self.state is OPEN
 
     @property
+    def is_all_deleted(self) -> bool:
+        """Whether the open segment has had acknowledged records, and the log start has passed them all."""
+        return self.log.segment.first_offset < self.high_watermark <= self.log_start_offset
+
+    @property
     def is_gone(self) -> bool:
         """Whether this node has stopped leading the partition. If it leads again later, it uses a new object."""
         return self.state is GONE or self.state is DELETED

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
 from pathlib import Path
 from unittest.mock import Mock
@@ -13,6 +14,7 @@ from support.copied_topic import copied_topic
 from support.waiting import until
 
 from walrusmq.broker.assembly import draining
+from walrusmq.runtime import disk_space
 
 pytestmark = pytest.mark.slow
 
@@ -98,6 +100,21 @@ async def test_a_node_keeps_handing_over_after_a_pause(tmp_path: Path, monkeypat
         await drain
         assert "no other node has taken over" not in caplog.text
         assert nodes.partition().open.leader != 3
+
+
+async def test_a_drain_towards_full_disks_seals_little_and_admits_its_failure(
+    tmp_path: Path, monkeypatch, caplog
+) -> None:
+    caplog.set_level(logging.INFO, "walrusmq")
+    monkeypatch.setattr(draining, "CHECK_EVERY_S", 0.05)
+    monkeypatch.setattr(draining, "HAND_OVER_PATIENCE_S", 1)
+    async with copied_topic(tmp_path, **SETTINGS) as nodes:
+        await nodes.create(3, 1, 2, partitions=8)
+        monkeypatch.setattr(disk_space, "FULL_BYTES", 1 << 62)
+        await nodes[3].drain()
+        assert sum(nodes.partition(index).open.id - 1 for index in range(8)) <= 8 + 5
+        assert "no other node has taken over 8 partitions" in caplog.text
+        assert "drained" not in caplog.text
 
 
 async def test_the_wait_ends_with_an_error_at_its_limit(tmp_path: Path, caplog) -> None:

@@ -22,6 +22,7 @@ from support.embedded import running_node
 from walrusmq import client
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.cli import main
+from walrusmq.cli.commands import Failed
 from walrusmq.cli.transfer import journal, keys, partitions
 from walrusmq.cli.transfer.marks import Mark
 from walrusmq.cli.transfer.passes import Transfer
@@ -355,6 +356,29 @@ def test_following_forgets_a_group_that_is_gone_and_restores_one_that_the_target
     commit(source.bootstrap_servers, "g", "t", 1)
     while_following(delete_groups)
     assert (copy("t", "--follow")[0], committed(target.bootstrap_servers, "g")) == (0, 1)
+
+
+def test_following_restores_offsets_that_have_expired_on_the_target(
+    source: Broker, target: Broker, copy: Copy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    full_pass, seen = Transfer._full_pass, []
+
+    async def then_expire(transfer: Transfer) -> Any:
+        offsets = await full_pass(transfer)
+        seen.append(committed(target.bootstrap_servers, "g"))
+        if len(seen) == 2:
+            raise Failed("enough")
+        with Admin(target.bootstrap_servers) as admin:
+            admin.delete_group("g")
+        return offsets
+
+    source.send("t", "a")
+    commit(source.bootstrap_servers, "g", "t", 1)
+    for name in ("PAUSE_S", "FULL_PASS_EVERY_S", "RECHECK_GROUPS_S"):
+        monkeypatch.setattr(f"walrusmq.cli.transfer.passes.{name}", 0)
+    monkeypatch.setattr(Transfer, "_full_pass", then_expire)
+    copy("t", "--follow")
+    assert seen == [1, 1]
 
 
 def test_it_refuses_to_mix_with_other_records(source: Broker, target: Broker, copy: Copy) -> None:

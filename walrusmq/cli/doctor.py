@@ -452,7 +452,7 @@ def disk(node_id: int, folder: str, free_bytes: int, total_bytes: int) -> Findin
     space = DiskSpace(free_bytes, total_bytes)
     if not space.is_low:
         return Finding(Verdict.GOOD, what)
-    advice = "make room: delete topics, or lower their retention.ms or retention.bytes"
+    advice = "make room: delete topics, or lower their retention.ms. A segment goes once its newest record has expired"
     if space.is_full:
         what = f"the disk of node {node_id} is full ({free_bytes >> 20} MB free in {folder}): it takes no segments"
         return Finding(Verdict.BAD, what, f"{advice}. A node needs {FULL_BYTES >> 20} MB free")

@@ -26,6 +26,7 @@ from walrusmq.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
+from walrusmq.runtime.backoff import Backoff
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
@@ -36,6 +37,7 @@ SET, DELETE = 0, 1
 SETTING = "node.draining"
 COORDINATORS_TOPICS = ("__consumer_offsets", "__transaction_state")
 RETRY_S = 1.0
+LONGEST_RETRY_S = 8.0
 POLL_S = 0.1
 
 Partition = tuple[str, int]
@@ -66,20 +68,27 @@ async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, timeout_s: in
 
 
 async def _hand_over(node_id: int, admin: Admin, *, as_json: bool) -> AsyncIterator[str]:
-    """Move partitions until the node leads none, and yield each reason for a delay. Raises Failed."""
-    shown = 0
+    """Move partitions until the node leads none, and yield each reason for a delay. Raises Failed.
+
+    Each attempt seals a segment. So while none moves its partition, only one is tried, at growing pauses.
+    """
+    shown, attempts, backoff = 0, 0, Backoff(RETRY_S, LONGEST_RETRY_S)
     while leaving := await _led_by(node_id, admin):
         if len(leaving) != shown:
             shown = len(leaving)
             click.echo(f"node {node_id} is handing over {count(shown, 'partition')}", err=as_json)
+            backoff.reset()
             yield "it still leads partitions"
+        else:
+            attempts += 1
+            leaving = {sorted(leaving)[attempts % len(leaving)]}
         was_refused = False
         for topic, partitions in groupby(sorted(leaving), key=itemgetter(0)):
             async for refused in refused_rollovers(admin, topic, [index for _, index in partitions]):
                 was_refused = True
                 yield f"{topic}/{refused.partition_index} is still there ({refused.error_message})"
         if was_refused:
-            await asyncio.sleep(RETRY_S)
+            await backoff.sleep()
             try:
                 await _set_draining(node_id, admin, is_draining=True)  # set it again, since a restart clears it
             except Failed as error:

@@ -18,9 +18,9 @@ from walrusmq.cli.record_lines import json_line
 from walrusmq.cli.record_output import Printer, usual_line
 from walrusmq.cli.topics import existing
 from walrusmq.client import TopicPartition
-from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA
+from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR
 
-CURSOR = "walrusmq-get"
+CURSOR = GET_CURSOR
 """The consumer group whose offsets are the cursor."""
 TURN_TIMEOUT_S = 30.0
 """How long ``get`` waits for an assignment while other readers hold all partitions."""

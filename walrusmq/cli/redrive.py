@@ -20,12 +20,12 @@ from walrusmq.client.committed import send_commit
 from walrusmq.client.errors import check
 from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, OffsetCommitRequest
+from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, REDRIVE_CURSOR, OffsetCommitRequest
 
 if TYPE_CHECKING:
     from walrusmq.client.batch import Delivery
 
-CURSOR = "walrusmq-redrive"
+CURSOR = REDRIVE_CURSOR
 """The consumer group whose offsets say how far each dead-letter topic has been sent back."""
 LETTERS_PER_COMMIT = 100
 """After an interruption, at most this many letters are sent a second time."""

@@ -22,6 +22,8 @@ class NodeHeartbeatRequest:
     A node with a failing disk sends heartbeats even without a session.
     """
     is_aside: bool = field(Bool, "0+", tag=1)
+    reserve_used_percent: int = field(Int16, "0+", tag=10)
+    """How much of its reserve of disk space the node has used."""
 
 
 @message(api_key=10004, kind="response", versions="0", flexible="0+")
@@ -40,3 +42,5 @@ class NodeHeartbeatResponse:
     """For a node with a failing disk: whether it may stop serving, because a majority is healthy without it."""
     live_incarnation: int = field(Int64, "0+", tag=1, default=-1)
     """For a node with a failing disk: its live incarnation, if any. Its own metadata log may be out of date."""
+    reserve_used_percent: int = field(Int16, "0+", tag=10)
+    """A majority of the voters has used at most this much of its reserve of disk space."""

@@ -237,3 +237,14 @@ def test_an_offset_from_the_future_ages_from_when_it_is_noticed(tmp_path: Path) 
             assert await committed(wire, "g") == (offset, "")
 
     run(tmp_path, first)
+
+
+def test_the_usual_cursor_of_get_lasts_even_if_something_else_has_committed_it(tmp_path: Path) -> None:
+    async def scenario(node: Node, wire: Wire, clock: MovedClock) -> None:
+        await put(wire, b"one", b"two")
+        assert await commit(wire, "walrusmq-get", 1) == 0
+        clock.ms += 10 * RETENTION_MS
+        await node.coordinator.expire_offsets()
+        assert await committed(wire, "walrusmq-get") == (1, "")
+
+    run(tmp_path, scenario)

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, produce, running_node
+from support.embedded import Wire, batch_of, fetch, produce, running_node
 from support.embedded_clusters import leading, roll, three_nodes
 from support.long_leases import LONG_LEASES
-from support.reading import only_partition
+from support.reading import found_in, only_partition
 from support.restores import next_snapshot, restored_node, url_of
 from support.sealed_copies import copied, create, holders, sealed
 from support.tiered import QUICK, configure, only_stored
@@ -29,7 +30,8 @@ ENVELOPE_BYTES = 200
 
 
 def allowing(size_bytes: int) -> dict[str, Any]:
-    return {**QUICK, **LONG_LEASES, "socket_request_max_bytes": size_bytes, "message_max_bytes": size_bytes}
+    limits = {"socket_request_max_bytes": size_bytes, "message_max_bytes": size_bytes}
+    return {**QUICK, **LONG_LEASES, **limits, "max_buffered_bytes": 3 * size_bytes}
 
 
 async def send(wire: Wire, value: bytes, key: bytes = b"large") -> None:
@@ -84,3 +86,21 @@ async def test_the_largest_batch_survives_compaction_the_store_and_a_restore(tmp
         await next_snapshot(node)
     async with restored_node(tmp_path) as node:  # which has the default limits
         assert await first_size(node.bootstrap_servers) == len(value)
+
+
+@pytest.mark.slow
+async def test_a_batch_from_another_node_may_be_larger_than_the_memory_for_responses(tmp_path: Path) -> None:
+    value = bytes(17 << 20)
+    async with three_nodes(tmp_path, **allowing(2 * len(value))) as nodes:
+        await create(nodes)
+        await send(await Wire.to(nodes[0]), value)
+        await roll(nodes, "t", 2)
+        listener = nodes[1].listener
+        listener.limits = replace(listener.limits, buffered_bytes=1 << 20)
+        async with await Wire.to(nodes[1]) as wire:
+            wire.writer.transport.pause_reading()
+            wire.send(request := fetch("t", 0, max_wait_ms=60_000), 12)
+            await until(lambda: any(each.outgoing.is_paused for each in listener.connections))
+            listener._drop_unread(listener.limits.buffered_bytes)
+            wire.writer.transport.resume_reading()
+            assert found_in(only_partition(await wire.receive(request, 12))) == [(0, value)]

@@ -82,7 +82,7 @@ class TransactionalProducer(Client):
         self._is_ending = False
         self._id = self._epoch = -1
         self._sequences: dict[Where, int] = {}
-        self._leaders = {where: Client(world, f"{name} for {where}") for where in world.partitions}
+        self._leaders: dict[Where, Client] = {}
         self._coordinators: dict[int, str] = {}
         self._transactions: list[Transaction] = []
         self._with_offset: list[Transaction] = []
@@ -159,6 +159,8 @@ class TransactionalProducer(Client):
 
     async def _produce(self, transaction: Transaction, where: Where) -> None:
         """Pipeline a few batches, and send each again until it is acknowledged."""
+        if where not in self._leaders:
+            self._leaders[where] = Client(self.world, f"{self.name} for {where}")
         client, unacknowledged = self._leaders[where], []
         for _ in range(self.chance.randint(1, 3)):
             key = b"key %d" % self.chance.randrange(KEYS) if where[0] == COMPACTED else None

@@ -261,6 +261,13 @@ class BrokerWorld:
         for writer in self._writers:
             self.spawn(writer.run())
 
+    def add_partition(self, where: Where, *writers: Producer) -> None:
+        """Write and read one more partition for the rest of the run, with all checks."""
+        self.partitions.append(where)
+        self._writers += writers
+        for client in (*writers, Consumer(self, f"consumer {where[0]}/{where[1]}", where)):
+            self.spawn(client.run())
+
     def turmoil(self) -> None:
         """Run the clients while random faults strike. `Scene` overrides this method to run a script."""
         if self.plan.is_healthy:

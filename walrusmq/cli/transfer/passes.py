@@ -25,6 +25,8 @@ PAUSE_S = 0.5
 """With --follow: the pause between two passes."""
 FULL_PASS_EVERY_S = 3.0
 """With --follow: how often a pass also looks for new partitions, and copies the groups' offsets."""
+RECHECK_GROUPS_S = 300.0
+"""With --follow: how often unchanged offsets are compared again. They expire on the target, where nobody uses them."""
 FAR_BEHIND = 1_000_000
 """A partition this far behind is checked for gaps in its offsets, which would distort the progress bar."""
 LAST_PASSES = 3
@@ -81,8 +83,11 @@ class Transfer:
 
     async def follow(self, stop: asyncio.Event) -> None:
         """Keep the target up to date until ``stop`` is set. It waits for a cluster that is down."""
-        full_at_s = 0.0
+        full_at_s = recheck_at_s = 0.0
         while not stop.is_set():
+            if time.monotonic() >= recheck_at_s:
+                self.groups.check_again()
+                recheck_at_s = time.monotonic() + RECHECK_GROUPS_S
             try:
                 if time.monotonic() >= full_at_s or await self._have_topics_changed():
                     await self._full_pass()

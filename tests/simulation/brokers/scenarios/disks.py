@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 
 from simulation.brokers.disk import TOPICS
-from simulation.brokers.full_disks import fill_all_disks
+from simulation.brokers.full_disks import delete_records_on_full_disks, expire_on_full_disks, fill_all_disks
 from simulation.brokers.machine import Machine
 from simulation.brokers.plan import COMPACTED, EXPIRING, ROTATING
 from simulation.brokers.rollbacks import roll_back_a_disk
@@ -42,6 +42,21 @@ def all_disks_fill_up_together(scene: Scene) -> None:
     scene.start_clients()
     scene.wait(500)
     fill_all_disks(scene)
+
+
+FULL = {"nodes": 3, "assigned": (), "think_s": 0.3, "has_transactions": True, "patience_us": 20 * US_PER_S}
+
+
+@scenario(**FULL)
+def retention_frees_full_disks(scene: Scene) -> None:
+    scene.start_clients()
+    expire_on_full_disks(scene)
+
+
+@scenario(**FULL)
+def deleting_records_frees_full_disks(scene: Scene) -> None:
+    scene.start_clients()
+    delete_records_on_full_disks(scene)
 
 
 JOURNALED = {"nodes": 3, "assigned": (), "sync_us": 5_000, "journal_bytes": 1 << 16, "checkpoint_bytes": 1 << 20}

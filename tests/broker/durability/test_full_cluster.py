@@ -1,0 +1,99 @@
+"""With no byte free, a node or a cluster can still free its disks, however many partitions and commands it has."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from support.copied_topic import copied_topic
+from support.crash_disk import CrashDisk
+from support.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.reading import only_partition
+from support.waiting import until
+
+from walrusmq.broker.metadata.commands import DeleteTopic, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.reserve_shares import ReserveSpent
+from walrusmq.broker.node import Node
+from walrusmq.consensus import reserve
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from walrusmq.protocol.records.batch import Producer
+
+pytestmark = pytest.mark.slow
+
+QUICK = {"monitor_check_ms": 20, "log_segment_delete_delay_ms": "1h"}
+
+
+def setting(kind: ResourceType, name: str, config: str, value: str) -> SetConfigs:
+    return SetConfigs(resource_type=kind, name=name, configs=[NamedValue(name=config, value=value)])
+
+
+def deletion(offset: int, partitions: int = 1) -> DeleteRecordsRequest:
+    named = [DeleteRecordsPartition(partition_index=index, offset=offset) for index in range(partitions)]
+    return DeleteRecordsRequest(topics=[DeleteRecordsTopic(name="t", partitions=named)], timeout_ms=60_000)
+
+
+def log_bytes(node: Node) -> int:
+    files = node.store.files
+    return sum(files.size_of(str(path)) or 0 for path in Path(node.store.folder).glob("topics/*/*.log"))
+
+
+async def spend_reserve(node: Node) -> None:
+    """Propose commands that free nothing, until they are refused."""
+    with pytest.raises(ReserveSpent):  # noqa: PT012
+        while True:
+            await node.proposer.propose(setting(ResourceType.GROUP, "g" * 1000, "share.auto.offset.reset", "latest"))
+            await asyncio.sleep(0.005)
+
+
+@pytest.mark.parametrize("way", ["retention", "DeleteRecords"])
+async def test_a_node_frees_more_partitions_than_its_reserve_has_commands_for(tmp_path, monkeypatch, way):
+    monkeypatch.setattr(reserve, "RESERVE_BYTES", 24 << 10)
+    disk, count = CrashDisk(tmp_path), 120
+    async with running_node(tmp_path, files=disk, fsync="never", **QUICK) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", count, retention_ms="-1")
+        for index in range(count):
+            await wire.ask(produce("t", batch_of(bytes(5000)), partition=index), 9)
+        disk.room = 0
+        await spend_reserve(node)
+        if way == "retention":
+            await node.proposer.propose(setting(ResourceType.TOPIC, "t", "retention.ms", "1000"))
+        else:
+            assert not any(each.error_code for each in (await wire.ask(deletion(1, count), 2)).topics[0].partitions)
+        await until(lambda: not log_bytes(node))
+        assert only_partition(await wire.ask(produce("t", batch_of(b"next")), 9)).base_offset == 1
+
+
+async def test_a_node_with_room_leaves_the_others_enough_to_delete_a_topic(tmp_path, monkeypatch):
+    monkeypatch.setattr(reserve, "CATCH_UP_BYTES", 256 << 10)
+    async with copied_topic(tmp_path, **QUICK) as nodes:
+        await nodes.create(1, 2, 3)
+        await nodes.put(bytes(500_000))
+        nodes.disks[2].room = nodes.disks[3].room = 0
+        await spend_reserve(nodes[1])
+        await nodes[1].proposer.propose(DeleteTopic(topic_id=nodes[1].image.topics_by_name["t"].id))
+        await until(lambda: not any(map(log_bytes, nodes.values())))
+        await until(lambda: not nodes[1].proposer.shares.voters_used_percent)
+
+
+async def test_a_batch_that_only_the_leader_had_is_stored_once_when_it_is_retried(tmp_path):
+    async with copied_topic(tmp_path, **QUICK) as nodes:
+        await nodes.create(1, 2, 3)
+        await nodes.put(bytes(6 << 17), producer=Producer(7, 0, 0))
+        nodes.disks[2].room = nodes.disks[3].room = 0
+        unstored = await nodes.send(b"retried", producer=Producer(7, 0, 1))
+        assert unstored.error_code == ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
+        nodes.disks[1].room = 0
+        async with await Wire.to(nodes[1]) as wire:
+            assert only_partition(await wire.ask(deletion(1), 2)).low_watermark == 1
+        await until(lambda: not any(map(log_bytes, nodes.values())))
+        for disk in nodes.disks.values():
+            disk.room = None
+        await nodes.kill(1)
+        await until(
+            lambda: all(node.image.topics_by_name["t"].partitions[0].open.leader != 1 for node in nodes.values())
+        )
+        assert await nodes.put(b"deleted", producer=Producer(7, 0, 0)) == 0, "a duplicate"
+        assert await nodes.put(b"retried", producer=Producer(7, 0, 1)) == 1
+        assert nodes.leader.led.get("t", 0).high_watermark == 2
