@@ -433,20 +433,21 @@ def _spans(saved: list[SavedEpochSpan]) -> tuple[EpochSpan, ...]:
 
 
 def _sealed(
-    saved: Iterable[SavedSealedSegment], interned: dict[tuple[int, ...], tuple[int, ...]]
+    saved: Iterable[SavedSealedSegment], interned: dict[tuple[int, ...], tuple[int, ...]], numbers: dict[int, int]
 ) -> Steps[list[SealedSegment]]:
-    """Equal numbers in neighbouring segments share one object, since each would take 32 bytes."""
+    """Equal numbers share one object where they are common, since each would take 32 bytes."""
     sealed: list[SealedSegment] = []
-    offset = epoch = 0
+    offset, shared = 0, numbers.setdefault
     for each in saved:
         first_offset = offset if each.first_offset == offset else each.first_offset
-        epoch = epoch if each.leader_epoch == epoch else each.leader_epoch
+        latest_offset = first_offset if each.max_timestamp_offset == first_offset else each.max_timestamp_offset
         offset, holders = each.end_offset, tuple(each.holders)
         sealed.append(
             SealedSegment(
-                each.id, each.leader, epoch, first_offset, offset, each.size_bytes, each.max_timestamp,
-                each.max_timestamp_offset, interned.setdefault(holders, holders), each.generation, each.version,
-                each.abort_count, image_aborts(each.crossing_aborts) if each.crossing_aborts else (), each.stored_key,
+                shared(each.id, each.id), each.leader, shared(each.leader_epoch, each.leader_epoch), first_offset,
+                offset, each.size_bytes, each.max_timestamp, latest_offset, interned.setdefault(holders, holders),
+                each.generation, each.version, each.abort_count,
+                image_aborts(each.crossing_aborts) if each.crossing_aborts else (), each.stored_key,
                 each.was_replicated, _spans(each.epochs) if each.epochs else (),
             )
         )  # fmt: skip
@@ -463,11 +464,12 @@ def _topic(
         return interned.setdefault(requested, requested)
 
     partitions = []
+    numbers: dict[int, int] = {}  # a topic's partitions have much the same segment ids and epochs
     saved.partitions.reverse()
     while saved.partitions:
         # Free each partition now. Freeing them all at the end would block the event loop.
         each = saved.partitions.pop()
-        sealed = yield from _sealed(each.sealed or islice(from_blocks, max(each.sealed_count, 0)), interned)
+        sealed = yield from _sealed(each.sealed or islice(from_blocks, max(each.sealed_count, 0)), interned, numbers)
         if not each.sealed and len(sealed) != each.sealed_count:
             raise UnreadableSnapshot(f"the snapshot of the cluster image lacks segments of the topic {saved.name}")
         last = each.open
