@@ -31,7 +31,7 @@ TIMED_OUT_ROUND_MS = 900_000
 #: A group counts as active without a break if it has been empty for no longer than a restart takes.
 RESTART_MS = 10_000
 
-CAME_BACK = "it had left on the same connection, as after a missed poll: see max.poll.interval.ms"
+CAME_BACK = "probably after a missed poll: it had left on the same connection"
 _TIMEOUTS = (Cause.SESSION_EXPIRED, Cause.MISSED_REBALANCE)
 _ENDS_A_ROUND = (Cause.LEFT, Cause.NEW_SUBSCRIPTION, *_TIMEOUTS)
 
