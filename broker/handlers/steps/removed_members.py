@@ -4,6 +4,9 @@ It must give up its partitions, or it would go on from its old positions and com
 heartbeat fails with UNKNOWN_MEMBER_ID. But after that error in a JoinGroup or SyncGroup, kafka-python and librdkafka's
 cooperative static members just join again. So such a member first gets a generation of its own, without partitions.
 Its next heartbeat then fails.
+
+kafka-python also keeps its positions if that error arrives while it prepares a join. So it always takes this way: until
+it has, its heartbeats and commits get REBALANCE_IN_PROGRESS, and it keeps its id.
 """
 
 from __future__ import annotations
@@ -13,12 +16,15 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError, UnknownMemberId
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolAssignment
+from walrusmq.protocol.messages.heartbeat import HeartbeatRequest
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 #: Other assignors, such as that of Kafka Streams, may fail on an assignment that lacks their own data.
 PLAIN_ASSIGNORS = ("range", "roundrobin", "sticky", "cooperative-sticky")
 KAFKA_PYTHON = "kafka-python"
+#: The generations of a group begin at 1.
+GENERATION_ALONE = 0
 
 
 def join_alone(request: JoinGroupRequest) -> JoinGroupResponse:
@@ -26,7 +32,7 @@ def join_alone(request: JoinGroupRequest) -> JoinGroupResponse:
     if not request.protocols or request.protocols[0].name not in PLAIN_ASSIGNORS:
         return refused_join(request.member_id, UnknownMemberId(f"group {request.group_id} has been reset"))
     return JoinGroupResponse(
-        generation_id=1,
+        generation_id=GENERATION_ALONE,
         protocol_type=request.protocol_type,
         protocol_name=request.protocols[0].name,
         leader="",
@@ -45,11 +51,24 @@ def sync_alone(request: SyncGroupRequest) -> SyncGroupResponse:
 
 
 def code_for_commit(error: KafkaError, group_id: str, member_id: str, context: Context) -> ErrorCode:
-    """The error for a refused commit. If kafka-python's last commit before a join fails, it must keep its id."""
-    is_kafka_python = KAFKA_PYTHON in (context.connection.software, (context.client_id or "")[: len(KAFKA_PYTHON)])
-    if is_kafka_python and isinstance(error, UnknownMemberId):
+    """The error for a refused commit."""
+    if isinstance(error, UnknownMemberId) and _is_kafka_python(context):
         coordinator = context.node.groups()
         shard = coordinator.shards.find(group_id)
         if (shard and group_id in shard.fences.under_way) or coordinator.was_removed_by_reset(group_id, member_id):
             return ErrorCode.REBALANCE_IN_PROGRESS
     return error.code
+
+
+def must_join_alone(request: HeartbeatRequest, context: Context) -> bool:
+    """Whether a heartbeat is to get REBALANCE_IN_PROGRESS in place of UNKNOWN_MEMBER_ID."""
+    return (
+        request.generation_id != GENERATION_ALONE
+        and context.node.groups().was_removed_by_reset(request.group_id, request.member_id)
+        and _is_kafka_python(context)
+    )
+
+
+def _is_kafka_python(context: Context) -> bool:
+    """Behind a gateway, only the default client id shows the library."""
+    return context.connection.software == KAFKA_PYTHON or (context.client_id or "").startswith(KAFKA_PYTHON)

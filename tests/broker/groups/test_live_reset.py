@@ -34,7 +34,7 @@ from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequestTopic,
 )
 
-UNKNOWN = ErrorCode.UNKNOWN_MEMBER_ID
+UNKNOWN, REBALANCING = ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.REBALANCE_IN_PROGRESS
 SETTINGS = {"offsets_topic_num_partitions": 1, "transaction_state_log_num_partitions": 1}
 
 
@@ -135,10 +135,12 @@ async def test_a_member_that_was_rejoining_gets_no_partitions_before_it_learns_o
         joined = await wire.ask(rejoining, 9)
         synced = await wire.ask(sync_request("g", member.member_id, joined.generation_id), 5)
         assert (joined.error_code, synced.error_code, decode_assignment(bytes(synced.assignment))) == (0, 0, ())
-        member.generation = joined.generation_id
-        assert [await member.heartbeat(wire), await commit(wire, "g", 9, **named(member))] == [UNKNOWN] * 2
         wire.client_id = "kafka-python-3.0"
-        assert await commit(wire, "g", 9, **named(member)) == ErrorCode.REBALANCE_IN_PROGRESS
+        assert [await member.heartbeat(wire), await commit(wire, "g", 9, **named(member))] == [REBALANCING] * 2
+        member.generation = joined.generation_id
+        assert await member.heartbeat(wire) == UNKNOWN
+        wire.client_id = "test"
+        assert [await member.heartbeat(wire), await commit(wire, "g", 9, **named(member))] == [UNKNOWN] * 2
         rejoining.protocols[0].name = "stream"
         assert (await wire.ask(rejoining, 9)).error_code == UNKNOWN
         assert not node.coordinator.group("g").members
