@@ -81,9 +81,9 @@ class LocalNode:
         for future in made.values():
             future.result(PATIENCE_S)
 
-    def metrics(self) -> dict[str, float]:
-        """The node's metrics by name, each summed over its labels."""
-        return metrics_at(self._http)
+    def metric(self, name: str) -> float:
+        """The sum of a metric over its labels."""
+        return metrics_at(self._http, name)[name]
 
     @property
     def pid(self) -> int:

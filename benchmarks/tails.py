@@ -39,11 +39,11 @@ class Load(NamedTuple):
     intervals: int
 
 
-LOADS = (Load(1_000, 1_000, 32), Load(10, 30_000, 560))
+LOADS = (Load(1_000, 1_000, 16), Load(3, 30_000, 560))
 
 
 def total(nodes: Sequence[LocalNode], name: str) -> float:
-    return sum(node.metrics()[name] for node in nodes)
+    return sum(node.metric(name) for node in nodes)
 
 
 def write_intervals(nodes: Sequence[LocalNode], load: Load) -> None:
@@ -53,13 +53,12 @@ def write_intervals(nodes: Sequence[LocalNode], load: Load) -> None:
         errors.extend([error] if error else [])
 
     producer = Producer({"bootstrap.servers": nodes[0].target.bootstrap, "enable.idempotence": True})
-    for _ in range(load.intervals):
-        wanted = total(nodes, "walrus_store_uploads_total") + load.partitions
+    for interval in range(1, load.intervals + 1):
         for index in range(load.partitions):
             producer.produce(TOPIC, os.urandom(load.record_bytes), partition=index, on_delivery=delivered)
         if producer.flush(PATIENCE_S) or errors:
             raise RuntimeError(f"records weren't acknowledged: {errors[:1]}")
-        wait_for(lambda: total(nodes, "walrus_store_uploads_total") >= wanted)  # noqa: B023
+        wait_for(lambda: total(nodes, "walrus_store_uploads_total") >= interval * load.partitions)  # noqa: B023
 
 
 def measure(load: Load) -> str:
@@ -72,7 +71,7 @@ def measure(load: Load) -> str:
                 admin.alter_configs(TOPIC, {"segment.ms": "1000"})
                 wait_for(lambda: is_all_sealed(admin, load))
             wait_for(lambda: not total(nodes, "walrus_store_backlog_bytes"))
-            segments = nodes[0].metrics()["walrus_stored_segments"]
+            segments = nodes[0].metric("walrus_stored_segments")
             ratio = total(nodes, "walrus_store_uploaded_bytes_total") / (
                 load.partitions * load.record_bytes * load.intervals
             )

@@ -21,7 +21,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 PATIENCE_S = 30.0
 POLL_S = 0.002
-SLOW_POLL_S = 0.1
+SLOW_POLL_S = 0.05
 """For conditions that cost the broker some work."""
 LOG_NAME = "broker.log"
 #: Only this many partitions of a large topic are measured.
@@ -111,11 +111,12 @@ def own_broker(settings: Mapping[str, str], prefix: Sequence[str] = ()) -> Itera
             sys.stderr.write(logged(folder))
 
 
-def metrics_at(address: str) -> dict[str, float]:
-    """A node's metrics by name, each summed over its labels."""
+def metrics_at(address: str, prefix: str = "") -> dict[str, float]:
+    """Those of a node's metrics that begin with the prefix, by name. Each is summed over its labels."""
     sums: dict[str, float] = {}
     with urlopen(f"http://{address}/metrics", timeout=PATIENCE_S) as page:
-        for family in text_string_to_metric_families(page.read().decode()):
+        lines = (line for line in page.read().decode().splitlines(keepends=True) if line.startswith(prefix))
+        for family in text_string_to_metric_families("".join(lines)):
             for sample in family.samples:
                 sums[sample.name] = sums.get(sample.name, 0) + sample.value
     return sums
