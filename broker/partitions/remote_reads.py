@@ -20,6 +20,7 @@ from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_reads import small_segments_after
 from walrusmq.segments.log.verification import KEEP_FOR_CONSUMER_S
 from walrusmq.segments.reads.committed_reads import RecordsWithAborts
 from walrusmq.segments.segment import Abort, SealedSegment
@@ -109,6 +110,10 @@ class RemoteReads:
         self._forget(key)
         if offset < kept.next_offset < segment.end_offset:
             self._begin(partition, segment, kept.next_offset, max_bytes, KEEP_S)
+        elif len(kept.records) == segment.size_bytes:
+            for later in small_segments_after(partition, offset, max_bytes - segment.size_bytes):
+                if not (partition.chain.holds(later) or self._is_only_stored(later)):
+                    self._begin(partition, later, later.first_offset, later.size_bytes, KEEP_S)
         return kept.records
 
     async def first_since(

@@ -8,6 +8,7 @@ returned as bytes. If the records aren't available yet, the caller can wait for 
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
 from functools import partial
 
 from walrusmq.protocol.errors import (
@@ -16,7 +17,9 @@ from walrusmq.protocol.errors import (
     OffsetOutOfRange,
 )
 from walrusmq.protocol.frames import FileRegion
+from walrusmq.protocol.records.header import parse_header
 from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.sealed_log import IndexBeingRebuilt
 from walrusmq.segments.log.transactions import Aborts
@@ -32,6 +35,11 @@ from walrusmq.segments.reads.reading import OffsetInGap, cut_region, read_sealed
 from walrusmq.segments.segment import Abort, SealedSegment
 
 logger = logging.getLogger("walrusmq.segments")
+
+SMALL_SEGMENT_BYTES = 64 << 10
+"""Up to this size, copying a segment into a response costs less than another Fetch would."""
+MAX_JOINED_SEGMENTS = 32
+"""How many small segments one read may have. Opening and verifying each takes about 0.1 ms."""
 
 _NOTHING = CommittedRead(None)
 
@@ -102,6 +110,67 @@ def read_committed(partition: Partition, offset: int, max_bytes: int, minimum_on
         return _read_open_committed(partition, max(offset, first_offset), stable, max_bytes, minimum_one)
     except OSError as error:
         raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}") from error
+
+
+def small_segments_after(partition: Partition, offset: int, max_bytes: int) -> Iterator[SealedSegment]:
+    """The small sealed segments that directly follow the one with `offset`, and fit into `max_bytes` together."""
+    start = partition.chain.at_offset(offset) + 1
+    for segment in partition.chain.sealed[start : start + MAX_JOINED_SEGMENTS - 1]:
+        if segment.size_bytes > min(max_bytes, SMALL_SEGMENT_BYTES):
+            return
+        if segment.size_bytes:
+            max_bytes -= segment.size_bytes
+            yield segment
+
+
+def read_on(
+    partition: Partition, first: CommittedRead, offset: int, max_bytes: int, *, is_committed_only: bool
+) -> CommittedRead:
+    """If the read from `offset` has returned all of a small sealed segment, add the next small ones.
+
+    A segment that can't be read now ends the result, so the next Fetch gets its error. So does an aborted transaction:
+    if its marker is lost, a client would skip the producer's later records too. Raises KafkaStorageError.
+    """
+    place, records = partition.chain.at_offset(offset), first.records
+    if records is None or first.aborts or place < 0 or partition.unreadable is not None:
+        return first
+    segment = partition.chain.sealed[place]
+    if offset >= segment.end_offset or not len(records) == segment.size_bytes <= SMALL_SEGMENT_BYTES:
+        return first
+    following = list(small_segments_after(partition, offset, max_bytes - len(records)))
+    if not following:
+        return first
+    parts, aborts = [_copied(partition, records)], first.aborts
+    if parse_header(parts[0]).base_offset >= segment.end_offset:  # that segment was skipped, and the next has its size
+        return first._replace(records=parts[0])
+    for segment in following:
+        try:
+            wanted = partition, segment.first_offset, segment.size_bytes, False
+            more = read_committed(*wanted) if is_committed_only else CommittedRead(read_records(*wanted))
+            data = b"" if more.records is None else _copied(partition, more.records)
+        except KafkaStorageError:
+            break
+        if data:
+            parts.append(data)
+            aborts = more.aborts
+        if aborts or len(data) != segment.size_bytes or parse_header(data).base_offset >= segment.end_offset:
+            break
+    return CommittedRead(b"".join(parts), aborts)
+
+
+def _copied(partition: Partition, records: FileRegion | bytes) -> bytes:
+    """Read and unpin a region. Raises KafkaStorageError."""
+    if isinstance(records, bytes):
+        return records
+    try:
+        data = read_exactly(partition.resources.files, records.handle.fd, records.size, records.position)
+    except OSError as error:
+        raise KafkaStorageError(f"{partition} can't be read: {error}") from error
+    finally:
+        records.handle.unpin()
+    if len(data) < records.size:
+        raise KafkaStorageError(f"a log of {partition} has lost bytes")
+    return data
 
 
 def crossing_aborts(partition: Partition) -> Aborts:

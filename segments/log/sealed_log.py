@@ -38,6 +38,8 @@ INLINE_REBUILD_BYTES = 256 << 10
 """If at most this much log must be scanned, an index is rebuilt during the read. Otherwise a thread rebuilds it."""
 MAX_INDEX_CACHE_BYTES = 16 << 20
 """Enough for the indexes of several GB of log. Those of a 100 MB segment take up to 0.6 MB."""
+THINNED_ENTRIES = 4096
+"""When the cache is full, a larger index shrinks to this many entries (0.1 MB) before it is evicted."""
 ENTRY_OVERHEAD_BYTES = 1024
 """The memory that each cached index is charged on top of its entries, so that empty indexes count too."""
 
@@ -124,6 +126,11 @@ class SealedLog:
             indexes = self._load()
             self._cache.put(self, indexes)
         return indexes
+
+    @property
+    def is_intact(self) -> bool:
+        """False once reads skip damaged parts."""
+        return self._runs is None
 
     def place(self) -> LogPlace:
         """Describe the offsets and the epoch that `scan_log` should expect. Raises the same errors as `indexes`."""
@@ -292,7 +299,10 @@ class SealedLog:
 
 
 class IndexCache:
-    """An LRU cache. The newest entry is never evicted."""
+    """An LRU cache. The newest entry is never evicted.
+
+    A large index is thinned first, or consumers with a backlog in many large segments would reload one for each read.
+    """
 
     def __init__(self, max_bytes: int = MAX_INDEX_CACHE_BYTES) -> None:
         self._max_bytes = max_bytes
@@ -313,8 +323,12 @@ class IndexCache:
         self._indexes[log] = indexes
         self.size_bytes += _cost(indexes)
         while self.size_bytes > self._max_bytes and len(self._indexes) > 1:
-            _, oldest = self._indexes.popitem(last=False)
+            owner, oldest = self._indexes.popitem(last=False)
             self.size_bytes -= _cost(oldest)
+            if len(oldest.offsets) > THINNED_ENTRIES and owner.is_intact:  # each of its `runs` needs an entry
+                self._indexes[owner] = thin = oldest.thinned(THINNED_ENTRIES)
+                self._indexes.move_to_end(log)
+                self.size_bytes += _cost(thin)
 
     def remove(self, log: SealedLog) -> None:
         indexes = self._indexes.pop(log, None)

@@ -33,7 +33,8 @@ from walrusmq.protocol.packed import EncodedElement
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
-from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed, read_records
+from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed, read_on, read_records
+from walrusmq.segments.reads.committed_reads import CommittedRead
 
 READ_COMMITTED = 1
 
@@ -218,14 +219,21 @@ class FetchReader:
         stable, aborted = partition.last_stable_offset, []
         has_more = not minimum_one and offset < (stable if self._is_committed_only else partition.high_watermark)
         if left > 0 or minimum_one:
+            is_sealed = offset < partition.log.segment.first_offset
             if self._is_committed_only and may_have_uncommitted(partition, offset, stable):
-                region, aborts, is_all = read_committed(partition, offset, max_bytes, minimum_one)
+                found = read_committed(partition, offset, max_bytes, minimum_one)
+                if is_sealed:
+                    found = read_on(partition, found, offset, max_bytes, is_committed_only=True)
+                region, aborts, is_all = found
                 aborted = [AbortedTransaction(producer_id=key, first_offset=first) for key, first, _ in aborts]
             else:
                 region, is_all = read_records(partition, offset, max_bytes, minimum_one), False
+                if is_sealed:
+                    region = read_on(
+                        partition, CommittedRead(region), offset, max_bytes, is_committed_only=False
+                    ).records
             if region is not None:
                 data.records = region
-                is_sealed = offset < partition.log.segment.first_offset
                 has_more = not is_all and (
                     isinstance(region, bytes) or is_sealed or region.position + region.size < partition.high_position
                 )

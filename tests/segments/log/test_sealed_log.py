@@ -204,3 +204,22 @@ def test_an_oversized_index_is_cached_alone() -> None:
     cache.remove(large)
     cache.remove(large)
     assert cache.size_bytes == len(cache) == 0
+
+
+async def test_a_backlog_in_many_large_segments_loads_each_index_once(tmp_path, monkeypatch):
+    monkeypatch.setattr(sealed_log, "THINNED_ENTRIES", 4)
+    image, store, written = Image(), a_store(tmp_path), [b"%04d" % number * 1100 for number in range(120)]
+    partition = a_partition(store, image)
+    for some in (written[:40], written[40:80], written[80:]):
+        for value in some:
+            append(partition, value)
+        await roll(partition, image)
+    await store.stop()
+    store = a_store(tmp_path)
+    store.resources.index_cache = IndexCache(3 * ENTRY_OVERHEAD_BYTES + 24 * 50)
+    partition, load, loads = a_partition(store, image), index_files.IndexFiles.load, []
+    monkeypatch.setattr(index_files.IndexFiles, "load", lambda *arguments: loads.append(1) or load(*arguments))
+    for offset in (first + step for step in range(40) for first in (0, 40, 80)):
+        assert values(read_batches(partition, offset, 1)[0].records) == [written[offset]]
+    assert len(loads) == 3
+    await store.stop()
