@@ -57,17 +57,23 @@ class FoundSegments:
         self._folder = folder
         self._now_ms = now_ms
         self._holds = holds
+        self._listed: list[tuple[int, int]] | None = None
         self._generations: dict[int, list[int]] = {}
         """The generations of each segment that has a log."""
         self._later: deque[tuple[int, BatchHeader]] = deque()
         """The id and the first batch of each segment after the open one."""
+
+    def _logs(self) -> list[tuple[int, int]]:
+        if self._listed is None:
+            self._listed = sorted(self._folder.logs() if self._folder.is_made else ())
+        return self._listed
 
     def gather_sealed(self, sealed: Sequence[SealedSegment], opened: OpenSegment) -> list[SealedSegment]:
         """Rebuild the sealed segments whose logs are missing because the files are from before or after a merge.
 
         Returns their new generations, in which a size of 0 means that compaction had emptied them. Raises OSError.
         """
-        logs = set(self._folder.logs() if self._folder.is_made else ())
+        logs = set(self._logs())
         missing = [each for each in sealed if each.size_bytes and (each.id, each.generation) not in logs]
         logs -= {(opened.id, 0), *((each.id, each.generation) for each in sealed)}
         if not (missing and logs):
@@ -84,22 +90,26 @@ class FoundSegments:
                 generations = (generation for segment_id, generation in logs if segment_id == segment.id)
                 wanted.append((segment, max([segment.generation, *generations]) + 1))
                 sources.update(dict.fromkeys(found))
-        gathered = gather(self._files, self._folder, wanted, list(sources)) if wanted else []
+        if not wanted:
+            return []
+        self._listed = None
+        gathered = gather(self._files, self._folder, wanted, list(sources))
         return [each for each in gathered if each.size_bytes or each.id in included]
 
     def split_later(self, opened: OpenSegment) -> None:
         """Make ordinary logs of merged ones that are newer than the metadata. Raises OSError."""
-        logs = self._folder.logs((opened.id, 0)) if self._folder.is_made else []
+        logs = [each for each in self._logs() if each[0] >= opened.id]
         if any(generation for _, generation in logs):
             from walrusmq.segments.sealed.gathering import split_later_logs, stray_logs
 
             if strays := stray_logs(self._files, self._folder, logs):
+                self._listed = None
                 split_later_logs(self._files, self._folder, opened, strays)
 
     def list_logs(self, sealed: Sequence[SealedSegment], opened: OpenSegment) -> list[SealedSegment]:
-        """List the folder, once. Returns the sealed segments that are here in another generation. Raises OSError."""
+        """Call this once. Returns the sealed segments that are here in another generation. Raises OSError."""
         recorded = {(opened.id, 0), *((segment.id, segment.generation) for segment in sealed)}
-        for log in sorted(self._folder.logs() if self._folder.is_made else ()):
+        for log in self._logs():
             header = None if log in recorded else self._first_batch(*log)
             if log in recorded or header is not None:
                 generations = self._generations.setdefault(log[0], [])

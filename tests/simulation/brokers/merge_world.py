@@ -120,7 +120,13 @@ class MergeWorld(StoreWorld):
         actions = chance.choices(["write", "restart", "crash", *special], k=chance.randint(3, 5) + 30 * (minutes or 0))
         if nodes > 1 and not has_store and chance.random() < 0.5:
             actions.append("old_records")  # last, since a lost segment stops compaction while its holder is down
-        self.plot = plot or Plot(tuple(actions), nodes, chance.choice([None, 0]), chance.choice([0, 0, 3_000]))
+        self.plot = plot or Plot(
+            tuple(actions),
+            nodes,
+            chance.choice([None, 0]),
+            chance.choice([0, 0, 3_000]),
+            upload_ms=chance.choice([0, 300]),
+        )
         self.has_store = "restore" in self.plot.actions
         self.log: dict[int, Entry] = {}
         """Every record that was acknowledged, by offset."""
@@ -369,13 +375,16 @@ class MergeWorld(StoreWorld):
         self._await_snapshots()
         self.run_until(lambda: self._lacks_copies(cluster), KEYS_KEPT)
         self._await_snapshots()
-        objects = dict(self.bucket.objects)
+        objects, pieces = dict(self.bucket.objects), cluster.segments()
         for _ in range(self._chance.randint(1, 2)):
             self._chance.choice([self._merge, self.restart])(cluster)
         self._pause(1)
         self.run_until(lambda: self._lacks_copies(cluster), KEYS_KEPT)
         end_offset, named = cluster.segments()[-1].end_offset, {each.stored_key for each in cluster.segments()}
-        folder = cluster.image.store.folder
+        folder, wholes = cluster.image.store.folder, [each for each in cluster.segments() if each.epochs]
+        pieces = [
+            each for each in pieces if any(one.first_offset <= each.first_offset < one.end_offset for one in wholes)
+        ]
         for machine in cluster.machines:
             machine.is_retired = True
             machine.kill("is lost with its disk")
@@ -387,6 +396,8 @@ class MergeWorld(StoreWorld):
             is_swept = is_late and key.startswith(folder) and key not in objects
             if is_swept and self._chance.random() < 0.5:
                 del self.bucket.objects[key]
+        for key in [each.stored_key for each in pieces if each.stored_key not in named and self._chance.random() < 0.2]:
+            self.bucket.objects.pop(key, None)
         self._doubtful |= {entry.key for offset, entry in self.log.items() if offset >= end_offset}
         self._last_offsets = {epoch: min(at, end_offset - 1) for epoch, at in self._last_offsets.items()}
         unsealed = {offset: self.log[offset] for offset in self.log if offset >= end_offset}
