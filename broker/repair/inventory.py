@@ -414,8 +414,8 @@ def _sharing(
 ) -> list[SealedSegment]:
     """The segments with other ids whose records a log has: the merged segment of a piece, or a merged log's pieces."""
     sealed, whole = partition.sealed, merged_over(partition.sealed, segment_id)
-    if whole is not None and any(whole.first_offset <= each < whole.end_offset for each in offsets):
-        return [whole]
+    if whole is not None and (not offsets or any(whole.first_offset <= each < whole.end_offset for each in offsets)):
+        return [whole]  # without offsets, it is a piece that a crash has torn
     if not (offsets and may_be_merged):
         return []
     end = bisect_left(sealed, segment_id, key=attrgetter("id"))

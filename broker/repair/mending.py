@@ -8,6 +8,7 @@ batches become a new generation of its log, and the others are lost. A single no
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import logging
 from contextlib import suppress
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.repair")
 
+GATHER_WAIT_S = 5.0
+"""A node that lacks a merged segment's last pieces waits up to this long, so that one with more goes first."""
 MAX_LINES_PER_MINUTE = 20
 """A node that has lost its disk would otherwise log a line for each segment."""
 
@@ -104,6 +107,8 @@ class Mending:
         elif not (has_bytes or spare_generation is not None or sources) or await self.is_held_elsewhere(held):
             await self._changes.record(held, others)
         elif all(map(self._image.is_live, others)):  # no copy is whole, so one node must gather what is left
+            if (lacking := held.segment.id - max((each.segment_id for each in sources), default=held.segment.id)) > 0:
+                await asyncio.sleep(GATHER_WAIT_S * lacking / (lacking + 1))
             await self._changes.record(held, [me])
         else:
             raise ReplicaNotAvailable(f"segment {held.segment.id} of {held.topic}-{held.index} waits for its holders")

@@ -64,11 +64,13 @@ class History:
     def __init__(self, nodes: Nodes, seed: int, copies: int) -> None:
         self.nodes, self.chance, self.copies = nodes, random.Random(seed), copies
         self.is_compacted = bool(seed % 2)
+        self.is_merged = seed % 4 == 1
+        self.keys = 10 * KEYS if self.is_merged else KEYS
         self.entries: list[Entry] = []
         self.values = 0
 
     async def run(self) -> None:
-        policy = "compact,delete" if self.is_compacted else "delete"
+        policy = "compact" if self.is_merged else "compact,delete" if self.is_compacted else "delete"
         assigned = range(1, self.copies + 1)
         await self.nodes.create(*assigned, cleanup_policy=policy, retention_ms="-1", delete_retention_ms="0")
         steps = {self.write: 30, self.end: 22, self.roll: 9, self.check: 8, self.restart: 3, self.trim: 1}
@@ -89,7 +91,7 @@ class History:
         return led()
 
     async def write(self, partition: Partition) -> None:
-        producer_id, key = self.chance.randrange(PLAIN, PRODUCERS), b"%d" % self.chance.randrange(KEYS)
+        producer_id, key = self.chance.randrange(PLAIN, PRODUCERS), b"%d" % self.chance.randrange(self.keys)
         values = [b"%d" % (self.values + each) for each in range(self.chance.randint(1, 3))]
         self.values += len(values)
         if producer_id == PLAIN:
@@ -169,6 +171,7 @@ def small_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 300)
     monkeypatch.setattr(follower_log, "CHECKPOINT_INTERVAL_BYTES", 300)
     monkeypatch.setattr(indexes, "INDEX_INTERVAL_BYTES", 200)
+    monkeypatch.setattr(merging, "MIN_PIECES", 2)
 
 
 async def run_history(folder: Path, seed: int, count: int = 1, copies: int = 1) -> None:

@@ -179,7 +179,10 @@ class MergeWorld(StoreWorld):
     def _lacks_copies(self, cluster: Cluster) -> list[object]:
         if self.has_store:
             return [each for each in cluster.segments() if not each.stored_key]
-        kept = (each for each in cluster.segments() if each.epochs or each.end_offset <= self._lost_from)
+        lost = self._lost_from
+        kept = (
+            each for each in cluster.segments() if (each.first_offset + 1 if each.epochs else each.end_offset) <= lost
+        )
         return [each for each in kept if len(each.holders) < len(cluster.machines)]
 
     def _check_table(self, cluster: Cluster) -> None:
