@@ -26,7 +26,7 @@ from walrusmq.segments.leader import partition_reads, thresholds
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log import indexes
 from walrusmq.segments.log.transactions import Aborts, Transactions
-from walrusmq.segments.sealed import compaction
+from walrusmq.segments.sealed import compaction, merging
 
 pytestmark = pytest.mark.slow
 
