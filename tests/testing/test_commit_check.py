@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from contextlib import ExitStack
 
 import pytest
 from confluent_kafka import Producer
@@ -10,6 +11,8 @@ from support.services import AUTO_COMMIT, Service, running_service
 from support.waiting import PATIENCE_S
 
 from walrusmq import client
+from walrusmq.testing import Broker
+from walrusmq.testing.commit_check import CommitCheck
 from walrusmq.testing.local_broker import LocalBroker
 
 pytestmark = pytest.mark.slow
@@ -98,11 +101,7 @@ def test_output_without_acknowledgements_is_found_and_not_dropped(broker, topics
 
 
 def test_topics_finds_the_output_that_a_service_does_not_wait_for(broker):
-    def handle(service, record):
-        service.write(record, "audit")
-        waits_and_commits(service, record)
-
-    with running_service(broker, handle):
+    with running_service(broker, forgets_the_first):
         check(broker, topics=["invoices"])
         assert "for 'audit'" in loss(broker, topics="audit")
 
@@ -176,23 +175,19 @@ def writes_and_exits(service, record):
         (Service.commit, {}, "committed b'42' at offset 0 of orders-1, but wrote nothing to Kafka"),
         (lambda *_: None, {"timeout": 2}, "wrote nothing to Kafka within 2 s"),
         (waits_and_commits, {"topics": "audit"}, "wrote nothing to 'audit'.*Other output went to 'invoices'"),
+        (waits_and_commits, {"topics": "invoices audit", "timeout": 2}, "may wait for its output to 'invoices'"),
         (waits, {}, "hasn't committed b'42'.*never commits, or needs a hold_for of more than 0.3 s"),
         (exits, {}, "is dead: it has disconnected, and wrote nothing"),
         (writes_and_exits, {}, "is dead: it has disconnected, and never committed"),
     ],
 )
 def test_it_never_passes_in_vain(monkeypatch, handle, arguments, message):
-    for name in ("DEAD_S", "LATE_OUTPUT_S", "HOLD_S") if handle is waits else ("DEAD_S", "LATE_OUTPUT_S"):
+    for name in ("DEAD_S", "LATE_OUTPUT_S", "PROMPT_S") if handle is waits else ("DEAD_S", "LATE_OUTPUT_S"):
         monkeypatch.setattr(f"walrusmq.testing.commit_check.{name}", SHORT_S)
     with LocalBroker() as broker, running_service(with_topics(broker), handle):
-        broker.wait_until_reading("billing", timeout=PATIENCE_S)
-        topics = [arguments["topics"]] if "topics" in arguments else None
-        steps = broker.at_least_once("billing", topics, hold_for=SHORT_S, timeout=arguments.get("timeout", PATIENCE_S))
-        steps.begin()
-        broker.send("orders", b"42", partition=1)
+        topics = arguments["topics"].split() if "topics" in arguments else None
         with pytest.raises(AssertionError, match=f"nothing was checked: .*({message})"):
-            steps.finish()
-        steps.cancel()
+            check_in_process(broker, topics, arguments.get("timeout", PATIENCE_S))
 
 
 def test_it_fails_without_a_service_or_without_a_record(broker):
@@ -260,3 +255,79 @@ def test_a_producer_that_asks_for_metadata_behind_its_held_output_does_not_look_
     with running_service(broker, handle), pytest.raises(AssertionError, match="loses records"):
         check(broker, hold_for=5)
     producer.close()
+
+
+def forgets_the_first(service, record):
+    service.write(record, "audit")
+    waits_and_commits(service, record)
+
+
+def forgets_the_second(service, record):
+    waits(service, record)
+    service.write(record, "audit")
+    service.commit(record)
+
+
+@pytest.mark.parametrize("handle", [forgets_the_first, forgets_the_second])
+def test_a_service_with_several_outputs_does_not_pass_for_waiting_for_one(monkeypatch, handle):
+    monkeypatch.setattr("walrusmq.testing.commit_check.NEXT_OUTPUT_S", PATIENCE_S)
+    failing = pytest.raises(AssertionError, match=r"writes to 'audit' and 'invoices'.*topics='audit'")
+    with LocalBroker() as broker, running_service(with_topics(broker), handle), failing:
+        check_in_process(broker)
+
+
+def check_in_process(broker, topics=None, timeout=PATIENCE_S):
+    """Like ``check``, for a broker that the test can patch."""
+    broker.wait_until_reading("billing", timeout=PATIENCE_S)
+    with ExitStack() as undo:
+        steps = broker.at_least_once("billing", topics, hold_for=SHORT_S, timeout=timeout)
+        undo.callback(steps.cancel)
+        steps.begin()
+        broker.send("orders", b"42", partition=1)
+        steps.finish()
+
+
+def test_a_timer_that_outlasts_a_short_hold_does_not_pass(broker):
+    def handle(service, record):
+        service.write(record)
+        service.is_over.wait(4)  # about what is left of a default commit interval
+        service.commit(record)
+
+    with running_service(broker, handle), pytest.raises(AssertionError, match="needs a hold_for of more"):
+        check(broker)
+
+
+def test_a_record_that_comes_as_the_check_begins_does_not_blame_a_safe_service(monkeypatch):
+    def ends_and_then_a_record(check):
+        monkeypatch.undo()
+        ends = check._current_ends()
+        broker.send("orders", b"from another program", partition=1)
+        service.is_over.wait(SHORT_S)
+        return ends
+
+    monkeypatch.setattr(CommitCheck, "_current_ends", ends_and_then_a_record)
+    with LocalBroker() as broker, running_service(with_topics(broker), waits_and_commits) as service:
+        check_in_process(broker)
+
+
+def test_a_check_inside_another_is_refused_and_the_outer_one_goes_on(broker):
+    with running_service(broker, waits_and_commits), broker.assert_at_least_once("billing", hold_for=SHORT_S):
+        with pytest.raises(RuntimeError, match="one after the other"):
+            check(broker, timeout=2)
+        broker.send("orders", b"42")
+    assert values(broker) == [b"42"]
+
+
+def test_a_check_without_its_block_fails_the_test():
+    with pytest.raises(AssertionError, match=r"nothing was checked.*`with`"), Broker() as broker:
+        broker.assert_at_least_once("billing")
+
+
+def test_a_hold_does_not_count_while_a_rebalance_stops_the_commits(broker):
+    def handle(service, record):
+        broker.rebalance("billing")  # it can't end before this member polls again
+        waits(service, record)
+
+    failing = pytest.raises(AssertionError, match=r"nothing was checked.*was in a rebalance")
+    with running_service(broker, handle, {"enable.auto.commit": True, "auto.commit.interval.ms": 60_000}), failing:
+        check(broker)

@@ -13,6 +13,7 @@ class AtLeastOnce:
 
     def __init__(self, handle: Handle) -> None:
         self._handle = handle
+        self.was_entered = False
 
     def __enter__(self) -> None:
         try:
@@ -43,6 +44,7 @@ class AtLeastOnce:
             self._end(error)
 
     def _step(self, name: str) -> None:
+        self.was_entered = True
         try:
             self._handle.call(name)
         except AssertionError as error:

@@ -19,7 +19,6 @@ from walrusmq.runtime.clock import perf_counter
 from walrusmq.testing.held_output import HeldOutput, Output
 from walrusmq.testing.readers import Readers, Watchable
 from walrusmq.testing.results import Group
-from walrusmq.testing.waits import HOLD_S
 
 __tracebackhide__ = True
 
@@ -28,6 +27,10 @@ DEAD_S = 3.0
 """A service counts as dead once its consumers have had no connection for this long."""
 LATE_OUTPUT_S = 2.0
 """How long the check waits for output after the commit, so that it can name the output, or see it stored."""
+PROMPT_S = 2.0
+"""A service without a timer commits within this long after its output is stored."""
+NEXT_OUTPUT_S = 0.2
+"""How long the check waits after the commit for output to another topic, which may still linger in the producer."""
 SHOWN_BYTES = 60
 PAGE = "docs/at-least-once.md"
 #: The libraries that the page covers, by a word in their client id or their software's name, and the fix in short.
@@ -72,17 +75,21 @@ class CommitCheck:
         if self._has_begun:
             raise RuntimeError("a check can be used once: call assert_at_least_once again")
         self._has_begun = True
+        if self._controls._is_checking:
+            raise RuntimeError("checks would hold back each other's output: run them one after the other")
+        self._controls._is_checking = True
+        self._cleanup.callback(setattr, self._controls, "_is_checking", False)
         self._cleanup.enter_context(self._controls._watching(self._readers))
         try:
             self._group = self._readers.wait(self._timeout_s, lambda: self._is_cancelled)
             # The output for an earlier record could keep the service from ever reaching the test's records. The wait
             # may end in vain, because a group that began at the end never commits what came before.
             self._until(lambda: not self._controls._why_behind(self._name), self._hold_s)
-            self._ends = self._current_ends()
             inputs = {where.topic for member in self._group.members for where in member.partitions}
             self._output = HeldOutput(inputs, self._topics, self._hold_s)
             self._cleanup.callback(self._output.release)
             self._cleanup.enter_context(self._controls._watching(self._output))
+            self._ends = self._current_ends()  # only now, or a record could count whose output has got through
         finally:
             if self._is_cancelled:
                 self._cleanup.close()
@@ -94,19 +101,40 @@ class CommitCheck:
         if not self._until(lambda: not self._unwritten(), LATE_OUTPUT_S if self._committed(records) else 0):
             raise AssertionError(self._why_no_output(records))
         outputs = list(self._output.first.copy().values())
-        held_until_s = max(each.at_s for each in outputs) + self._hold_s
-        self._until(lambda: self._is_dead() or self._committed(records), held_until_s - perf_counter())
+        is_outwaited = self._hold(records, max(each.at_s for each in outputs))
         if committed := self._committed(records):
             raise AssertionError(self._loss(committed[0], outputs[0]))
-        if self._is_dead():
+        if self._is_dead() or (not is_outwaited and self._is_disconnected()):
             raise AssertionError(self._why_no_commit(records, 0))
+        if not is_outwaited:
+            advice = "Begin the check after all members have joined"
+            raise AssertionError(self._unchecked(f"was in a rebalance, which stops automatic commits. {advice}"))
         self._output.release()
         self._wait_for_commits(records, outputs)
+        if self._topics is None and self._until(lambda: len(self._output.written) > 1, NEXT_OUTPUT_S):
+            topics = sorted(self._output.written.copy())
+            what = f"writes to {_either(topics, 'and')}, and may wait for only one of them"
+            raise AssertionError(self._unchecked(f"{what}. Check each on its own, as with topics={topics[0]!r}"))
+
+    def _hold(self, records: list[Record], since_s: float) -> bool:
+        """Wait for a commit, a death or a whole hold. A rebalance starts the hold again. False if that doesn't end."""
+        members = self._group.members
+
+        def is_over() -> bool:
+            nonlocal members, since_s
+            group = self._controls.groups.get(self._name)
+            if group is None or group.state != "Stable" or group.members != members:
+                members, since_s = group.members if group else (), perf_counter()
+                return False
+            return perf_counter() > since_s + self._hold_s
+
+        patience_s = 2 * self._hold_s + PROMPT_S
+        return self._until(lambda: self._is_dead() or self._committed(records) or is_over(), patience_s)
 
     def _wait_for_commits(self, records: list[Record], outputs: list[Output]) -> None:
         self._until(lambda: self._is_dead() or self._committed(records) or not self._unstored(outputs), self._timeout_s)
         # A commit that takes longer comes from a timer that the hold hasn't outwaited.
-        patience_s = max(self._hold_s, HOLD_S)
+        patience_s = max(self._hold_s, PROMPT_S)
         self._until(lambda: self._is_dead() or self._committed(records), patience_s)
         if self._committed(records):
             patience_s += self._timeout_s
@@ -229,6 +257,8 @@ class CommitCheck:
             what = f"{missing} within {self._timeout_s:g} s for {_shown(records[0])}"
         else:
             what = f"didn't get {_shown(records[0])}, or is stuck on it: it {missing} within {self._timeout_s:g} s"
+        if held := sorted(self._output.first.copy()):
+            what += f". It may wait for its output to {_either(held)} first: check each topic on its own"
         if passed := sorted(self._output.passed):
             return self._unchecked(f"{what}. Other output went to {_either(passed, 'and')}")
         return self._unchecked(f"{what}. The check sees only output that goes to Kafka")

@@ -43,6 +43,7 @@ class Controls(Waits):
         self._clock = clock
         self._is_running = is_running
         self._log_position = LOG.position
+        self._checks: list[AtLeastOnce] = []
 
     def __enter__(self) -> Self:
         self.start()
@@ -52,6 +53,9 @@ class Controls(Waits):
         self.stop()
         if self._handle.is_reachable:
             self._handle.call("check_faults", has_failed=error_type is not None)
+        checks, self._checks = self._checks, []
+        if error_type is None and not all(each.was_entered for each in checks):
+            raise AssertionError("nothing was checked: assert_at_least_once needs a `with` block that sends a record")
 
     async def __aenter__(self) -> Self:
         starting = InThread(self.start)
@@ -210,14 +214,16 @@ class Controls(Waits):
 
         The block begins once ``group`` reads. Send records in it that make the service write to Kafka. That output is
         held back for ``hold_for`` seconds, which must be longer than the service's commit interval, and then let
-        through. ``topics`` chooses the output. By default, it is all topics that the group doesn't read.
+        through. ``topics`` chooses the output. A service that writes to several topics needs a check for each.
 
         Raises AssertionError if the group commits meanwhile. It also does if the service takes more than ``timeout``
         seconds to begin reading or to write its output, or doesn't commit afterwards.
         """
         if topics is not None:
             topics = [topics] if isinstance(topics, str) else list(topics)
-        return AtLeastOnce(self._handle.call("at_least_once", group, topics, hold_for=hold_for, timeout=timeout))
+        check = AtLeastOnce(self._handle.call("at_least_once", group, topics, hold_for=hold_for, timeout=timeout))
+        self._checks = [*(each for each in self._checks if not each.was_entered), check]
+        return check
 
     def summary(self) -> str:
         """Summarise the topics and groups in one line."""

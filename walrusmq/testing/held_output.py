@@ -54,6 +54,8 @@ class HeldOutput:
     def __init__(self, inputs: Collection[str], topics: Collection[str] | None, hold_s: float) -> None:
         self.first: dict[str, Output] = {}
         """The first batch that was held back for each topic."""
+        self.written: set[str] = set()
+        """The topics of that output, and of what the same clients write after the release."""
         self.passed: set[str] = set()
         """The other topics that were written meanwhile."""
         self.inputs = inputs
@@ -69,7 +71,12 @@ class HeldOutput:
         self._is_released = True
 
     def __call__(self, serve: Handler, request: Any, context: Context) -> Any:
-        kind = "" if self._is_released else api_name(request)
+        kind = api_name(request)
+        if self._is_released:
+            writers = {each.client_id for each in self.first.copy().values()}
+            if kind == "Produce" and (context.client_id or "") in writers:
+                self.written.update(topic for topic, _ in partitions_of(request, context) if self._is_output(topic))
+            return serve(request, context)
         if kind == "EndTxn" and request.committed and request.transactional_id in self._transactions:
             return self._held(serve, request, context)
         return self._produce(serve, request, context) if kind == "Produce" else serve(request, context)
@@ -86,6 +93,7 @@ class HeldOutput:
             name, batch = topic_name(topic, context), bytes(topic.partition_data[0].records or b"")
             held = Output(name, batch, context.client_id or "", request.transactional_id, perf_counter())
             self.first.setdefault(name, held)
+            self.written.add(name)
         if request.transactional_id is not None:
             self._transactions.add(request.transactional_id)
             return serve(request, context)

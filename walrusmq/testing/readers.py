@@ -37,6 +37,9 @@ CREATE_FIRST = "If the service runs, create its topics before it starts: clients
 class Watchable(Contents):
     """A broker or a cluster in this process, whose requests can be watched."""
 
+    _is_checking = False
+    """Whether ``assert_at_least_once`` is under way."""
+
     @abstractmethod
     def _watching(self, watcher: Watcher) -> AbstractContextManager[None]:
         """Show each request of every node to a watcher, until the end of the ``with`` block."""
