@@ -20,7 +20,7 @@ from testcontainers.core.network import Network
 
 from walrusmq.broker.settings import SettingError
 from walrusmq.certificates import make_certificates
-from walrusmq.testing.without_docker import NeedsDocker
+from walrusmq.testing.without_docker import NeedsDocker, local_container
 from walrusmq.testing.without_docker.library import replacing_docker
 from walrusmq.testing.without_docker.start_script import variables_of
 
@@ -314,3 +314,15 @@ def test_a_plain_container_whose_set_up_needs_docker_gets_it_if_it_is_there(monk
         monkeypatch.setattr("walrusmq.testing.without_docker.library.has_engine", lambda _: True)
         container.start()
     assert (started, type(container)) == ([container], DockerContainer)
+
+
+def test_redpanda_starts_without_the_extra_even_if_its_command_names_a_registry(monkeypatch):
+    def require():
+        raise ImportError("the extra is missing")
+
+    monkeypatch.setattr(local_container, "require", require)
+    command = "redpanda start --kafka-addr 0.0.0.0:9092 --schema-registry-addr 0.0.0.0:18081"
+    with DockerContainer("redpandadata/redpanda").with_command(command).with_exposed_ports(9092, 18081) as container:
+        assert container.get_exposed_port(9092)
+        with pytest.raises(ImportError, match="the extra is missing"):
+            container.get_exposed_port(18081)

@@ -73,6 +73,8 @@ class LocalContainer:
         self._files = Files(volumes)
         self._script_path = script_path
         self._is_redpanda = is_redpanda
+        self._unserved_registry = ""
+        """The port of Redpanda's schema registry, if the extra for it is missing."""
         self._broker: Broker | None = None
         self._log = ""
         UNREMOVED.add(self)
@@ -88,6 +90,8 @@ class LocalContainer:
             variables = {"WALRUS_KAFKA_VARIABLES": "true", **self._variables, **variables_of(script)}
             if "WALRUS_SCHEMA_REGISTRY" in variables or (self._is_redpanda and _can_serve_schemas()):
                 variables.setdefault("WALRUS_SCHEMA_REGISTRY_LISTEN", str(REGISTRY_PORT))
+            elif self._is_redpanda:  # a command may give the registry an address that no test uses
+                self._unserved_registry = variables.pop("WALRUS_SCHEMA_REGISTRY_LISTEN", str(REGISTRY_PORT))
             variables = self._ports.move_listeners(self._files.move_paths(with_listeners(variables, self._image)))
             self._broker = stand_in(listen=variables.pop("WALRUS_LISTEN", f"{LOOPBACK}:0"), environment=variables)
             self._broker.start()
@@ -101,7 +105,7 @@ class LocalContainer:
         """The local port for a port of the container. Raises NeedsDocker if the broker doesn't listen there."""
         number = port_number(port)
         if self._broker is not None and number not in self._ports.served:
-            if self._is_redpanda and number == REGISTRY_PORT:
+            if str(number) == self._unserved_registry:
                 require()  # names the missing extra
             raise needs_docker(f"serve port {number}", "it has only its Kafka listeners and the schema registry")
         return self._ports.local(number)

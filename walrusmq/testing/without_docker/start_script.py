@@ -62,7 +62,8 @@ def _variables_of_command(command: str) -> dict[str, str]:
             return _variables_of_redpanda(command)
         if not command or _STARTS_SERVER.search(command):
             return {}
-    raise needs_docker(f"run {' '.join(command.split())!r} from the start script", "give its settings to with_env")
+    advice = "give its settings to with_env, and remove that command"
+    raise needs_docker(f"run {' '.join(command.split())!r} from the start script", advice)
 
 
 def _variables_of_redpanda(command: str) -> dict[str, str]:
