@@ -168,7 +168,7 @@ async def test_parts_are_equal_as_r2_needs_and_throttled_ones_are_sent_again(tmp
         bucket = open_bucket(given["remote.storage.url"], settings(tmp_path, **given))
         await bucket.put_parts("key", blocks())
         await bucket.close()
-    assert sizes == {1: 8 << 20, 2: 8 << 20, 3: 2 << 20}
+    assert sizes == {1: 5 << 20, 2: 5 << 20, 3: 5 << 20, 4: 3 << 20}
 
 
 async def test_a_store_that_never_answers_holds_up_no_start_and_no_stop(
