@@ -336,10 +336,13 @@ class CompactionRounds:
         confirmed = self._changes.own_confirmation()
         try:
             current, generation = await self._changes.begin_generation(current)
-            pieces = [*pieces[:-1], current.segment]
-            new = await self._read(partition, pieces, partial(write, pieces, generation))
+            pieces, new = [*pieces[:-1], current.segment], None
+            try:
+                new = await self._read(partition, pieces, partial(write, pieces, generation))
+            finally:
+                if new is None:  # there is no file, so the next attempt needs no command to get another number
+                    self._changes.transfers.abandon(name, generation)
             if new is None:
-                self._changes.transfers.abandon(name, generation)
                 return None
             try:
                 await self._record(partition, current, new, confirmed, pieces[:-1])

@@ -109,6 +109,9 @@ class Mending:
         elif all(map(self._image.is_live, others)):  # no copy is whole, so one node must gather what is left
             if (lacking := held.segment.id - max((each.segment_id for each in sources), default=held.segment.id)) > 0:
                 await asyncio.sleep(GATHER_WAIT_S * lacking / (lacking + 1))
+                now = find_sealed(self._image, name_of(held))
+                if now is not None and replace(now.segment, version=held.segment.version) == held.segment:
+                    held = now  # a new version alone must not restart the wait
             await self._changes.record(held, [me])
         else:
             raise ReplicaNotAvailable(f"segment {held.segment.id} of {held.topic}-{held.index} waits for its holders")

@@ -406,7 +406,8 @@ class MergeWorld(StoreWorld):
         unsealed = {offset: self.log[offset] for offset in self.log if offset >= end_offset}
         self.clusters = [new := Cluster([], TOPIC, given={"restore": URL})]
         new.instead = new.given
-        self._start(self._add_machine(new))
+        self._add_machine(new).start()
+        self.run_until(self._not_serving, KEYS_KEPT)  # it refuses to start if records are missing
         self._check_table(new)
         for offset in unsealed:  # their offsets may be used again
             if offset >= new.image.topics_by_name[TOPIC].partitions[0].open.first_offset:
