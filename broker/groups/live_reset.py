@@ -13,7 +13,7 @@ interrupted can be repeated.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 
 from walrusmq.broker.coordination.effects import Reply, Write
 from walrusmq.broker.coordination.shards import Shards
@@ -71,16 +71,25 @@ def _unchecked_committer(shard: GroupShard, group: Group) -> Steps[tuple[str, st
     return client_id, member.member_id, member.client_host
 
 
-async def reset_live(shards: Shards[GroupShard], group_id: str, store_offsets: Callable[[], Awaitable[None]]) -> None:
-    """Reset a group that has passed `check_live_reset`. Raises a KafkaError, after which any step may be stored."""
+async def reset_live(
+    shards: Shards[GroupShard], group_id: str, former: Collection[str], store_offsets: Callable[[], Awaitable[None]]
+) -> None:
+    """Reset a group that has passed `check_live_reset`. Raises a KafkaError, after which any step may be stored.
+
+    ``former`` has the client ids of recent members. One that has missed a poll may still run, and commit later.
+    """
+
+    def raise_fence(shard: GroupShard, group: Group, to: object, now_ms: int) -> None:
+        shard.fences.raise_for(group, former, lambda error: shard.effects.append(Reply(to, error)), now_ms)
+
     shard = shards.of(group_id)
     shard.fences.begin(group_id)
     try:
-        await _run(shards, shard, group_id, _raise_fence)
+        await _run(shards, shard, group_id, raise_fence)
         await store_offsets()
         while True:  # until the group hasn't changed its protocol meanwhile
             group = shard.groups.get(group_id)
-            await _run(shards, shard, group_id, _raise_fence)  # for the members that have joined since
+            await _run(shards, shard, group_id, raise_fence)  # for the members that have joined since
             if shard.groups.get(group_id) is group:
                 await _run(shards, shard, group_id, _remove_members)
             if shard.groups.get(group_id) is group:
@@ -104,10 +113,6 @@ async def _run(
     shards.act(shard)
     if (error := await to.wait()) is not None:
         raise error
-
-
-def _raise_fence(shard: GroupShard, group: Group, to: object, now_ms: int) -> None:
-    shard.fences.raise_for(group, lambda error: shard.effects.append(Reply(to, error)), now_ms)
 
 
 def _remove_members(shard: GroupShard, group: Group, to: object, now_ms: int) -> None:

@@ -97,6 +97,11 @@ class Rebalances:
         """A group's history, unless nothing has happened or it was forgotten."""
         return self._living.get(group_id) or self._empty.get(group_id)
 
+    def client_ids(self, group_id: str) -> set[str]:
+        """The client ids of the members that have caused a group's last rebalances."""
+        history = self.of(group_id)
+        return {each.client_id for each in (history.last if history else ()) if each.member_id}
+
     def histories(self) -> list[tuple[str, History]]:
         """All that are remembered, at most `MAX_GROUPS`."""
         return [*self._living.items(), *self._empty.items()]

@@ -2,14 +2,14 @@
 
 The group refuses their commits, because it no longer knows their ids. But some clients then forget their id, and commit
 once more as if from outside the group, which an empty group accepts. So a reset stores a *fence* with the client ids of
-the members. It stands until as many members have joined again.
+the members, and of those that had dropped out before. It stands until as many members have joined again.
 """
 
 from __future__ import annotations
 
 import zlib
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from itertools import islice
 
 from walrusmq.broker.coordination.effects import Effect, Write
@@ -76,10 +76,12 @@ class ResetFences:
             if client_id is None or not client_ids or client_id in client_ids:
                 raise UnknownMemberId(f"group {group_id} has been reset: join it again")
 
-    def raise_for(self, group: Group, written: Callable[[KafkaError | None], None], now_ms: int) -> None:
-        """Store a fence for a group's members, and for those that an earlier reset still waits for."""
-        group_id, count = group.group_id, len(group.members)
-        client_ids = {member.client_id for member in group.members.values()}
+    def raise_for(
+        self, group: Group, former: Collection[str], written: Callable[[KafkaError | None], None], now_ms: int
+    ) -> None:
+        """Store a fence for a group's members, its ``former`` client ids, and those that an earlier fence waits for."""
+        group_id, count = group.group_id, max(len(group.members), 1 if former else 0)
+        client_ids = {*former, *(member.client_id for member in group.members.values())}
         checksums, is_for_all = [*map(_checksum, islice(group.members, MAX_MEMBER_IDS))], False
         if self.stands(group_id, now_ms):
             earlier = self._fences[group_id]

@@ -137,7 +137,7 @@ async def _reset_live(
     group_id: str, response: OffsetCommitResponse, accepted: list[Accepted], context: Context
 ) -> OffsetCommitResponse:
     """Reset a group whose members run. Nothing changes unless all offsets are valid."""
-    shards = context.node.groups().shards
+    shards, history = context.node.groups().shards, context.node.groups().history
 
     def check_parts() -> None:
         for topic in response.topics:
@@ -154,8 +154,8 @@ async def _reset_live(
         check_parts()
         await check_live_reset(shards, context.slicer, group_id)
         if accepted:
-            await reset_live(shards, group_id, store_offsets)
-            history, shard = context.node.groups().history, shards.find(group_id)
+            await reset_live(shards, group_id, history.client_ids(group_id), store_offsets)
+            shard = shards.find(group_id)
             group = None if shard is None else shard.groups.get(group_id)
             history.explain(group_id, "", f"by {who(context)}", Cause.RESET)
             history.record(Change(group_id, Cause.RESET, None, 0 if group is None else len(group.members)))

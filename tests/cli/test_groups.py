@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import subprocess
@@ -10,6 +11,7 @@ import time
 import pytest
 from support.broker_process import installed_command
 from support.raw_client import RawClient
+from support.waiting import PATIENCE_S, eventually
 
 from walrusmq.blocking import Consumer, Producer, ShareConsumer
 from walrusmq.broker.handlers import api_versions, offset_commit
@@ -198,6 +200,24 @@ def test_one_partition_is_moved_by_a_number_of_offsets(broker: Broker, capsys: p
     said(capsys, "produce", "other-parts", "a")
     moved("-t", "other-parts", "--to", "0")
     assert "with --topic" in said(capsys, *reset, "-p", "0", "--by", "1", code=1)
+
+
+def test_a_move_by_one_skips_the_next_record_also_behind_a_marker(broker: Broker, capsys) -> None:
+    broker.create_topic("marked")
+    with Producer(broker.bootstrap_servers, transactional_id="marking") as producer:
+        for value in ("good", "bad", "aborted", "last"):  # at the offsets 0, 2, 4 and 6
+            with contextlib.suppress(KeyError), producer.transaction():
+                producer.send("marked", value)
+                if value == "aborted":
+                    raise KeyError
+    eventually(lambda: len(broker.records("marked")) == 3, PATIENCE_S)
+    reset = ["groups", "reset", "marking", "--json", "-t", "marked"]
+    said(capsys, *reset, "--to", "1")
+    assert json.loads(said(capsys, *reset, "--by", "1"))["partitions"][0]["after"] == 3
+    assert main([*reset, "--by", "1"]) == 0
+    out, err = capsys.readouterr()
+    assert json.loads(out)["partitions"][0]["after"] == 5  # the group may be one that reads aborted records
+    assert "--to 7" in err
 
 
 def test_a_live_reset_says_that_another_broker_cannot_do_it(

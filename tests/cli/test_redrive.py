@@ -10,7 +10,7 @@ from support.waiting import PATIENCE_S, eventually
 
 from walrusmq.blocking import Admin, Producer, ShareConsumer
 from walrusmq.cli import main, redrive
-from walrusmq.client import Consumer
+from walrusmq.client import Acl, Consumer
 from walrusmq.testing import Broker
 
 
@@ -104,9 +104,9 @@ def test_an_interrupted_run_resumes_and_no_run_passes_its_first_end(broker, run,
 
     async def fail_once(*arguments):
         commits.append(arguments)
-        if len(commits) == 2:
-            raise KeyboardInterrupt
         if len(commits) == 3:
+            raise KeyboardInterrupt
+        if len(commits) == 5:
             write_letters(broker, "busy", "failed again")
         await commit(*arguments)
 
@@ -123,11 +123,12 @@ def test_an_interrupted_run_resumes_and_no_run_passes_its_first_end(broker, run,
         ({"topic": "nowhere"}, "x", "its topic nowhere doesn't exist"),
         ({"topic": "no name\x1b"}, "x", "doesn't exist"),
         ({"topic": ""}, "x", "doesn't exist"),
+        ({"topic": "__consumer_offsets"}, "x", "is internal"),
         ({"partition": "-1"}, "x", "dead-letter-partition isn't a number"),
         (None, "x", "it isn't a dead letter"),
         ({}, "".join(map(str, range(2000))), "MESSAGE_TOO_LARGE"),
     ],
-    ids=["deleted", "invalid", "empty", "partition", "plain", "large"],
+    ids=["deleted", "invalid", "empty", "internal", "partition", "plain", "large"],
 )
 def test_a_letter_that_cannot_be_sent_is_passed_only_with_skip(broker, run, request, origin, value, why):
     topic = f"bad-{request.node.callspec.id}"
@@ -145,3 +146,57 @@ def test_a_letter_that_cannot_be_sent_is_passed_only_with_skip(broker, run, requ
     write_letters(broker, topic, "b")
     assert run(topic, "--skip").out == f"sent 1 letter to {topic}, passing over 1\n"
     assert values(broker, topic) == [b"a", b"b"]
+
+
+def test_a_refused_letter_is_tried_alone_so_that_the_later_ones_are_not_sent_at_each_run(broker, run):
+    broker.create_topic("small", max_message_bytes=1000)
+    write_letters(broker, "small", "a", "".join(map(str, range(2000))), "b")
+    run("small", code=1)
+    sent = values(broker, "small")
+    run("small", code=1)
+    assert values(broker, "small") == sent
+
+
+def test_a_cursor_beyond_an_open_transaction_does_not_start_over(broker, run):
+    broker.create_topic("open")
+    write_letters(broker, "open", "a")
+    run("open")
+    with Producer(broker.bootstrap_servers, transactional_id="letters") as producer, producer.transaction():
+        producer.send("dlq.open", "unfinished")
+        with Admin(broker.bootstrap_servers) as admin:
+            admin.reset_group(redrive.CURSOR, admin.find_offsets("dlq.open"))
+        assert run("open").out == "sent no letters\n"
+
+
+def test_a_record_behind_an_open_transaction_is_not_passed_over_as_gone(broker, run):
+    broker.create_topic("held")
+    with Producer(broker.bootstrap_servers, transactional_id="holder") as producer, producer.transaction():
+        producer.send("held", "job")
+        origin = {"topic": "held", "partition": "0", "offset": "0"}
+        with Producer(broker.bootstrap_servers) as plain:
+            plain.send("dlq.held", None, headers={f"__dlq.errors.{name}": text for name, text in origin.items()})
+        assert "open transaction" in run("held", "--skip", code=1).err
+    eventually(lambda: values(broker, "held") == [b"job"], PATIENCE_S)
+    assert run("held").out == "sent 1 letter to held\n"
+
+
+def test_missing_rights_stop_a_run_without_passing_or_repeating_a_letter(capsys):
+    def run(code):
+        assert main(["redrive", "dlq.t", "--skip", "-b", broker.bootstrap_servers]) == code
+        return capsys.readouterr().err
+
+    with Broker(authorizer="standard", allow_everyone_if_no_acl_found=True) as broker:
+        broker.create_topic("t"), broker.create_topic("other")
+        write_letters(broker, "t", "a", "b")
+        write_letters(broker, "t", "c", topic="other")
+        with Admin(broker.bootstrap_servers) as admin:
+            admin.create_acls([Acl.allow("ANONYMOUS", "describe", group=redrive.CURSOR)])
+            assert "GROUP_AUTHORIZATION_FAILED" in run(1)
+            assert values(broker, "t") == []
+            admin.create_acls([Acl.allow("ANONYMOUS", "read", group=redrive.CURSOR)])
+            for user in ("somebody", "ANONYMOUS"):  # first it may not even describe the topic
+                admin.create_acls([Acl.allow(user, "read", topic="other")])
+                assert "offset 2 of dlq.t-0 can't be sent back" in run(1)
+            admin.create_acls([Acl.allow("ANONYMOUS", "write", topic="other")])
+        run(0)
+        assert (values(broker, "t"), values(broker, "other")) == ([b"a", b"b"], [b"c"])

@@ -22,6 +22,10 @@ class Undeliverable(Exception):
     """A letter can't be sent back. The message says why."""
 
 
+class NotNow(Undeliverable):
+    """Nothing is wrong with the letter, so it is never passed over."""
+
+
 class Origins:
     """Turns letters into the records that they stand for. ``consumer`` is used only for reading those records."""
 
@@ -58,11 +62,14 @@ class Origins:
     async def _partition_count(self, topic: str) -> int:
         if topic not in self._partition_counts:
             try:
-                self._partition_counts[topic] = len((await self._admin.describe_topics(topic))[0].partitions)
+                (found,) = await self._admin.describe_topics(topic)
             except BrokerError as error:
                 if error.code not in NO_TOPIC:
                     raise
                 raise Undeliverable(f"its topic {topic} doesn't exist") from None
+            if found.is_internal:
+                raise Undeliverable(f"its topic {topic} is internal")
+            self._partition_counts[topic] = len(found.partitions)
         return self._partition_counts[topic]
 
     async def _find(self, where: TopicPartition, offset: int) -> Record | None:
@@ -73,8 +80,11 @@ class Origins:
     async def _read_from(self, where: TopicPartition, offset: int) -> list[Record]:
         consumer = self._consumer
         first = await self._admin.find_offsets(where.topic, "earliest", partitions=[where.partition])
-        if not first[where] <= offset < (await consumer.end_offsets([where]))[where]:
+        end = await self._admin.find_offsets(where.topic, partitions=[where.partition])
+        if not first[where] <= offset < end[where]:
             return []
+        if offset >= (await consumer.end_offsets([where]))[where]:
+            raise NotNow(f"an open transaction hides offset {offset} of {where}")
         await consumer.assign([where])
         consumer.seek(where, offset)
         while (position := consumer.position(where)) is None or position == offset:

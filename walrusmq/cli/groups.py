@@ -302,7 +302,10 @@ async def _shifted(
 ) -> dict[TopicPartition, int]:
     """Shift the committed offsets, within each partition's offsets. A partition that has none is left out."""
     first, end = await _places(admin, topics, "earliest"), await _places(admin, topics, "latest")
-    wanted = {where: old + by for where in end if (old := before.get(where)) is not None}
+    starts = {where: old for where in end if (old := before.get(where)) is not None}
+    if by > 0:
+        starts |= await _next_records(admin, {where: (old, end[where]) for where, old in starts.items()}, by)
+    wanted = {where: start + by for where, start in starts.items()}
     if unread := ", ".join(str(where) for where in sorted(end.keys() - wanted.keys())):
         if not wanted or any(topics.values()):
             raise Failed(f"the group has no offset in {unread} to move from: use --to")
@@ -311,6 +314,21 @@ async def _shifted(
     if outside := [str(where) for where in sorted(nearest) if nearest[where] != wanted[where]]:
         tell(f"A move by {by} is out of range in {', '.join(outside)}: the nearest offset is used.", err=True)
     return nearest
+
+
+async def _next_records(
+    admin: Admin, spans: Mapping[TopicPartition, tuple[int, int]], by: int
+) -> dict[TopicPartition, int]:
+    """Where a move forward counts from: a committed offset may be that of a marker, or lie in a gap.
+
+    Aborted records count, because some groups read them.
+    """
+    stored = await admin._find_next(spans, "read_uncommitted")
+    for where, offset in sorted((await admin._find_next(spans, "read_committed")).items()):
+        if where in stored and stored[where] + by <= offset:
+            advice = f"If the group reads only committed records, its next is at {offset}: --to {offset + 1} skips it"
+            tell(f"Offset {stored[where]} of {where} is an aborted record. {advice}.", err=True)
+    return stored
 
 
 async def _near(admin: Admin, topics: Chosen, number: int) -> dict[TopicPartition, int]:

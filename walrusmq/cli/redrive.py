@@ -12,7 +12,7 @@ from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, count, json_option, report, show_result, tell
 from walrusmq.cli.consume import UNREACHABLE_TIMEOUT_MS
-from walrusmq.cli.dead_letters import WAIT_MS, Origins, Undeliverable
+from walrusmq.cli.dead_letters import WAIT_MS, NotNow, Origins, Undeliverable
 from walrusmq.cli.topics import existing
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition
 from walrusmq.client.cluster import Cluster
@@ -68,11 +68,12 @@ async def redrive(topic: str, dry_run: bool, most: int | None, skip: bool, as_js
             await cursor.start()
             sending = await stack.enter_async_context(Producer(bootstrap)), cursor
         run = Redrive(letters, Origins(admin, records), sending, most, skips=skip)
+        done = await admin.group_offsets(CURSOR)  # first, since another run may move it past our ends
         ends = await admin.find_offsets(topic, isolation_level="read_committed")
-        firsts, done = await admin.find_offsets(topic, "earliest"), await admin.group_offsets(CURSOR)
+        firsts, lasts = await admin.find_offsets(topic, "earliest"), await admin.find_offsets(topic)
         for where, end in sorted(ends.items()):
             start = done.get(where, 0)
-            await run.send_partition(where, start if firsts[where] <= start <= end else firsts[where], end)
+            await run.send_partition(where, start if firsts[where] <= start <= lasts[where] else firsts[where], end)
     result = {
         "topic": topic,
         "dry_run": dry_run,
@@ -102,16 +103,23 @@ class Redrive:
         self.stopped_at: dict[TopicPartition, int] = {}
 
     async def send_partition(self, where: TopicPartition, start: int, end: int) -> None:
-        """Send the letters between two offsets."""
-        if start >= end:
+        """Send the letters between two offsets.
+
+        The first goes alone. If it has stopped the last run and does so again, no later letter is sent once more.
+        """
+        if start >= end or self._left == 0:
             return
+        if self._sending is not None:
+            await _commit(self._sending[1], where, start)  # nothing is sent unless the cursor can follow
+        at_once = 1
         await self._letters.assign([where])
         self._letters.seek(where, start)
         while self._left != 0 and where not in self.stopped_at and (self._letters.position(where) or 0) < end:
-            most = min(LETTERS_PER_COMMIT, self._left or LETTERS_PER_COMMIT)
+            most = min(at_once, self._left or at_once)
             found = await self._letters.getmany(timeout_ms=WAIT_MS, max_records=most)
             if letters := [each for each in found.get(where, ()) if each.offset < end]:
                 await self._send(where, letters)
+                at_once = LETTERS_PER_COMMIT
                 self._left = None if self._left is None else self._left - len(letters)
                 if self._sending is not None:
                     await _commit(self._sending[1], where, self.stopped_at.get(where, letters[-1].offset + 1))
@@ -122,9 +130,9 @@ class Redrive:
             try:
                 record = await self._origins.record_of(letter)
                 under_way.append((letter, record.topic, await self._enqueue(record)))
-            except Undeliverable as error:
+            except (Undeliverable, BrokerError) as error:
                 self._give_up(where, letter, error)
-                if not self._skips:
+                if where in self.stopped_at:
                     break
         for letter, topic, delivery in under_way:
             try:
@@ -132,8 +140,6 @@ class Redrive:
                     await delivery
                 self.sent[topic] += 1
             except BrokerError as error:
-                if error.code not in REFUSED_FOR_GOOD:
-                    raise
                 self._give_up(where, letter, error)
 
     async def _enqueue(self, record: Record) -> Delivery | None:
@@ -147,20 +153,17 @@ class Redrive:
         if self._sending is None:
             return None
         partition = record.partition if record.partition >= 0 else None
-        try:
-            return await self._sending[0].enqueue(
-                record.topic, record.value, record.key, partition, None, record.headers
-            )
-        except BrokerError as error:
-            if error.code not in REFUSED_FOR_GOOD:
-                raise
-            raise Undeliverable(str(error)) from None
+        return await self._sending[0].enqueue(record.topic, record.value, record.key, partition, None, record.headers)
 
-    def _give_up(self, where: TopicPartition, letter: Record, why: Exception) -> None:
+    def _give_up(self, where: TopicPartition, letter: Record, why: Undeliverable | BrokerError) -> None:
+        """Stop the partition at a letter, or pass over it if the letter itself is at fault."""
         problem = f"offset {letter.offset} of {where} can't be sent back: {why}"
-        if not self._skips:
-            self.stopped_at[where] = min(letter.offset, self.stopped_at.get(where, letter.offset))
-            report(Failed(f"{problem}. The partition's later letters wait, unless you add --skip"))
+        is_for_good = why.code in REFUSED_FOR_GOOD if isinstance(why, BrokerError) else not isinstance(why, NotNow)
+        if letter.offset > self.stopped_at.get(where, letter.offset):
+            return
+        if not (self._skips and is_for_good):
+            self.stopped_at[where] = letter.offset
+            report(Failed(f"{problem}. The next run begins there" + ", and --skip passes over it" * is_for_good))
             return
         self.skipped += 1
         if self.skipped <= MAX_REPORTS:

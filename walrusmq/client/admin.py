@@ -9,7 +9,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Literal
 
-from walrusmq.client import access, admin_clients, admin_shares, admin_transactions, users
+from walrusmq.client import access, admin_clients, admin_shares, admin_transactions, counting, users
 from walrusmq.client.cluster import Cluster, bounded
 from walrusmq.client.committed import commit, fetch_committed, reset_live
 from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
@@ -325,6 +325,12 @@ class Admin(AsyncioOnly):
     async def _find_gaps(self, topics: Iterable[str]) -> dict[TopicPartition, Gaps]:
         """For our own commands and the test kit: the offsets of each partition that lie in no segment."""
         return await find_gaps(self._cluster, topics)
+
+    @bounded
+    async def _find_next(self, spans: counting.Spans, isolation_level: IsolationLevel) -> dict[TopicPartition, int]:
+        """For our own commands: the offset of each span's first record, if it has one that can be read."""
+        firsts = await counting.find_firsts(self._cluster, spans, isolation_of(isolation_level))
+        return {where: offset for where, (offset, _) in firsts.items()}
 
     @bounded
     async def list_groups(self) -> dict[str, str]:

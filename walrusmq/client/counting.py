@@ -75,7 +75,13 @@ async def find_last(cluster: Cluster, spans: Spans, count: int, isolation: int) 
 
 async def find_times(cluster: Cluster, spans: Spans, isolation: int) -> dict[TopicPartition, int]:
     """The timestamp of each span's first record, as far as that can be read in time."""
-    times = {}
+    firsts = await find_firsts(cluster, spans, isolation)
+    return {where: timestamp for where, (_, timestamp) in firsts.items() if timestamp >= 0}
+
+
+async def find_firsts(cluster: Cluster, spans: Spans, isolation: int) -> dict[TopicPartition, tuple[int, int]]:
+    """The offset and timestamp of each span's first record, as far as that can be read in time."""
+    firsts = {}
 
     async def scan(where: TopicPartition) -> None:
         (start, end), max_bytes = spans[where], 1  # the first batch comes whole, and is usually enough
@@ -83,15 +89,15 @@ async def find_times(cluster: Cluster, spans: Spans, isolation: int) -> dict[Top
             position = await fetch_once(cluster, where, start, isolation, max_bytes)
             position.unpack()
             for record in position.hand_out(1):
-                if record.offset < end and record.timestamp >= 0:
-                    times[where] = record.timestamp
+                if record.offset < end:
+                    firsts[where] = record.offset, record.timestamp
                 return
             if position.fetched is None or not start < position.fetched < end:
                 return
             start, max_bytes = position.fetched, FETCH_BYTES
 
     await _scan_all([where for where, (start, end) in spans.items() if start < end], scan)
-    return times
+    return firsts
 
 
 async def _gaps(cluster: Cluster, spans: Spans) -> dict[TopicPartition, Gaps]:

@@ -105,6 +105,19 @@ async def test_a_fence_stops_only_the_removed_members_and_only_until_they_are_ba
         assert await commit(wire, "g", 5, is_reset=end == "an operator") == 0
 
 
+async def test_a_member_that_had_dropped_out_before_the_reset_cannot_undo_it(tmp_path) -> None:
+    """After a missed poll, aiokafka leaves. When its handler returns, it commits as if from outside the group."""
+    async with started(tmp_path) as (_, wire):
+        leaving = MemberIdentity(member_id=(await static_member(wire, "g")).member_id)
+        await wire.ask(LeaveGroupRequest(group_id="g", members=[leaving]), 5)
+        assert await reset(wire, 2) == (0, "")
+        assert await commit(wire, "g", 9) == UNKNOWN
+    async with started(tmp_path) as (_, wire):
+        assert (await commit(wire, "g", 9), await committed(wire, "g")) == (UNKNOWN, (2, ""))
+        wire.client_id = "tool"
+        assert await commit(wire, "g", 5) == 0
+
+
 async def test_a_member_that_comes_back_with_the_same_id_cannot_use_its_old_epoch(tmp_path) -> None:
     async with started(tmp_path) as (_, wire):
         old = await join_consumer(wire, "m")
