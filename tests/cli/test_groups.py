@@ -15,6 +15,7 @@ from support.waiting import PATIENCE_S, eventually
 
 from walrusmq.blocking import Consumer, Producer, ShareConsumer
 from walrusmq.broker.handlers import api_versions, offset_commit
+from walrusmq.broker.monitoring.clients import CLOSED_ONE_RECORD_CONNECTIONS
 from walrusmq.cli import main
 from walrusmq.client import TopicPartition
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
@@ -289,6 +290,23 @@ def test_clients_are_listed_and_what_they_send_stays_text(broker: Broker, capsys
     assert found["writes"] == [{"topic": "watched", "acks": -1, "idempotent": True, "transactional": False}]
     assert said(capsys, "clients", "--group", "nobody") == "No such client is connected.\n"
     assert "1 to 1000 characters" in said(capsys, "clients", "--topic", "", code=2)
+    assert "there is no topic wached" in said(capsys, "clients", "--topic", "wached", code=1)
+
+
+def test_clients_names_a_writer_whose_connections_have_closed_after_one_record_each(broker: Broker, capsys) -> None:
+    for _ in range(CLOSED_ONE_RECORD_CONNECTIONS):
+        with Producer(broker.bootstrap_servers, client_id="brief") as producer:
+            producer.send("visited", b"")
+    eventually(lambda: "client brief of" in said(capsys, "clients", "--topic", "visited"), PATIENCE_S)
+    broker.create_topic("unvisited")
+    assert "brief" not in said(capsys, "clients", "--topic", "unvisited")
+
+
+def test_no_topic_is_deleted_if_one_of_those_named_is_protected(broker: Broker, capsys) -> None:
+    said(capsys, "topics", "create", "loose")
+    said(capsys, "topics", "create", "kept", "--config", "walrus.deletion.protection=true")
+    assert "kept is protected" in said(capsys, "topics", "delete", "loose", "kept", "--yes", code=1)
+    said(capsys, "topics", "describe", "loose")
 
 
 def test_a_running_group_is_reset_only_with_live_and_a_dry_run_leaves_it_alone(broker: Broker, capsys) -> None:

@@ -125,7 +125,7 @@ def test_an_interrupted_run_resumes_and_no_run_passes_its_first_end(broker, run,
         ({"topic": ""}, "x", "doesn't exist"),
         ({"topic": "__consumer_offsets"}, "x", "is internal"),
         ({"partition": "-1"}, "x", "dead-letter-partition isn't a number"),
-        (None, "x", "it isn't a dead letter"),
+        (None, "x", "no header says where it came from"),
         ({}, "".join(map(str, range(2000))), "MESSAGE_TOO_LARGE"),
     ],
     ids=["deleted", "invalid", "empty", "internal", "partition", "plain", "large"],
@@ -200,3 +200,10 @@ def test_missing_rights_stop_a_run_without_passing_or_repeating_a_letter(capsys)
             admin.create_acls([Acl.allow("ANONYMOUS", "write", topic="other")])
         run(0)
         assert (values(broker, "t"), values(broker, "other")) == ([b"a", b"b"], [b"c"])
+
+
+def test_a_topic_without_letters_gets_no_cursor(broker, run):
+    broker.send("dlq.mistaken", "an ordinary record")
+    assert "dlq.mistaken may be no dead-letter topic" in run("mistaken", code=1).err
+    with Admin(broker.bootstrap_servers) as admin:
+        assert "dlq.mistaken" not in {where.topic for where in admin.group_offsets(redrive.CURSOR)}

@@ -38,7 +38,7 @@ async def client_concerns(admin: Admin) -> list[Concern]:
     try:
         nodes = await serving_nodes(admin)
         reports = [await ask_about_clients(admin, ClientQuery(node_id=node, troubles=True)) for node in nodes]
-        concerns += [*_one_record_producers(reports), *_restless_groups(reports)]
+        concerns += [*one_record_producers(reports), *_restless_groups(reports)]
         concerns += await _stuck_groups(admin, reports)
     except ClientError as error:
         if not (isinstance(error, BrokerError) and error.code is ErrorCode.UNSUPPORTED_VERSION):
@@ -46,9 +46,12 @@ async def client_concerns(admin: Admin) -> list[Concern]:
     return concerns
 
 
-def _one_record_producers(reports: list[ClientReport]) -> Iterator[Concern]:
+def one_record_producers(reports: list[ClientReport], topic: str | None = None) -> Iterator[Concern]:
+    """The programs that make a new producer for each record, of all topics or of one."""
     found = {(each.principal, each.host, each.topic): each for it in reports for each in it.one_record_producers}
     for program, each in found.items():
+        if topic not in (None, each.topic):
+            continue
         total = sum(
             other.connections
             for report in reports
@@ -123,9 +126,17 @@ async def _stuck_group(admin: Admin, name: str, offsets: dict[TopicPartition, in
     members = (await admin.describe_group(name)).members
     owner = next((each for each in members if named[0] in each.partitions), members[0] if members else None)
     who = "" if owner is None else f". Its client is {owner.client_id} at {owner.host.removeprefix('/')}"
-    topic, index = named[0]
     return Concern(
         f"group {name} has members, but hasn't moved for a minute while its lag grows: {places}{more}{who}",
-        f"`walrusmq consume {topic} --partition {index} --offset {offsets[named[0]]} --max 1` shows the next record, "
-        "and `walrusmq groups reset` with --by 1 and --live skips it",
+        stuck_advice(offsets),
+    )
+
+
+def stuck_advice(offsets: dict[TopicPartition, int]) -> str:
+    """What to do about unmoved offsets. One bad record stops all of its consumer's partitions, so none is guessed."""
+    (topic, index), offset = next(iter(offsets.items())) if len(offsets) == 1 else (("TOPIC", "N"), "OFFSET")
+    return (
+        "it may only be slow, so read its log first. If it fails at one record, "
+        f"`walrusmq consume {topic} --partition {index} --offset {offset} --max 1` shows a partition's next, and "
+        f"`walrusmq groups reset GROUP --topic {topic} --partition {index} --by 1 --live` skips that for good"
     )

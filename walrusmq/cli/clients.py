@@ -11,11 +11,14 @@ import click
 
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
+from walrusmq.cli.client_checks import one_record_producers
 from walrusmq.cli.commands import Failed, command, json_option, report, tell
 from walrusmq.cli.explanations import explained
 from walrusmq.cli.moments import duration_text
 from walrusmq.cli.tables import show_table
+from walrusmq.cli.topics import existing
 from walrusmq.client.errors import ClientError
+from walrusmq.protocol.messages.clients import ClientQuery
 
 if TYPE_CHECKING:
     from walrusmq.client.descriptions import ClientDescription
@@ -56,7 +59,7 @@ async def clients(topic: str | None, group: str | None, of_user: str | None, as_
     A client has a connection to each node that it uses. ACKS and IDEMPOTENT are those of its first write to a topic.
     """
     from walrusmq.client.admin import Admin
-    from walrusmq.client.admin_clients import serving_nodes
+    from walrusmq.client.admin_clients import ask_about_clients, serving_nodes
 
     async def of_node(node: int) -> list[ClientDescription] | None:
         try:
@@ -68,7 +71,14 @@ async def clients(topic: str | None, group: str | None, of_user: str | None, as_
             return None
 
     async with Admin(bootstrap) as admin:
-        by_node = await asyncio.gather(*map(of_node, await serving_nodes(admin)))
+        nodes = await serving_nodes(admin)
+        by_node = await asyncio.gather(*map(of_node, nodes))
+        troubles = []
+        if topic is not None and not any(by_node):
+            await existing(admin, topic)
+        if topic is not None and group is None and of_user is None:  # such a writer's connections are too brief to see
+            answering = [node for node, listed in zip(nodes, by_node, strict=True) if listed is not None]
+            troubles = [await ask_about_clients(admin, ClientQuery(node_id=node, troubles=True)) for node in answering]
     found = [each for of_one in by_node for each in of_one or ()]
     found.sort(key=lambda each: (each.client_id, each.user, each.node, each.address))
     if as_json:
@@ -77,6 +87,8 @@ async def clients(topic: str | None, group: str | None, of_user: str | None, as_
         show_table(HEADINGS, [_row(each, topic) for each in found])
     elif None not in by_node:
         tell("No such client is connected.", err=True)
+    for concern in one_record_producers(troubles, topic):
+        tell(f"Besides, {concern.what}.", err=True)
     if forgetful := sum(each.has_more for each in found):
         tell(f"{forgetful:,} of these have used more topics or groups than a node keeps for a connection.", err=True)
     return FAILED if None in by_node else 0

@@ -40,7 +40,7 @@ class Origins:
         names = [name for name, _ in letter.headers]
         kind = next((each for each in (OF_PROCESS, OF_SHARE_GROUP) if f"{each}topic" in names), None)
         if kind is None:
-            raise Undeliverable("it isn't a dead letter: no header says where it came from")
+            raise Undeliverable(f"no header says where it came from, so {letter.topic} may be no dead-letter topic")
         topic = (letter.header(f"{kind}topic") or b"").decode(errors="replace")
         partition, offset = _number(letter, f"{kind}partition"), _number(letter, f"{kind}offset")
         if topic == letter.topic:

@@ -98,6 +98,7 @@ class Redrive:
         self._letters, self._origins, self._sending = letters, origins, sending
         self._left, self._skips = most, skips
         self._announced: set[str] = set()
+        self._can_commit = False
         self.sent: Counter[str] = Counter()
         self.skipped = 0
         self.stopped_at: dict[TopicPartition, int] = {}
@@ -109,8 +110,6 @@ class Redrive:
         """
         if start >= end or self._left == 0:
             return
-        if self._sending is not None:
-            await _commit(self._sending[1], where, start)  # nothing is sent unless the cursor can follow
         at_once = 1
         await self._letters.assign([where])
         self._letters.seek(where, start)
@@ -121,14 +120,21 @@ class Redrive:
                 await self._send(where, letters)
                 at_once = LETTERS_PER_COMMIT
                 self._left = None if self._left is None else self._left - len(letters)
-                if self._sending is not None:
-                    await _commit(self._sending[1], where, self.stopped_at.get(where, letters[-1].offset + 1))
+                if self.stopped_at.get(where) != letters[0].offset:
+                    await self._move_cursor(where, self.stopped_at.get(where, letters[-1].offset + 1))
+
+    async def _move_cursor(self, where: TopicPartition, offset: int) -> None:
+        if self._sending is not None:
+            await _commit(self._sending[1], where, offset)
+        self._can_commit = True
 
     async def _send(self, where: TopicPartition, letters: list[Record]) -> None:
         under_way: list[tuple[Record, str, Delivery | None]] = []
         for letter in letters:
             try:
                 record = await self._origins.record_of(letter)
+                if not self._can_commit:  # nothing is sent unless the cursor can follow
+                    await self._move_cursor(where, letter.offset)
                 under_way.append((letter, record.topic, await self._enqueue(record)))
             except (Undeliverable, BrokerError) as error:
                 self._give_up(where, letter, error)

@@ -19,6 +19,8 @@ from walrusmq.protocol.error_codes import ErrorCode
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin, TopicDescription
 
+PROTECTION = "walrus.deletion.protection"
+
 
 @click.group("topics", cls=Group)
 def topics() -> None:
@@ -304,6 +306,17 @@ async def alter(
             tell(what_happens_next(await find_copies(admin, found)))
 
 
+async def _is_protected(admin: Admin, name: str) -> bool:
+    """False if the user may not read the topic's settings. The broker still refuses the deletion then."""
+    try:
+        setting = (await admin.describe_configs(name)).get(PROTECTION)
+    except BrokerError as error:
+        if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise
+        return False
+    return setting is not None and (setting.value or "").strip().lower() == "true"
+
+
 @topics.command("delete")
 @click.argument("names", metavar="TOPIC...", nargs=-1, required=True)
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
@@ -317,6 +330,8 @@ async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: st
     async with Admin(bootstrap) as admin:
         for name in names:
             await existing(admin, name)
+            if len(names) > 1 and await _is_protected(admin, name):
+                raise Failed(f"{name} is protected: set its {PROTECTION} to false first. Nothing was deleted")
         if not yes:
             confirm(f"Delete {', '.join(names)} with all records?")
         for name in names:

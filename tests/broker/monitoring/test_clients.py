@@ -19,8 +19,8 @@ from walrusmq import Acl
 from walrusmq.broker.handlers import produce as produce_handler
 from walrusmq.broker.monitoring import clients
 from walrusmq.broker.server import client_activity
-from walrusmq.cli.client_checks import client_concerns
-from walrusmq.client import Admin, BrokerError, Consumer, Producer, ShareConsumer
+from walrusmq.cli.client_checks import client_concerns, stuck_advice
+from walrusmq.client import Admin, BrokerError, Consumer, Producer, ShareConsumer, TopicPartition
 from walrusmq.client.admin import Writing
 from walrusmq.protocol.records.batch import Record, encode_batch
 
@@ -166,3 +166,10 @@ async def test_doctor_names_a_group_only_if_its_members_do_not_move_while_its_la
         concerns = await client_concerns(admin)
     what = "group g has members, but hasn't moved for a minute while its lag grows: t-0 at offset 0"
     assert [each.what for each in concerns] == [f"{what}. Its client is test at 127.0.0.1"] * (case == "stuck")
+    assert all("only be slow" in each.advice and "--partition 0 --by 1" in each.advice for each in concerns)
+
+
+def test_doctor_does_not_guess_which_of_several_partitions_has_a_bad_record() -> None:
+    advice = stuck_advice({TopicPartition("t", 0): 10, TopicPartition("t", 1): 4})
+    assert "--partition N --by 1" in advice
+    assert "--partition 0" not in advice
