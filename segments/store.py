@@ -156,8 +156,8 @@ class SegmentStore:
         await resources.stop()
 
     async def _leave_marker(self) -> None:
-        kept = {key: point for key, point in self.opener.clean_points.items() if self.folders.has(key)}
-        stop, unopened = CleanStop(self.resources.clock.now_ms(), kept), self.opener.unscanned & self.folders.names
+        stop = CleanStop(self.resources.clock.now_ms(), self.opener.unopened_points())
+        unopened = self.opener.unscanned & self.folders.names
         for key, partition in self._partitions.items():
             stop.add(key, partition.log, partition.producers, partition.unloaded)
         for key, follower in self.followed:

@@ -112,7 +112,7 @@ class StoppedMember:
 
     def confirm_move(self) -> bool:
         """Record that the folder is the node's latest. Returns whether it keeps its offsets. Raises OSError."""
-        return self._folder.stamps.mark_as_moved()
+        return self._folder.stamps.mark_as_moved(has_other_voters=bool(self.members.voters - {self.node_id}))
 
     def without(self, lost: Collection[int]) -> Loss:
         """Work out the effect of dropping these nodes. Raises NotRecoverable if that is impossible or unnecessary."""

@@ -13,12 +13,13 @@ from __future__ import annotations
 import logging
 import os
 import uuid
+from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import Loss, LostSegment
 from walrusmq.consensus.reserve import Reserve
 from walrusmq.protocol.primitives import ZERO_UUID
-from walrusmq.runtime.whole_files import read_whole, write_durably
+from walrusmq.runtime.whole_files import read_whole, remove_durably, write_durably
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, RUN_FILE, TOPICS_FOLDER
 from walrusmq.segments.restarts.verdict import Action, Evidence, FolderVerdict
 
@@ -73,7 +74,7 @@ class NodeRun:
             write_durably(self._files, self._path, self.previous_id.hex().encode() + marks + self.id.hex().encode())
         except OSError:  # on a full disk, say. Without the pending id, a crash at worst makes a false report of a loss
             if self.loss and not self._is_marked:
-                self._remove()
+                remove_durably(self._files, self._path)
 
     def adopt(self, verdict: FolderVerdict) -> None:
         """Take over what a verdict says about the registration and the vote."""
@@ -89,7 +90,7 @@ class NodeRun:
             self.loss = Loss.ANY
         else:
             self.lost_segments.append(only)
-        self._background.start(f"removing {self._path}", self._remove)
+        self._background.start(f"removing {self._path}", partial(remove_durably, self._files, self._path))
 
     async def store(self) -> None:
         """Store the id after it has been registered. Do nothing while a loss still has to be reported."""
@@ -100,11 +101,6 @@ class NodeRun:
             await self._background.run(lambda: write_durably(self._files, self._path, content))
         except OSError as error:
             logger.warning("%s can't be written, so the next start will report lost records: %s", self._path, error)
-
-    def _remove(self) -> None:
-        if self._files.exists(self._path):
-            self._files.unlink(self._path)
-            self._files.sync_folder(os.path.dirname(self._path))
 
 
 def _parse_id(text: bytes) -> bytes | None:

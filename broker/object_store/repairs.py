@@ -22,6 +22,7 @@ from walrusmq.broker.object_store.objects import DamagedObject
 from walrusmq.broker.object_store.old_folders import original_of
 from walrusmq.broker.object_store.scans import pages_of, partition_at, partitions_of, segment_at
 from walrusmq.broker.repair.holder_changes import refusals
+from walrusmq.broker.repair.mending import write_generation
 from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.runtime.tasks import SharedWork
@@ -185,9 +186,8 @@ class Repairs:
         changes, name, folder = self._changes, name_of(current), self._transfers.folder_of(current)
         old, confirmed, kept_bytes = current.segment, changes.own_confirmation(), 0
         if await self._download_rest(current):
-            current, generation = await changes.begin_generation(current)
-            work = partial(salvage, self._files, folder, current.segment, old.generation, generation)
-            new, _ = await self._transfers.run(name, work)
+            write = partial(salvage, self._files, folder, old, old.generation)
+            current, (new, _) = await write_generation(changes, current, write)
             await self._transfers.run(name, partial(folder.set_aside_damaged, old.id, old.generation))
             if kept_bytes := new.size_bytes:
                 await changes.record(current, confirmed, confirmed, new)

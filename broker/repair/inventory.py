@@ -324,7 +324,8 @@ class Inventory:
             self._add(name, others)
             return False
         if size < segment.size_bytes or findings.damage:
-            spare = min((generation for generation, other in others.items() if other), default=None)
+            # A log that is shorter than this one may be what a crash has left of a salvage or a compaction.
+            spare = min((generation for generation, other in others.items() if other >= max(size, 1)), default=None)
             await self._mending.mend(held, has_bytes=size > 0, spare_generation=spare)
             findings.damage.clear()
             return False

@@ -14,7 +14,7 @@ import logging
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from walrusmq.broker.metadata.commands import COPIES_LEVEL
 from walrusmq.broker.metadata.holders import live_holders
@@ -24,19 +24,25 @@ from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.whole_files import opened
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log.scanner import LogPlace
 from walrusmq.segments.sealed.copied_files import first_offsets_in, is_intact
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.repair.holder_changes import Answers, HolderChanges
+    from walrusmq.runtime.files import Files
     from walrusmq.segments.sealed.gathering import StrayLog
     from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import SealedSegment
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.repair")
+
+T = TypeVar("T")
 
 GATHER_WAIT_S = 5.0
 """A node that lacks a merged segment's last pieces waits up to this long, so that one with more goes first."""
@@ -130,16 +136,21 @@ class Mending:
         await self._changes.record(current, [*current.segment.holders, *confirmed], confirmed)
 
     async def take_back(self, held: LocalSegment, generation: int) -> None:
-        """Undo a salvage with the older log that is here again, if that is intact. Raises KafkaError, OSError."""
-        name, folder = name_of(held), self._transfers.folder_of(held)
-        path, files = folder.file(name.segment_id, LOG, generation), self._store.files
-        size = await self._transfers.run(name, partial(files.size_of, path)) or 0
-        place = LogPlace.of_sealed(replace(held.segment, size_bytes=size), None)
-        is_complete = await self._transfers.run(name, partial(first_offsets_in, files, path)) == [place.first_offset]
-        if is_complete and await self._transfers.run(name, partial(is_intact, files, path, place)):
+        """Undo a salvage with the older log that is here again, if that is whole. Raises KafkaError, OSError."""
+        name, folder, files = name_of(held), self._transfers.folder_of(held), self._store.files
+        path, segment = folder.file(name.segment_id, LOG, generation), held.segment
+
+        def is_whole() -> bool:
+            place = LogPlace.of_sealed(replace(segment, size_bytes=files.size_of(path) or 0), None)
+            if first_offsets_in(files, path) != [place.first_offset] or not is_intact(files, path, place):
+                return False
+            # A backup from before the seal is intact too, but lacks the last batches.
+            return _last_offset(files, path, segment) >= _last_offset(files, folder.log_of(segment), segment)
+
+        if await self._transfers.run(name, is_whole):
             await self._salvage(held, generation)
         else:
-            await self._transfers.run(name, partial(folder.set_aside_damaged, name.segment_id, generation))
+            await self._set_aside(held, generation)
 
     async def _other_sources(self, held: LocalSegment) -> list[StrayLog]:
         """The logs here that have records of a segment from before or after a merge. Raises OSError."""
@@ -163,24 +174,15 @@ class Mending:
         """Record what these logs have of a segment as its new generation. False if they have nothing."""
         from walrusmq.segments.sealed.gathering import gather
 
-        changes, transfers = self._changes, self._transfers
-        name, folder, confirmed = name_of(held), transfers.folder_of(held), changes.own_confirmation()
-        held, generation = await changes.begin_generation(held)
-        while (name.segment_id, generation) in ((each.segment_id, each.generation) for each in sources):
-            transfers.keep(held, generation := generation + 1)  # the files may be newer than the metadata
-        old = held.segment
-        try:
-            (new,) = await transfers.run(name, partial(gather, self._store.files, folder, [(old, generation)], sources))
-        except OSError:
-            transfers.abandon(name, generation)
-            raise
+        files, folder, old = self._store.files, self._transfers.folder_of(held), held.segment
+        confirmed, taken = self._changes.own_confirmation(), [each for each in sources if each.segment_id == old.id]
+        held, (new,) = await write_generation(
+            self._changes, held, lambda generation: gather(files, folder, [(old, generation)], sources), taken
+        )
         is_whole = any(each.includes(old) and each.generation != old.generation for each in sources)
         if not (new.size_bytes or is_whole):
             return False
-        await self._record(held, new, confirmed, folder.log_of(old))
-        if not is_whole:
-            with suppress(FileNotFoundError):
-                await transfers.run(name, partial(folder.set_aside_damaged, old.id, old.generation))
+        await self._record(held, new, confirmed, old.generation, is_damaged=not is_whole)
         self.log(
             logging.WARNING if is_whole else logging.ERROR,
             "no live node has %s (%s), so offsets %d to %d were gathered from the logs before or after its merge%s",
@@ -227,46 +229,76 @@ class Mending:
         if (partition := self._store.get(held.topic_id, held.index)) is not None:
             partition.notify()
 
-    async def _record(self, held: LocalSegment, new: SealedSegment, confirmed: Answers, path: str) -> None:
-        """Record what is left of a segment. The old log at ``path`` stays, so that the caller can set it aside."""
-        name, salvaged_logs = name_of(held), self._store.resources.salvaged_logs
-        salvaged_logs.add(path)
+    async def _record(
+        self, held: LocalSegment, new: SealedSegment, confirmed: Answers, found: int, *, is_damaged: bool
+    ) -> None:
+        """Record what is left of a segment. Then set the log of generation ``found`` aside, if that is damaged."""
+        path = self._transfers.folder_of(held).file(new.id, LOG, found)
+        self._store.resources.salvaged_logs.add(path)
         try:
             await self._changes.record(held, confirmed if new.size_bytes else [], confirmed, new)
         finally:
-            salvaged_logs.discard(path)
-        self._given_up.pop(name, None)
+            self._store.resources.salvaged_logs.discard(path)
+        self._given_up.pop(name_of(held), None)
+        if is_damaged:
+            await self._set_aside(held, found)
+
+    async def _set_aside(self, held: LocalSegment, generation: int) -> None:
+        work = partial(self._transfers.folder_of(held).set_aside_damaged, held.segment.id, generation)
+        with suppress(FileNotFoundError):  # it may have been missing, or retention may have removed it
+            await self._transfers.run(name_of(held), work)
 
     async def _salvage(self, held: LocalSegment, found: int) -> bool:
         """Record the intact batches of generation ``found`` as a new generation. False if there are none."""
         from walrusmq.segments.sealed.compacted_files import describe_loss, salvage
 
-        changes, transfers, files = self._changes, self._transfers, self._store.files
-        name, folder, confirmed = name_of(held), transfers.folder_of(held), changes.own_confirmation()
-        held, generation = await changes.begin_generation(held)
-        old, set_aside = held.segment, partial(folder.set_aside_damaged, name.segment_id, found)
-        try:
-            new, unreadable_bytes = await transfers.run(name, partial(salvage, files, folder, old, found, generation))
-            missing = await transfers.run(name, partial(describe_loss, files, folder, old, found))
-        except OSError:
-            # Free the generation number, which no other node has seen. Otherwise the next attempt would need a metadata
-            # command to get a new number, and that command would trigger yet another attempt, without any pause.
-            transfers.abandon(name, generation)
-            raise
+        files, folder, old = self._store.files, self._transfers.folder_of(held), held.segment
+        path, confirmed = folder.file(old.id, LOG, found), self._changes.own_confirmation()
+
+        def write(generation: int) -> tuple[SealedSegment, int, str]:
+            return *salvage(files, folder, old, found, generation), describe_loss(files, folder, old, found)
+
+        held, (new, unreadable_bytes, missing) = await write_generation(self._changes, held, write)
         if not new.size_bytes:
-            if find_sealed(self._image, name) == held:
-                await transfers.run(name, set_aside)
+            if find_sealed(self._image, name_of(held)) == held:
+                await self._set_aside(held, found)
             return False
-        await self._record(held, new, confirmed, path := folder.file(old.id, LOG, found))
+        await self._record(held, new, confirmed, found, is_damaged=unreadable_bytes > 0)
         if not unreadable_bytes and new.size_bytes >= old.size_bytes:
             logger.warning("%s (%s) is intact, and consumers get its records again", path, held.topic)
             return True
-        if unreadable_bytes:
-            with suppress(FileNotFoundError):  # retention may have removed it
-                await transfers.run(name, set_aside)
         logger.error(
             "%s is damaged, and no live node has a better copy. Consumers of %s-%d skip %s. If a backup has this file "
             "with all %d bytes, stop the node and put it back, unless the topic is compacted or replicated",
             path, held.topic, held.index, missing, old.size_bytes,
         )  # fmt: skip
         return True
+
+
+async def write_generation(
+    changes: HolderChanges, held: LocalSegment, write: Callable[[int], T], taken: Sequence[StrayLog] = ()
+) -> tuple[LocalSegment, T]:
+    """Call ``write`` on the segment's thread, with a new generation's number. Raises KafkaError, OSError.
+
+    Returns the updated segment and the result. ``taken`` are logs of the segment that may be newer than the metadata.
+    """
+    held, generation = await changes.begin_generation(held)
+    while any(each.generation == generation for each in taken):
+        changes.transfers.keep(held, generation := generation + 1)
+    try:
+        return held, await changes.transfers.run(name_of(held), partial(write, generation))
+    except OSError:
+        # Free the generation number, which no other node has seen. Otherwise the next attempt would need a metadata
+        # command to get a new number, and that command would trigger yet another attempt, without any pause.
+        changes.transfers.abandon(name_of(held), generation)
+        raise
+
+
+def _last_offset(files: Files, path: str, segment: SealedSegment) -> int:
+    """The last offset in the intact batches of any of a segment's logs, or -1. Raises OSError."""
+    from walrusmq.segments.sealed.compacted_files import intact_batches, read_readable
+
+    with opened(files, path) as fd:
+        place = LogPlace.of_sealed(replace(segment, size_bytes=files.size(fd)), None)
+        batches = intact_batches(partial(read_readable, files, fd), place)
+        return max((each.header.last_offset for each in batches), default=-1)

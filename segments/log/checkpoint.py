@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from struct import Struct
 
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, write_whole
+from walrusmq.runtime.whole_files import read_whole, remove_durably, write_whole
 from walrusmq.segments.log.partition_folder import CHECKPOINT, TOPIC_ID_BYTES, PartitionFolder
 from walrusmq.segments.log.small_files import read_derived, unwrap, wrap
 from walrusmq.segments.segment import OpenSegment
@@ -95,10 +95,7 @@ Points = dict[tuple[bytes, int], RecoveryPoint]
 
 def remove_marker(files: Files, folder: str) -> None:
     """Remove the marker of the last shutdown, if that was clean. Raises OSError."""
-    path = f"{folder}/{MARKER_FILE}"
-    if files.exists(path):
-        files.unlink(path)
-        files.sync_folder(folder)
+    remove_durably(files, f"{folder}/{MARKER_FILE}")
 
 
 def read_marker(files: Files, folder: str) -> Points:

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Collection, Mapping
 
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import opened, read_whole, write_durably, write_exactly, write_whole
+from walrusmq.runtime.whole_files import opened, read_whole, remove_durably, write_durably, write_exactly, write_whole
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -106,9 +106,7 @@ class ExpectedFiles:
 
     def _remove(self) -> None:
         self._end = 0
-        if self._files.exists(self._path):
-            self._files.unlink(self._path)
-            self._files.sync_folder(os.path.dirname(self._path))
+        remove_durably(self._files, self._path)
 
     def _warn_once(self, error: OSError) -> None:
         if not self._has_failed:

@@ -92,17 +92,21 @@ class FolderStamps:
         except OSError as error:
             logger.warning("%s couldn't be stamped, so the next start may take it for a copy: %s", self._folder, error)
 
-    def mark_as_moved(self) -> bool:
+    def mark_as_moved(self, *, has_other_voters: bool) -> bool:
         """Make the metadata count as the original, and after a clean shutdown the topics too. Raises OSError.
 
-        Returns whether the next start keeps the offsets.
+        Returns whether the next start keeps the offsets. Metadata that was marked as outdated is accepted only so that
+        the node can vote. A sole voter doesn't need that, and its mark may stand for the offsets of lost nodes.
         """
-        files = self._files
-        if judge(self.gather(had_lock=True)).demands(Action.ALLOW_MOVE):
+        files, found = self._files, self.gather(had_lock=True)
+        if judge(found).demands(Action.ALLOW_MOVE):
             record_use(files, self._folder, (_last_use(files, self._folder) or [""])[0])
+            files.sync_folder(self._folder)
             stamp(files, self._topics)
-        stamp(files, self._metadata)
-        return not judge(self.gather(had_lock=True)).demands(Action.SKIP_OFFSETS)
+        if has_other_voters or found.metadata is not Stamp.VOID:
+            stamp(files, self._metadata)
+        verdict = judge(self.gather(had_lock=True))
+        return not (verdict.demands(Action.SKIP_OFFSETS) or verdict.demands(Action.AWAIT_TOPICS))
 
     def mark_as_restored(self) -> None:
         """Make the next start treat the metadata as an older copy. Raises OSError."""

@@ -13,10 +13,12 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from functools import partial
 
-from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
-from walrusmq.protocol.records.legacy import CURRENT_MAGIC, MIN_BATCH_LENGTH
+from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
+from walrusmq.protocol.records.legacy import MIN_BATCH_LENGTH
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import opened
 from walrusmq.segments.leader.sealing import finish, max_timestamp_offset
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.offset_floors import raise_floor, read_floor
@@ -24,6 +26,7 @@ from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CHECKPOINT, LOG, PartitionFolder
 from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log.recovery import LogRecovery
+from walrusmq.segments.log.scanner import header_at
 from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, OpenTransaction, SealedSegment, place_of
 
 logger = logging.getLogger("walrusmq.segments")
@@ -193,15 +196,9 @@ class FoundSegments:
                 self._folder.set_aside_unknown(segment_id, generations[0])
 
     def _first_batch(self, segment_id: int, generation: int) -> BatchHeader | None:
-        fd = self._files.open(self._folder.file(segment_id, LOG, generation))
-        try:
-            data = self._files.pread(fd, HEADER_BYTES, 0)
-        finally:
-            self._files.close(fd)
-        if len(data) < HEADER_BYTES:
-            return None
-        header = parse_header(data)
-        return header if header.magic == CURRENT_MAGIC and header.batch_length >= MIN_BATCH_LENGTH else None
+        with opened(self._files, self._folder.file(segment_id, LOG, generation)) as fd:
+            header = header_at(partial(self._files.pread, fd), 0, HEADER_BYTES)
+        return header if header is not None and header.batch_length >= MIN_BATCH_LENGTH else None
 
     def _scan(
         self, segment: OpenSegment, generation: int, sealed: Sequence[SealedSegment]

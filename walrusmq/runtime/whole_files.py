@@ -114,6 +114,13 @@ def remove_if_present(files: Files, path: str) -> None:
         files.unlink(path)
 
 
+def remove_durably(files: Files, path: str) -> None:
+    """Remove a file if it is there, so that no power loss brings it back. Raises OSError."""
+    if files.exists(path):
+        files.unlink(path)
+        files.sync_folder(os.path.dirname(path))
+
+
 def remove_unfinished(files: Files, folder: str) -> None:
     """Remove unfinished files that a crash left behind."""
     for name in files.listdir(folder):

@@ -20,6 +20,8 @@ from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions.found_segments import StartupRepair
 from walrusmq.cli.recover import recover
+from walrusmq.runtime.files import OsFiles
+from walrusmq.segments.restarts.folder_use import FolderStamps
 from walrusmq.segments.restarts.verdict import Finding
 
 PAGE = Path(__file__).parents[3] / "docs" / "data-folder.md"
@@ -242,6 +244,38 @@ async def test_confirming_a_move_doesnt_hide_a_possible_loss(folder, capsys, mon
         stamp.write_bytes(b"")
     assert not confirm_move(folder.path, capsys)
     assert (await folder.run()).base_offset > JUMPED
+
+
+async def test_a_move_without_the_topics_isnt_said_to_keep_its_offsets(folder, capsys):
+    await folder.run()
+    folder.copy()
+    shutil.rmtree(folder.path / "topics")
+    assert not confirm_move(folder.path, capsys)
+
+
+async def test_confirming_a_move_doesnt_undo_the_mark_of_a_recovery(folder, capsys):
+    """``node recover --lost`` leaves a sole voter with this mark, since the lost nodes may have given out offsets."""
+    await folder.run()
+    FolderStamps(OsFiles(), str(folder.path)).mark_as_restored()
+    assert not confirm_move(folder.path, capsys)
+    assert (await folder.run()).base_offset > JUMPED
+
+
+@pytest.mark.parametrize("harm", ["an incomplete move", "an unmounted volume"])
+async def test_an_interrupted_start_doesnt_forget_where_the_logs_ended(folder, capsys, monkeypatch, harm):
+    await folder.run()
+    await folder.run()
+    if harm == "an incomplete move":
+        folder.copy()
+        (log,) = folder.path.glob("topics/*-0/*.log")
+        await interrupt_a_start(folder, monkeypatch)
+        log.write_bytes(log.read_bytes()[: log.stat().st_size // 2])
+        assert confirm_move(folder.path, capsys)
+    else:
+        shutil.rmtree(folder.path / "topics")
+        await interrupt_a_start(folder, monkeypatch)
+    answer = await folder.run()
+    assert answer.error_code or answer.base_offset >= 2
 
 
 @pytest.mark.slow

@@ -147,6 +147,36 @@ async def test_a_backups_file_that_is_damaged_too_is_set_aside_and_costs_nothing
         assert await consume(node, 9) == VALUES[:3] + VALUES[4:]
 
 
+async def test_a_backups_file_from_before_the_seal_doesnt_replace_later_records(tmp_path):
+    async with running_node(tmp_path, **SETTINGS) as node:
+        await create([node])
+        await write_segment([node])
+        path, backup = log_of(node), content(log_of(node))[: in_batch(node, 8, 0)]
+        for number in (1, 2, 3):
+            flip(path, in_batch(node, number))
+        await consume(node, 7)
+        await until(node.store.names_set_aside)
+        salvaged = log_of(node)
+    path.write_bytes(backup)
+    async with running_node(tmp_path, **SETTINGS) as node:
+        await until(lambda: not path.exists() or log_of(node) != salvaged)
+        assert log_of(node) == salvaged
+        assert await consume(node, 7) == VALUES[:1] + VALUES[4:]
+
+
+async def test_a_salvage_that_a_crash_has_interrupted_begins_again_from_the_damaged_log(tmp_path):
+    async with running_node(tmp_path, **SETTINGS) as node:
+        await create([node])
+        await write_segment([node])
+        path = log_of(node)
+        path.with_stem(f"{path.stem}-3").write_bytes(content(path)[: in_batch(node, 2)])
+        DAMAGES["short"](node)
+    async with running_node(tmp_path, **SETTINGS) as node:
+        node.partitions.sealed.start()  # as in a cluster, where the first listing finds the unfinished log
+        await until(lambda: sealed(node)[0].generation)
+        assert await consume(node, 1) == VALUES[:5]
+
+
 @pytest.mark.parametrize(("kind", "lost"), [("a record", [3]), ("short", range(5, 10)), ("missing", range(10))])
 async def test_consumers_get_all_intact_batches_while_the_disk_has_no_room_for_a_salvage(tmp_path, kind, lost):
     class Disk(OsFiles):
