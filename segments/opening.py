@@ -60,8 +60,8 @@ class LogOpener:
         self.verdict = FolderVerdict()
         self.clean_points: Points = {}
         """The ends that the clean marker has recorded, until each log is opened."""
-        self._moved_points: Points = {}
-        """Those of a folder that may have been moved. This run ignores them, but ``node recover`` may accept them."""
+        self._unsettled_points: Points = {}
+        """The ends that an unfinished start must write back: of missing folders, or all of a move not yet confirmed."""
         self.unscanned: set[str] = set()
         """The folders that were here at a start after a crash."""
 
@@ -80,11 +80,12 @@ class LogOpener:
             has_lost_power=verdict.demands(Action.EXPECT_HOLES),
         )  # fmt: skip
         self.clean_points = {} if is_restored else read_marker(files, data_folder)
-        self._moved_points = read_marker(files, data_folder) if verdict.demands(Action.ALLOW_MOVE) else {}
         for key, point in self.clean_points.items():
             keep_end_of_short_log(files, folders.folder_of("", *key), point)
-        remove_marker(files, data_folder)
         folders.list_all()
+        missing = {key: point for key, point in self.clean_points.items() if not folders.has(key)}
+        self._unsettled_points = read_marker(files, data_folder) if verdict.demands(Action.ALLOW_MOVE) else missing
+        remove_marker(files, data_folder)
         self.unscanned = set() if is_clean else set(folders.names)
         return has_lost_journal
 
@@ -129,12 +130,13 @@ class LogOpener:
     def settle_losses(self) -> None:
         """Record that startup has handled all missing files, so that they needn't be reported again."""
         self._expected.is_settled = True
+        self._unsettled_points = {}
 
     def unopened_points(self) -> Points:
-        """The recorded ends that a shutdown must keep. After an unfinished start, they may be a loss's only proof."""
-        if not self._expected.is_settled:
-            return self._moved_points | self.clean_points
-        return {key: point for key, point in self.clean_points.items() if self._folders.has(key)}
+        """The recorded ends that a shutdown must keep, because they may be the only proof of a loss."""
+        return self._unsettled_points | {
+            key: point for key, point in self.clean_points.items() if self._folders.has(key)
+        }
 
     def found_segments(self, topic: str, key: PartitionKey) -> FoundSegments:
         """The files of a partition that isn't open yet, to compare with the metadata. Raises OSError."""
