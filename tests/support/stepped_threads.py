@@ -18,7 +18,7 @@ import pytest
 from walrusmq.runtime import background
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.leader import append_queue
-from walrusmq.segments.sync import commit
+from walrusmq.segments.sync import commit, journal
 
 MAX_STEPS = 20_000
 """A wait that takes more steps counts as a hang."""
@@ -47,6 +47,7 @@ class SteppedThreads:
         patch.setattr(commit, "SimpleQueue", _Queue)
         patch.setattr(background, "SHARE_S", 3600)
         patch.setattr(append_queue, "MAX_THREADS", 1)
+        patch.setattr(journal.system, "max_sync_threads", 1)  # or a sync that seems slow would start a pool
         patch.setattr("walrusmq.segments.store.TimeSlicer", lambda clock: TimeSlicer(self._pass_time))
         patch.setattr(asyncio.get_running_loop(), "time", lambda: self._now_s)
 
