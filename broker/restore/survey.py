@@ -162,15 +162,13 @@ class Survey:
                     self._record_use(new)
             await self._use_merged(partition, [unnamed], faults)
 
-    async def _use_merged(self, partition: PartitionImage, objects: Iterable[Unnamed], faults: Collection[str]) -> bool:
-        for unnamed in objects:
+    async def _use_merged(self, partition: PartitionImage, objects: Iterable[Unnamed], faults: Collection[str]) -> None:
+        for unnamed in objects:  # a later generation may reach further back
             try:
                 if await later_segments.use_merged(self._downloads, partition, unnamed, faults):
                     self._record_use(next(each for each in partition.sealed if each.id == unnamed.segment_id))
-                    return True
             except StoreError as error:
                 await self._own_fault(error)
-        return False
 
     def _record_use(self, segment: SealedSegment) -> None:
         """The cluster had come as far as this object shows."""
