@@ -21,8 +21,10 @@ from support.group_members import stable_member as static_member
 from support.waiting import until
 from support.wire_transactions import Route, WireProducer
 
+from walrusmq import Acl
 from walrusmq.broker.groups import reset_fences
 from walrusmq.broker.handlers import offset_commit
+from walrusmq.client import Admin
 from walrusmq.client.committed import decode_assignment
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
@@ -106,7 +108,7 @@ async def test_a_fence_stops_only_the_removed_members_and_only_until_they_are_ba
 
 
 async def test_a_member_that_had_dropped_out_before_the_reset_cannot_undo_it(tmp_path) -> None:
-    """After a missed poll, aiokafka leaves. When its handler returns, it commits as if from outside the group."""
+    """After a missed poll, aiokafka leaves. A later commit of its program comes as if from outside the group."""
     async with started(tmp_path) as (_, wire):
         leaving = MemberIdentity(member_id=(await static_member(wire, "g")).member_id)
         await wire.ask(LeaveGroupRequest(group_id="g", members=[leaving]), 5)
@@ -237,3 +239,20 @@ async def test_a_refused_reset_changes_nothing(tmp_path, settings, joining, rese
         member = await static_member(wire, "g", **joining)
         assert (await reset(wire, 2, **resetting))[0] == code
         assert (await member.heartbeat(wire), await committed(wire, "g")) == (0, (-1, ""))
+
+
+@pytest.mark.parametrize(
+    ("resource", "code"),
+    [({"group": "g"}, ErrorCode.GROUP_AUTHORIZATION_FAILED), ({"topic": "t"}, ErrorCode.TOPIC_AUTHORIZATION_FAILED)],
+)
+async def test_a_user_without_the_rights_neither_removes_a_member_nor_learns_of_one(tmp_path, resource, code) -> None:
+    async with (
+        started(tmp_path, authorizer="standard", allow_everyone_if_no_acl_found=True) as (node, wire),
+        Admin(node.bootstrap_servers) as admin,
+    ):
+        member = await static_member(wire, "g", protocol_type="connect" if "group" in resource else "consumer")
+        await admin.create_acls([Acl.allow("somebody", "read", **resource)])
+        found, message = await reset(wire, 2)
+        assert (found, member.member_id in message) == (code, False)
+        assert member.member_id in node.coordinator.group("g").members
+        assert not node.coordinator.committed.of("g")
