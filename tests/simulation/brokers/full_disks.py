@@ -91,11 +91,14 @@ def _fill_under_load(world: BrokerWorld) -> tuple[Client, Callable[[str], bool]]
     writers = IdempotentProducer(world, "idempotent ballast", WHERE), Producer(world, "plain ballast", WHERE)
     world.add_partition(WHERE, *writers)
     world.run_for(US_PER_S)
-    last = world.random("last full disk").choice([world.machine_of(_opened(world).leader), *world.in_service[:2]])
-    for machines in ([each for each in world.in_service if each is not last], [last]):
-        _fill(machines)
-        flood = world.spawn(_flood(Producer(world, f"flood {len(machines)}", WHERE)))
-        world.run_until(lambda flood=flood: not flood.done(), EMPTIED)
+    leader = world.machine_of(_opened(world).leader)
+    last = world.random("last full disk").choice([leader, leader, leader, *world.in_service[:1]])
+    _fill([each for each in world.in_service if each is not last])
+    world.spawn(_flood(IdempotentProducer(world, "idempotent flood", WHERE)))
+    world.run_for(US_PER_S)
+    _fill([last])
+    flood = world.spawn(_flood(Producer(world, "plain flood", WHERE)))
+    world.run_until(lambda: not flood.done(), EMPTIED)
     logs = [path for machine in world.in_service for path, file in machine.disk.files(folder + "-0") if file.cached]
     return client, {path for path in logs if path.endswith(".log") and _has_promised(world, path)}.__contains__
 
@@ -161,9 +164,9 @@ async def _delete_ballast(world: BrokerWorld, client: Client) -> None:
 
 
 async def _flood(producer: Producer) -> None:
-    """Write until a record is refused, or far more than a disk's last block holds."""
+    """Write far more than a disk's last block holds, unless a record is refused or the disks have room again."""
     for _ in range(FLOOD_ROUNDS):
-        if not await producer.produce(4):
+        if not await producer.produce(4) or all(each.disk.capacity_bytes is None for each in producer.world.in_service):
             return
 
 
