@@ -8,6 +8,7 @@ the command that makes this node a holder is refused if the node has restarted.
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, replace
@@ -387,7 +388,18 @@ class Transfers:
             if (whole := merged_over(partition.sealed, name.segment_id)) is not None:  # the failover ended its epoch
                 epoch = await self.run(name, partial(first_epoch_in, files, folder.file(name.segment_id, LOG)))
                 end_offset = next((each.first_offset for each in whole.epochs if each.epoch > epoch), whole.end_offset)
-            await self.run(name, partial(set_aside_surplus, files, folder, name.segment_id, end_offset, sealed_bytes))
+            try:
+                await self.run(
+                    name, partial(set_aside_surplus, files, folder, name.segment_id, end_offset, sealed_bytes)
+                )
+            except OSError as error:
+                if error.errno != errno.ENOSPC or end_offset > partition.log_start_offset:
+                    raise
+                logger.error(
+                    "%s (%s) is removed to free the full disk, since its records are deleted. It also has records from "
+                    "offset %d on, and there is no room to set them aside. They were never acknowledged, unless the "
+                    "other nodes' disks have lost them", folder.file(name.segment_id, LOG), topic.name, end_offset,
+                )  # fmt: skip
 
     async def begin_copy(self, held: LocalSegment) -> LogCopy:
         """Get ready to write a copy, if there is room for it. Raises StaleMove, NotLeaderOrFollower, OSError."""

@@ -42,7 +42,7 @@ from walrusmq.broker.replication.failover_end import (
 )
 from walrusmq.broker.replication.seals import Seal, Seals
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import ErrorCode, KafkaError, NotEnoughReplicas, ReplicaNotAvailable
+from walrusmq.protocol.errors import ErrorCode, KafkaError, KafkaStorageError, NotEnoughReplicas, ReplicaNotAvailable
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.clock import perf_counter
@@ -237,10 +237,16 @@ class Failover:
             raise ReplicaNotAvailable(why_waiting(members, sizes))
         follower = await self._handler.stopped_copy(question, me)
         question.size_bytes = end.size_bytes
-        await self._handler.complete(follower, question, end.node_id)
+        incomplete: KafkaError | None = None
+        try:
+            await self._handler.complete(follower, question, end.node_id)
+        except KafkaStorageError as error:
+            if me not in members.witnesses:
+                raise
+            incomplete = error  # a witness has all acknowledged records, which is enough to discard the segment
         log = follower.log
         size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
-        assert size_bytes >= max(sizes.values()), "the closer's copy is as long as every copy that was reported"
+        assert incomplete or size_bytes >= max(sizes.values()), "the closer's copy is as long as every reported copy"
         still_open = log.transactions.still_open()
         if me not in members.witnesses:
             borrowed = await self._handler.borrow_producers(key, log, [each for each in sizes if each != me])
@@ -263,17 +269,24 @@ class Failover:
             *key, config, sealed, next_first_offset, encode_snapshot(snapshot), still_open, RolloverReason.LEADER_LOST,
             confirmed, list(sizes), leaders, relies_on=list(sizes),
         )  # fmt: skip
-        try:
-            await self._seals.record(seal)
-        except NotEnoughReplicas:
-            if not await self._apply_retention(seal, log):
-                raise
-            await self._seals.record(seal.discarding())
+        await self._seal_or_discard(seal, log, incomplete)
         name, do_all_agree = f"{topic.name}-{key[1]}", len(sizes) == len(members.all) and len(set(sizes.values())) == 1
         if end.may_lack_records and self._is_copy() and do_all_agree:
             self._report_copies(name, next_first_offset)
         else:
             _report(name, end, sealed.end_offset, next_first_offset)
+
+    async def _seal_or_discard(self, seal: Seal, log: OpenLog, failure: KafkaError | None) -> None:
+        """Seal the segment, unless there is a ``failure`` already. If that can't be done, try to discard it."""
+        if failure is None:
+            try:
+                await self._seals.record(seal)
+                return
+            except NotEnoughReplicas as error:
+                failure = error
+        if not await self._apply_retention(seal, log):
+            raise failure
+        await self._seals.record(seal.discarding())
 
     async def _apply_retention(self, seal: Seal, log: OpenLog) -> bool:
         """Apply retention in place of a leader, since the failover may be waiting for space on the disks.

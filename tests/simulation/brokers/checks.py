@@ -152,10 +152,16 @@ class Checks:
             self.fail(READ_ONCE, f"{what}, and was promised at {record.offset}")
         if record.refusal:
             self.fail(NOT_WRITTEN, f"{what} after error {record.refusal}")
-        self.check_copies(record, what)
+        if not self._has_expired(record.where, offset):
+            self.check_copies(record, what)
         record.offset, promised.by_offset[offset] = offset, record
         if how != "sealed":
             promised.end = max(promised.end, offset + 1)
+
+    def _has_expired(self, where: Where, offset: int) -> bool:
+        """A failover on full disks applies retention to a batch in doubt. Its retry then counts as a duplicate."""
+        topic = self.image.topics_by_name.get(where[0])
+        return topic is not None and "retention.ms" in topic.configs and offset < self.partition(where).log_start_offset
 
     def check_copies(self, record: Sent, what: str) -> None:
         copies = record.synced if self._world.plan.fsync == "batch" else record.written
