@@ -23,7 +23,7 @@ logger = logging.getLogger("walrusmq.monitor")
 
 #: How many partitions are checked before other work gets its turn: about a millisecond.
 PARTITIONS_PER_TURN = 500
-#: How often retention is checked while the disk is full, or a rollover may be waiting for space on another node.
+#: How often retention is checked while the disk is full.
 URGENT_RETENTION_S = 1.0
 
 
@@ -96,9 +96,8 @@ class Monitor:
             )
 
     async def _check_retention(self) -> None:
-        is_full, now_s = self._store.is_disk_full(), self._clock.monotonic()
-        self._is_urgent = is_full or self._rollovers.stuck_count > 0
-        if is_full:
+        self._is_urgent, now_s = self._store.is_disk_full(), self._clock.monotonic()
+        if self._is_urgent:
             self._store.resources.removals.start_delayed()
         await self._proposer.log.refill_reserve()
         if self._is_urgent or now_s - self._last_retention_s >= self._settings.log_retention_check_interval_ms / 1000:

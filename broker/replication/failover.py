@@ -277,14 +277,14 @@ class Failover:
             _report(name, end, sealed.end_offset, next_first_offset)
 
     async def _seal_or_discard(self, seal: Seal, log: OpenLog, failure: KafkaError | None) -> None:
-        """Seal the segment, unless there is a ``failure`` already. If that can't be done, try to discard it."""
+        """Seal the segment, unless there is a ``failure`` already. Failing that, a full node tries a discard."""
         if failure is None:
             try:
                 await self._seals.record(seal)
                 return
             except NotEnoughReplicas as error:
                 failure = error
-        if not await self._apply_retention(seal, log):
+        if not (self._store.is_disk_full() and await self._apply_retention(seal, log)):
             raise failure
         await self._seals.record(seal.discarding())
 
