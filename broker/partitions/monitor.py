@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
+from typing import Any
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, SetFeatureLevel
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, MoveLogStart, SetConfigs, SetFeatureLevel
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.members import USUAL_COPIES
 from walrusmq.broker.metadata.proposer import Proposer
@@ -23,8 +25,10 @@ logger = logging.getLogger("walrusmq.monitor")
 
 #: How many partitions are checked before other work gets its turn: about a millisecond.
 PARTITIONS_PER_TURN = 500
-#: How often retention is checked while the disk is full.
+#: Freeing a full disk takes several retention checks. So on such a disk, they come this often, for `URGENT_FOR_S` after
+#: a regular check, a change of configs, or a deletion of records.
 URGENT_RETENTION_S = 1.0
+URGENT_FOR_S = 60.0
 
 
 class Monitor:
@@ -50,6 +54,7 @@ class Monitor:
         self._retention = retention
         self._store = store
         self._is_urgent = False
+        self._urgent_until_s = -math.inf
         self._tasks = Tasks(logger)
         self._last_retention_s = 0.0
         self._has_checked_copies = False
@@ -57,8 +62,13 @@ class Monitor:
     def start(self) -> None:
         """Start the periodic checks. Retention may wait for other nodes, so it has a task of its own."""
         self._last_retention_s = self._clock.monotonic()
+        self._image.subscribe(self._follow)
         self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, self._check_segments, "a segment check")
         self._tasks.every(self._retention_pause_s, self._check_retention, "a retention check")
+
+    def _follow(self, index: int, command: Any, result: Any) -> None:
+        if isinstance(command, SetConfigs | MoveLogStart):
+            self._urgent_until_s = self._clock.monotonic() + URGENT_FOR_S
 
     def _retention_pause_s(self) -> float:
         usual_s = self._settings.monitor_check_ms / 1000
@@ -66,6 +76,8 @@ class Monitor:
 
     async def stop(self) -> None:
         """Stop checking."""
+        if self._tasks:
+            self._image.unsubscribe(self._follow)
         await self._tasks.end()
 
     async def _check_segments(self) -> None:
@@ -96,12 +108,15 @@ class Monitor:
             )
 
     async def _check_retention(self) -> None:
-        self._is_urgent, now_s = self._store.is_disk_full(), self._clock.monotonic()
-        if self._is_urgent:
+        is_full, now_s = self._store.is_disk_full(), self._clock.monotonic()
+        is_due = now_s - self._last_retention_s >= self._settings.log_retention_check_interval_ms / 1000
+        if is_due:
+            self._last_retention_s, self._urgent_until_s = now_s, now_s + URGENT_FOR_S
+        self._is_urgent = is_full and now_s < self._urgent_until_s
+        if is_full:
             self._store.resources.removals.start_delayed()
         await self._proposer.log.refill_reserve()
-        if self._is_urgent or now_s - self._last_retention_s >= self._settings.log_retention_check_interval_ms / 1000:
-            self._last_retention_s = now_s
+        if is_due or self._is_urgent:
             await self._retention.apply()
 
     async def _check_rollovers(self) -> None:
