@@ -24,7 +24,6 @@ from walrusmq.broker.data_folder import FolderInUse
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import controlled_shutdown
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
-from walrusmq.segments import store
 from walrusmq.segments.log.checkpoint import MARKER_FILE
 from walrusmq.segments.sync import journal
 
@@ -127,7 +126,7 @@ async def test_a_stop_syncs_many_logs_concurrently(tmp_path: Path, monkeypatch: 
 
 async def test_a_stop_leaves_slow_removals_to_the_next_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
-    monkeypatch.setattr(store, "STOP_REMOVALS_S", 0.0)
+    monkeypatch.setattr("walrusmq.segments.folders.STOP_REMOVALS_S", 0.0)
     is_stopping = threading.Event()
 
     def has_folders() -> bool:
