@@ -117,7 +117,7 @@ async def test_a_coroutine_waits_in_a_thread(walrus: Broker) -> None:
         await asyncio.wait_for(member.getone(), PATIENCE_S)
         await member.commit()
         await asyncio.to_thread(walrus.wait_for, lambda: walrus.lag("billing") == 0)
-    with pytest.raises(AssertionError, match=r"in a coroutine, await wait_for_async"):
+    with pytest.raises(AssertionError, match=r"in a coroutine, await its form that ends in _async"):
         walrus.wait_for_records("orders", 2, timeout=0.01)
 
 

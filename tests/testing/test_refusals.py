@@ -17,6 +17,7 @@ from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.messages.offset_commit import (
+    NOT_LIVE,
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
@@ -85,7 +86,7 @@ def errors(answer: Any) -> set[int]:
     found = set()
     for field in schema_of(type(answer)).fields:
         value = getattr(answer, field.name)
-        if field.name.endswith("error_code") and value:
+        if field.name.endswith("error_code") and value not in (0, NOT_LIVE):
             found.add(value)
         if isinstance(value, list):
             found.update(*(errors(each) for each in value if is_declared(type(each))))

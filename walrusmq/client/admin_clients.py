@@ -24,8 +24,8 @@ async def list_rebalances(self: Any, group: str) -> list[Rebalance]:
     A coordinator knows only the rebalances since it took the group over. Empty with Apache Kafka, which keeps none.
 
     >>> async with Admin("localhost:9092") as admin:
-    ...     await admin.create_topic("visits", partitions=1)
-    ...     await admin.reset_group("counting", "earliest", "visits", live=True)
+    ...     await admin.create_topic("tallies", partitions=1)
+    ...     await admin.reset_group("counting", "earliest", "tallies", live=True)
     ...     print([each.reason.partition(" (")[0] for each in await admin.list_rebalances("counting")])
     ['its offsets were reset']
     """

@@ -83,7 +83,7 @@ async def test_a_new_protected_node_follows_only_a_call_from_its_owners_protecte
 
     async with running_node(tmp_path / "caller", **theirs) as caller:
         monkeypatch.setattr(cluster, "wait_for_cluster", called)
-        monkeypatch.setattr("walrusmq.broker.node.listening_time_s", lambda settings: 1.0)
+        monkeypatch.setattr("walrusmq.broker.assembly.startup.listening_time_s", lambda settings: 1.0)
         with monkeypatch.context() as patch:
             patch.setattr(made_secret.system, "user_id", lambda: os.geteuid() + 1)
             with pytest.raises(JoinRefused, match=r"cluster\.secret"):

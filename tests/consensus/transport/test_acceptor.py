@@ -299,7 +299,7 @@ async def test_a_cut_or_overlong_frame_closes_a_stream_connection(sent: Any, cap
     key, body = schema_of(type(sent)).api_key, codec(type(sent), 0).encode(sent)
     frames = [request_frame(key, 0, 1, each) for each in (*(body[:end] for end in range(len(body))), body + b"\0")]
     async with node() as living:
-        for frame in (*frames, struct.pack(">i", TransportLimits().frame_bytes(Purpose.STREAM) + 1)):
+        for frame in (*frames, struct.pack(">I", TransportLimits().frame_bytes(Purpose.STREAM) + 1)):
             async with RawDialer.to(living.address) as raw:
                 await raw.greet(purpose=Purpose.STREAM)
                 raw.send(frame)
