@@ -34,7 +34,13 @@ from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.throttle import Throttle
 from walrusmq.runtime.whole_files import write_whole
 from walrusmq.segments.log.partition_folder import GAPS, LOG, PartitionFolder
-from walrusmq.segments.sealed.copied_files import PART_BYTES, LogCopy, first_epoch_in, set_aside_surplus
+from walrusmq.segments.sealed.copied_files import (
+    PART_BYTES,
+    LogCopy,
+    first_epoch_in,
+    first_offsets_in,
+    set_aside_surplus,
+)
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import STORE, SealedSegment, merged, merged_over, place_of
 
@@ -394,6 +400,9 @@ class Transfers:
                 )
             except OSError as error:
                 if error.errno != errno.ENOSPC or end_offset > partition.log_start_offset:
+                    raise
+                offsets = await self.run(name, partial(first_offsets_in, files, folder.file(name.segment_id, LOG)))
+                if not offsets or offsets[-1] >= partition.log_start_offset:  # it was sealed empty: nothing is deleted
                     raise
                 logger.error(
                     "%s (%s) is removed to free the full disk, since its records are deleted. It also has records from "

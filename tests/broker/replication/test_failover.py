@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 import shutil
 from pathlib import Path
 
@@ -14,8 +16,9 @@ from support.reading import only_partition
 from support.waiting import until
 
 from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
-from walrusmq.broker.metadata.commands import EndSession, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import EndSession, MoveLogStart, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.repair.transfers import SegmentName
 from walrusmq.protocol.errors import ErrorCode, NotCoordinator
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import Producer
@@ -255,26 +258,55 @@ async def test_one_restarted_member_seals_nothing_and_the_way_out_is_named(
         assert await nodes.read() == {0: b"first"}
 
 
+async def seal_without_the_longest_copy(nodes: Nodes, kept: int) -> bytes:
+    """Seal a segment of two records with only ``kept`` of them, while node 2 is down. Returns that node's log."""
+    await nodes.create(2, 3, 1, file_delete_delay_ms="0")
+    for value in (b"one", b"two"):
+        await nodes.put(value)
+    await nodes.kill(1, 2, 3)
+    whole = nodes.log_path(2).read_bytes()
+    for node_id in (1, 3):  # two disks lose records, and nothing shows it
+        nodes.log_path(node_id).write_bytes(whole[: kept * len(whole) // 2])
+        (nodes.folder / str(node_id) / "segments.expected").unlink(missing_ok=True)
+    await nodes.start(1, 3)
+    await nodes.has_members(1, 3)
+    assert ClusterImage.restore(nodes[1].image.snapshot()).topics_by_name["t"].partitions[0].unwitnessed_id == 1
+    return whole
+
+
 @pytest.mark.parametrize("kept", [0, 1], ids=["an empty seal", "a short seal"])
 async def test_a_longer_copy_is_set_aside_if_no_witness_confirmed_the_seal(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, kept: int
 ) -> None:
     async with copied_topic(tmp_path) as nodes:
-        await nodes.create(2, 3, 1)
-        for value in (b"one", b"two"):
-            await nodes.put(value)
-        await nodes.kill(1, 2, 3)
-        whole = nodes.log_path(2).read_bytes()
-        for node_id in (1, 3):  # two disks lose records, and nothing shows it
-            nodes.log_path(node_id).write_bytes(whole[: kept * len(whole) // 2])
-            (tmp_path / str(node_id) / "segments.expected").unlink(missing_ok=True)
-        await nodes.start(1, 3)
-        await nodes.has_members(1, 3)
-        assert ClusterImage.restore(nodes[1].image.snapshot()).topics_by_name["t"].partitions[0].unwitnessed_id == 1
+        whole = await seal_without_the_longest_copy(nodes, kept)
         await nodes.start(2)
         await until(lambda: "sealed after an outage without this node's answer" in caplog.text)
         (name,) = nodes[2].store.names_set_aside()
         assert (tmp_path / "2" / name).read_bytes() == whole[kept * len(whole) // 2 :]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True], ids=["an empty seal", "a deleted segment"])
+async def test_a_longer_copy_waits_for_room_to_be_set_aside_unless_its_segment_is_deleted(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, is_deleted: bool
+) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        whole = await seal_without_the_longest_copy(nodes, kept=int(is_deleted))
+        topic_id, path = nodes[1].image.topics_by_name["t"].id, nodes.log_path(2)
+        if is_deleted:
+            await nodes[1].proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=1))
+        nodes.disks[2].fail("pwrite", errno.ENOSPC, path="set-aside", times=1000)
+        await nodes.start(2)
+        if is_deleted:
+            await until(lambda: not path.exists())
+            assert "is removed to free the full disk" in caplog.text
+            return
+        with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
+            await nodes[2].partitions.sealed.transfers.set_aside_surplus(SegmentName(topic_id, 0, 1))
+        nodes.disks[2].heal()
+        await until(lambda: "sealed after an outage without this node's answer" in caplog.text)
+        (name,) = nodes[2].store.names_set_aside()
+        assert (tmp_path / "2" / name).read_bytes() == whole
 
 
 async def test_a_witness_whose_file_has_lost_what_it_remembers_does_not_block_the_failover(tmp_path: Path) -> None:
