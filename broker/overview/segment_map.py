@@ -89,7 +89,8 @@ class SegmentMap:
 
 
 def _chief_holder(segment: SealedSegment) -> int:
-    return segment.leader if segment.leader in segment.holders else holders_of(segment)[0]
+    """A discarded segment has no holder."""
+    return segment.leader if segment.leader in segment.holders else next(iter(holders_of(segment)), segment.leader)
 
 
 def compact_json(value: object) -> str:
