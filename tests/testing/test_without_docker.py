@@ -182,6 +182,7 @@ def test_a_container_that_nobody_keeps_lasts_until_the_end_of_the_run():
         ('bash -c "export A=1; /etc/confluent/docker/run"', "A", "1"),
         ("rpk redpanda start --schema-registry-addr 0.0.0.0:18081", "WALRUS_SCHEMA_REGISTRY_LISTEN", "18081"),
         ("redpanda start --set redpanda.default_topic_partitions=3", "KAFKA_NUM_PARTITIONS", "3"),
+        ("redpanda start --set redpanda.log_retention_ms=172800000", "KAFKA_LOG_RETENTION_MS", "172800000"),
     ],
 )
 def test_no_setting_of_a_start_script_is_lost(script, name, value):

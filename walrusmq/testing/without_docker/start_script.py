@@ -16,6 +16,7 @@ REDPANDA_PORT = 9092
 REDPANDA_SETTINGS = {
     "auto_create_topics_enabled": "KAFKA_AUTO_CREATE_TOPICS_ENABLE",
     "default_topic_partitions": "KAFKA_NUM_PARTITIONS",
+    "log_retention_ms": "KAFKA_LOG_RETENTION_MS",
     "enable_idempotence": None,
     "enable_transactions": None,
 }
