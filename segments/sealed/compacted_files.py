@@ -14,6 +14,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import chain, pairwise
 
+from walrusmq._pickling import PicklableError
 from walrusmq.protocol.records.header import BatchHeader, pack_place, parse_header
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker, encode_marker
 from walrusmq.protocol.records.record_bytes import batch_keys
@@ -154,7 +155,7 @@ def first_timestamp(files: Files, folder: PartitionFolder, segment: SealedSegmen
     return header.max_timestamp
 
 
-class RenumberedEpoch(Exception):
+class RenumberedEpoch(PicklableError):
     """A segment can't be merged: an upgrade or a restore has changed its epoch since some batches were written."""
 
     def __init__(self, segment_id: int) -> None:

@@ -57,9 +57,7 @@ def test_the_lag_of_groups_leaves_out_partitions_without_a_leader(
         admin.reset_group("readers", {TopicPartition("halves", led): 0, TopicPartition("halves", 1 - led): 0})
     assert main(["groups", "list", "--bootstrap", address]) == 0
     out, err = capsys.readouterr()
-    group, state, lag, behind, topic = out.splitlines()[1].split()
-    assert (group, state, lag, topic) == ("readers", "Empty", "1", "halves")
-    assert behind.endswith("s")
+    assert out.splitlines()[1].split()[:4] == ["readers", "Empty", "1", "halves"]
     assert f"leader is down: halves-{1 - led}" in err
 
 

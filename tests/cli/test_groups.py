@@ -73,7 +73,7 @@ def test_a_group_with_the_consumer_protocol_is_shown_with_its_members(
     assert re.fullmatch(r"new: Stable, 1 member, lag 1(, \w+ behind)?", summary)
     assert protocol == "protocol: consumer, assignor: uniform"
     assert rebalance.split()[-3:] == ["127.0.0.1", "1", "joined"]
-    assert (row.split()[:5], row.split()[6]) == (["news", "0", "1", "2", "1"], "m")
+    assert (row.split()[:5], row.split()[5]) == (["news", "0", "1", "2", "1"], "m")
     listed = {each["group"]: each["protocol"] for each in json.loads(said(capsys, "groups", "list", "--json"))}
     assert listed["new"] == json.loads(said(capsys, "groups", "describe", "new", "--json"))["protocol"] == "consumer"
 
@@ -256,6 +256,9 @@ def test_the_lag_in_seconds_is_the_age_of_the_first_unread_record(broker: Broker
             assert found["lag_seconds"] == pytest.approx(3600 * hours + 50, abs=51)
     said(capsys, "groups", "reset", "ageing", "--to", "3")
     assert re.match(r"ageing: Empty, 0 members, lag 2, 2h3\dm behind", said(capsys, "groups", "describe", "ageing"))
+    heading, *lines = said(capsys, "groups", "list").splitlines()
+    assert heading.split() == ["GROUP", "STATE", "LAG", "TOPICS", "BEHIND"]
+    assert any(re.fullmatch(r"ageing +Empty +2 +aged +2h3\dm", line) for line in lines)
 
 
 def test_consume_stops_at_a_time_and_picks_records_by_key_and_header(broker: Broker, capsys) -> None:

@@ -18,12 +18,6 @@ PAGE = Path(__file__).parents[2] / "docs" / "command-line.md"
 LIMIT_S = 60
 
 
-def timeless(text: str) -> str:
-    """The text without what depends on the clock: dates, and how far a group is behind."""
-    text = re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", "DATE", re.sub(r", \w+ behind", "", text))
-    return re.sub(r"\b(\d+m)?\d+[ms] +", "AGE ", text)
-
-
 def test_each_command_prints_what_the_page_says() -> None:
     blocks = re.findall(r"```console\n(.*?)```", PAGE.read_text(), re.DOTALL)
     steps = [step.partition("\n") for block in blocks for step in block.split("$ ") if step]
@@ -44,4 +38,4 @@ def test_each_command_prints_what_the_page_says() -> None:
                 timeout=LIMIT_S,
                 check=False,
             )
-            assert (command, timeless(done.stdout)) == (command, timeless(printed))
+            assert (command, done.stdout) == (command, printed)

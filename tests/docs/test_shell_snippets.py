@@ -108,11 +108,18 @@ def test_the_benchmarks_run(command: str, tmp_path: Path) -> None:
 
 
 def test_the_troubleshooting_commands_run(terminal: Terminal) -> None:
-    slow_log, dump = snippets("docs/troubleshooting.md")
+    describe, clients, skip, slow_log, dump = snippets("docs/troubleshooting.md")
     terminal.serve("walrusmq serve")
     terminal.run("walrusmq produce logs hello")
     assert "reset slow.request.ms" in terminal.run(slow_log)
     assert "0:0  hello" in terminal.run(dump)
+    terminal.run("walrusmq topics create orders --partitions 2")
+    terminal.run("walrusmq produce orders --partition 1 bad")
+    terminal.run("walrusmq groups reset billing --topic orders --to earliest")
+    assert "lag 1" in terminal.run(describe)
+    terminal.run(clients)
+    terminal.run(skip)
+    assert "lag 0" in terminal.run(describe)
 
 
 def test_two_commands_start_a_node_with_tls(terminal: Terminal) -> None:

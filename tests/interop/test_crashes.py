@@ -85,7 +85,7 @@ def cut_indexes(data: Path, chance: random.Random) -> None:
             index.unlink()
         elif what == 1:
             index.write_bytes(index.read_bytes()[: chance.randint(0, index.stat().st_size)])
-    for folder in (data / "topics").glob("*-*"):
+    for folder in (data / "topics").glob("*-*/"):
         (folder / f"{chance.randint(10**6, 10**7):010}.index").touch()
 
 

@@ -42,7 +42,9 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 @pytest.fixture
 def broker(small_disk: Path, tmp_path: Path) -> Iterator[BrokerProcess]:
-    broker = BrokerProcess(tmp_path / "broker", {"data.dir": small_disk / "data", "monitor.check.ms": 20}).start()
+    # The batch's time is long past, so retention would free the disk.
+    given = {"data.dir": small_disk / "data", "monitor.check.ms": 20, "log.retention.ms": -1}
+    broker = BrokerProcess(tmp_path / "broker", given).start()
     yield broker
     assert broker.stop() == 0
     assert "Traceback" not in broker.log_text()

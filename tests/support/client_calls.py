@@ -79,6 +79,9 @@ CALLS: dict[type, dict[str, Callable[[Any], Awaitable[object]]]] = {
             )
         },
         **{name: getattr(Admin, name) for name in ("list_transactions", "list_users", "list_acls", "list_quotas")},
+        "list_clients": Admin.list_clients,
+        "list_rebalances": lambda admin: admin.list_rebalances("g"),
+        "find_times": lambda admin: admin.find_times({WHERE: (0, 1)}),
         "list_group_protocols": Admin.list_group_protocols,
         "count_records": lambda admin: admin.count_records({WHERE: (0, 1)}),
         "find_last": lambda admin: admin.find_last({WHERE: (0, 1)}, 1),

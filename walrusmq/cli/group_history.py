@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
     from walrusmq.client.metadata import TopicPartition
 
 NO_END = 2**63 - 1
+NOTABLE_S = 30
+"""Clients commit every 5 seconds by default, so a lag of a few seconds is normal."""
 
 
 async def lag_seconds(
@@ -39,14 +42,24 @@ def oldest(ages: Mapping[TopicPartition, int], lags: Mapping[TopicPartition, int
     return max(known, default=None if any(lags.values()) else 0)
 
 
-def age_text(seconds: int | None) -> str:
-    """A lag in seconds, for a table."""
-    return "-" if seconds is None else duration_text(seconds)
+def _is_shown(seconds: int | None) -> bool:
+    """A terminal shows any lag in seconds. Scripts get the usual columns, unless a group is really behind."""
+    return sys.stdout.isatty() or (seconds or 0) >= NOTABLE_S
+
+
+def show_with_ages(
+    columns: Sequence[str], rows: Sequence[Sequence[str]], ages: Sequence[int | None], key_columns: int = 1
+) -> None:
+    """Print a table with each row's lag in seconds. That column is the last, so that the others keep their places."""
+    if any(map(_is_shown, ages)):
+        columns = [*columns, "BEHIND"]
+        rows = [[*row, "-" if age is None else duration_text(age)] for row, age in zip(rows, ages, strict=True)]
+    show_table(columns, rows, key_columns=key_columns)
 
 
 def behind_text(seconds: int | None) -> str:
     """A lag in seconds, to follow the lag in records."""
-    return f", {duration_text(seconds)} behind" if seconds else ""
+    return f", {duration_text(seconds)} behind" if seconds and _is_shown(seconds) else ""
 
 
 def rebalances_as_json(rebalances: Sequence[Rebalance]) -> list[dict[str, Any]]:

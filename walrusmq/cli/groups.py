@@ -13,7 +13,14 @@ import click
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.cli.explanations import explained
-from walrusmq.cli.group_history import age_text, behind_text, lag_seconds, oldest, rebalances_as_json, show_rebalances
+from walrusmq.cli.group_history import (
+    behind_text,
+    lag_seconds,
+    oldest,
+    rebalances_as_json,
+    show_rebalances,
+    show_with_ages,
+)
 from walrusmq.cli.moments import parse_moment
 from walrusmq.cli.share_groups import describe_share_group, total
 from walrusmq.cli.tables import show_table
@@ -99,12 +106,11 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
                 row["group"],
                 row["state"],
                 "-" if row["lag"] is None else f"{row['lag']:,}",
-                age_text(row["lag_seconds"]),
                 ", ".join(row["topics"]),
             )
             for row in rows
         ]
-        show_table(("GROUP", "STATE", "LAG", "BEHIND", "TOPICS"), shown)
+        show_with_ages(("GROUP", "STATE", "LAG", "TOPICS"), shown, [ages.get(name) for name in sorted(states)])
     else:
         click.echo("There are no consumer groups.", err=True)
 
@@ -164,10 +170,9 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
     if group:
         tell(f"protocol: {group.protocol}" + (f", assignor: {group.assignor}" if group.assignor else ""))
     if partitions:
-        columns = ("topic", "partition", "committed", "end", "lag", "behind", "member", "host")
-        shown = [each | {"behind": age_text(ages.get(where))} for where, each in zip(listed, partitions, strict=True)]
-        rows = [tuple("-" if each[column] is None else str(each[column]) for column in columns) for each in shown]
-        show_table([column.upper() for column in columns], rows, key_columns=2)
+        columns = ("topic", "partition", "committed", "end", "lag", "member", "host")
+        rows = [tuple("-" if each[column] is None else str(each[column]) for column in columns) for each in partitions]
+        show_with_ages([column.upper() for column in columns], rows, list(map(ages.get, listed)), key_columns=2)
     show_rebalances(rebalances)
 
 

@@ -75,7 +75,9 @@ async def find_last(cluster: Cluster, spans: Spans, count: int, isolation: int) 
 
 async def find_times(cluster: Cluster, spans: Spans, isolation: int) -> dict[TopicPartition, int]:
     """The timestamp of each span's first record, as far as that can be read in time."""
-    firsts = await find_firsts(cluster, spans, isolation)
+    gaps = await _gaps(cluster, spans)  # unlike the reads, this raises if no broker answers
+    with_records = {where: span for where, span in spans.items() if count_between(*span, gaps[where])}
+    firsts = await find_firsts(cluster, with_records, isolation)
     return {where: timestamp for where, (_, timestamp) in firsts.items() if timestamp >= 0}
 
 

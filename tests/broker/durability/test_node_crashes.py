@@ -113,7 +113,8 @@ class _History:
     def __init__(self, folder: Path, seed: int) -> None:
         self.chance = chance = random.Random(seed)
         self.folder, self.disk = folder, CrashDisk(folder, seed)
-        self.settings = settings(folder, monitor_check_ms=chance.choice([5, 10_000]))
+        # The batches' times are long past, and a full disk would hurry retention.
+        self.settings = settings(folder, monitor_check_ms=chance.choice([5, 10_000]), log_retention_ms=-1)
         self.segment_entries = chance.choice([1, 3, 10, 1000])
         self.partitions = [_Partition() for _ in range(chance.randint(1, 3))]
         self.clients = [

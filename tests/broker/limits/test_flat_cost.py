@@ -140,4 +140,6 @@ async def test_an_idle_node_touches_no_file(tmp_path: Path) -> None:
         before = files.calls.copy()
         with patch.object(node.partitions.retention, "apply", wraps=node.partitions.retention.apply) as checks:
             await until(lambda: checks.call_count > 50)
-        assert files.calls == before
+        asked = files.calls - before
+        assert asked.pop("free_bytes", 0) <= checks.call_count + 1, "each check asks once whether the disk is full"
+        assert not asked
