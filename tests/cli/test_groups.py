@@ -69,7 +69,10 @@ def test_a_group_with_the_consumer_protocol_is_shown_with_its_members(
     )
     with RawClient(broker.bootstrap_servers) as client:
         assert client.ask(joining, 1).error_code == 0
-    summary, protocol, _, row, *_, rebalance = said(capsys, "groups", "describe", "new").splitlines()
+    capsys.readouterr()
+    assert main(["groups", "describe", "new"]) == 0
+    out, err = capsys.readouterr()
+    (summary, protocol, _, row), rebalance = out.splitlines(), err.splitlines()[-1]
     assert re.fullmatch(r"new: Stable, 1 member, lag 1(, \w+ behind)?", summary)
     assert protocol == "protocol: consumer, assignor: uniform"
     assert rebalance.split()[-3:] == ["127.0.0.1", "1", "joined"]

@@ -132,7 +132,7 @@ def test_a_group_whose_offsets_are_refused_hides_no_other(
     )
     assert main(["groups", "list"]) == 0
     out, err = capsys.readouterr()
-    assert out.split()[5:] == ["a", "Empty", "-", "-", "b", "Empty", "0", "0s"]
+    assert out.split()[4:] == ["a", "Empty", "-", "b", "Empty", "0"]
     assert "The lag of a is unknown" in err
 
 

@@ -18,6 +18,10 @@ PAGE = Path(__file__).parents[2] / "docs" / "command-line.md"
 LIMIT_S = 60
 
 
+def timeless(text: str) -> str:
+    return re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", "DATE", text)
+
+
 def test_each_command_prints_what_the_page_says() -> None:
     blocks = re.findall(r"```console\n(.*?)```", PAGE.read_text(), re.DOTALL)
     steps = [step.partition("\n") for block in blocks for step in block.split("$ ") if step]
@@ -38,4 +42,4 @@ def test_each_command_prints_what_the_page_says() -> None:
                 timeout=LIMIT_S,
                 check=False,
             )
-            assert (command, done.stdout) == (command, printed)
+            assert (command, timeless(done.stdout)) == (command, timeless(printed))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import redirect_stdout
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -68,7 +69,7 @@ def rebalances_as_json(rebalances: Sequence[Rebalance]) -> list[dict[str, Any]]:
 
 
 def show_rebalances(rebalances: Sequence[Rebalance]) -> None:
-    """Print a table of rebalances, if there are any."""
+    """Print a table of rebalances, if there are any. It goes to stderr, since scripts read the partitions' table."""
     rows = [
         (
             time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(each.time_ms / 1000)),
@@ -80,6 +81,7 @@ def show_rebalances(rebalances: Sequence[Rebalance]) -> None:
         for each in rebalances
     ]
     if rows:
-        click.echo()
-        tell("last rebalances:")
-        show_table(("TIME", "CLIENT ID", "HOST", "MEMBERS", "WHAT HAPPENED"), rows)
+        with redirect_stdout(sys.stderr):
+            click.echo()
+            tell("last rebalances:")
+            show_table(("TIME", "CLIENT ID", "HOST", "MEMBERS", "WHAT HAPPENED"), rows)
