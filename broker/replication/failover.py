@@ -11,6 +11,10 @@ is *fenced*: members acknowledge no more batches. One live member, the *closer*,
 
 If the closer makes no progress, the next member tries too. That is safe, because the metadata log accepts only one seal
 for each segment.
+
+On full disks, steps 3 and 4 fail. The closer then applies retention, and discards the segment if all its records have
+expired. The only member that is complete enough for that may be too unreliable to be a closer. So if its disk is
+full, such a member tries last, and only to discard.
 """
 
 from __future__ import annotations
@@ -35,6 +39,7 @@ from walrusmq.broker.replication.failover_end import (
     End,
     Members,
     closers,
+    has_acknowledged,
     has_witness,
     members_of,
     safe_end,
@@ -195,6 +200,8 @@ class Failover:
         """Return how many members try to close the segment before this node, or None if this node shouldn't try."""
         order = closers(self._image, members_of(self._image, partition), int.from_bytes(key[0][:4]) + key[1])
         me = self._parts.me.node_id
+        if me not in order and self._store.is_disk_full():
+            order.append(me)
         return order.index(me) if me in order and not self._parts.lifecycle.is_stopping else None
 
     def _until_my_turn_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
@@ -230,23 +237,24 @@ class Failover:
         question = Question(step=Step.DESCRIBE, topic_id=key[0], partition=key[1], segment_id=partition.open.id)
         sizes, unable = await self._describe(question, members, [each for each in members.all if each in confirmed])
         allows_unclean = config.allows_unclean_election or (key, question.segment_id) in self.unclean
-        end = safe_end(
-            members, sizes, min_insync(image, partition, config), unable=unable, allows_unclean=allows_unclean
-        )
+        needed = min_insync(image, partition, config)
+        end = safe_end(members, sizes, needed, unable=unable, allows_unclean=allows_unclean)
         if end is None:
-            raise ReplicaNotAvailable(why_waiting(members, sizes))
+            raise ReplicaNotAvailable(why_waiting(members, sizes, unable))
         follower = await self._handler.stopped_copy(question, me)
         question.size_bytes = end.size_bytes
-        incomplete: KafkaError | None = None
+        cant_seal: KafkaError | None = None
+        if me not in closers(image, members, 0):
+            cant_seal = ReplicaNotAvailable("this node's disk is full, and no other member has closed its segment")
         try:
             await self._handler.complete(follower, question, end.node_id)
         except KafkaStorageError as error:
-            if me not in members.witnesses:
+            if not has_acknowledged(members, sizes | {me: follower.log.position}, me, needed):
                 raise
-            incomplete = error  # a witness has all acknowledged records, which is enough to discard the segment
+            cant_seal = error
         log = follower.log
         size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
-        assert incomplete or size_bytes >= max(sizes.values()), "the closer's copy is as long as every reported copy"
+        assert cant_seal or size_bytes >= max(sizes.values()), "the closer's copy is as long as every reported copy"
         still_open = log.transactions.still_open()
         if me not in members.witnesses:
             borrowed = await self._handler.borrow_producers(key, log, [each for each in sizes if each != me])
@@ -269,7 +277,7 @@ class Failover:
             *key, config, sealed, next_first_offset, encode_snapshot(snapshot), still_open, RolloverReason.LEADER_LOST,
             confirmed, list(sizes), leaders, relies_on=list(sizes),
         )  # fmt: skip
-        await self._seal_or_discard(seal, log, incomplete)
+        await self._seal_or_discard(seal, log, cant_seal)
         name, do_all_agree = f"{topic.name}-{key[1]}", len(sizes) == len(members.all) and len(set(sizes.values())) == 1
         if end.may_lack_records and self._is_copy() and do_all_agree:
             self._report_copies(name, next_first_offset)

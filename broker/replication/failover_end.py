@@ -79,6 +79,11 @@ def is_enough(members: Members, answered: Container[int], min_insync: int) -> bo
     return has_witness(members, answered) or trusted >= min_insync or has_all
 
 
+def has_acknowledged(members: Members, sizes: Mapping[int, int], node_id: int, min_insync: int) -> bool:
+    """Whether this node's copy has every acknowledged record, even if another copy is longer."""
+    return is_enough(members, [each for each, size in sizes.items() if size <= sizes[node_id]], min_insync)
+
+
 def safe_end(
     members: Members, sizes: Mapping[int, int], min_insync: int, *, unable: Container[int] = (),
     allows_unclean: bool = False,
@@ -99,12 +104,14 @@ def safe_end(
     return End(longest, sizes[longest], may_lack_records=not (is_safe and (has_trusted or has_all_synced)))
 
 
-def why_waiting(members: Members, answered: Container[int]) -> str:
+def why_waiting(members: Members, answered: Container[int], unable: Container[int] = ()) -> str:
     """The explanation for an operator while `safe_end` finds no end."""
     missing = [node_id for node_id in members.registered if node_id not in answered]
     running = [node_id for node_id in missing if node_id in members.running]
     names = ", ".join(map(str, running or missing))
     advice = "That node is up, and hasn't answered yet" if running else WAY_OUT
+    if any(node_id in unable for node_id in running):
+        advice = "That node is up, but can't read its replica. Its log says why"
     return f"the nodes that answer have restarted and may have lost records, so it waits for node {names}. {advice}"
 
 

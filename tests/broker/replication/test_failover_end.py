@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from walrusmq.broker.replication.failover_end import End, Members, safe_end, why_waiting
+from walrusmq.broker.replication.failover_end import End, Members, has_acknowledged, safe_end, why_waiting
 
 ALL = (1, 2, 3)
 
@@ -32,6 +32,18 @@ def test_an_end_needs_a_witness_or_enough_restarted_members(members, sizes, end)
     assert safe_end(members, sizes, 2) == end
 
 
+@pytest.mark.parametrize(
+    ("members", "enough"),
+    [
+        pytest.param(members([1]), [1, 2, 3], id="as long as a witness"),
+        pytest.param(members(), [2, 3], id="as long as two trusted members"),
+        pytest.param(members(trusted=[1]), [3], id="otherwise the longest"),
+    ],
+)
+def test_a_shorter_copy_may_have_all_acknowledged_records(members, enough):
+    assert [each for each in ALL if has_acknowledged(members, {1: 10, 2: 20, 3: 30}, each, 2)] == enough
+
+
 def test_a_live_member_that_cant_read_its_copy_isnt_waited_for_and_doesnt_count():
     assert safe_end(members(running=ALL), {2: 0, 3: 5}, 2, unable=[1]) == End(3, 5, False)
     assert safe_end(members(running=ALL), {3: 5}, 2, unable=[1, 2]) is None
@@ -46,3 +58,4 @@ def test_an_unclean_election_takes_what_the_live_members_have_and_says_so():
 def test_the_way_out_is_named_only_for_a_node_that_is_down():
     assert "waits for node 1, 3. Start it" in why_waiting(members(running=[2]), [2])
     assert "waits for node 3. That node is up" in why_waiting(members(running=[2, 3]), [2])
+    assert "can't read its replica" in why_waiting(members(running=[2, 3]), [2], unable=[3])

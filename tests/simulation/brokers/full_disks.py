@@ -67,6 +67,24 @@ def expire_on_full_disks(world: BrokerWorld) -> None:
     _end(world, is_old, EMPTIED)
 
 
+def expire_unequal_replicas(world: BrokerWorld, *, power_losses: int, has_leader_room: bool) -> None:
+    """All nodes restart, and only the old leader has the whole segment. It is the first to lose power."""
+    client, is_old = _fill_under_load(world, is_leader_last=True)
+    leader = world.machine_of(_opened(world).leader)
+    if has_leader_room:
+        leader.disk.capacity_bytes = None
+    for place, machine in enumerate(sorted(world.in_service, key=lambda each: each is not leader)):
+        if place < power_losses:
+            machine.disk.persist(lambda _: True)
+            for path, file in machine.disk.files(TOPICS):  # so that the journal's replay needs no space
+                file.sync(file.cached)
+                world.checks.synced(machine, path, file.stable)
+        (world.faults.cut_power if place < power_losses else world.faults.kill)(machine, 2 * US_PER_S)
+    world.run_for(2 * US_PER_S)
+    world.spawn(_expire_ballast(world, client))
+    _end(world, is_old, EMPTIED)
+
+
 def delete_records_on_full_disks(world: BrokerWorld) -> None:
     """All records that consumers can see are deleted. The leader may have more, which its followers have refused."""
     client, is_old = _fill_under_load(world)
@@ -85,14 +103,14 @@ def _begin(world: BrokerWorld) -> tuple[Client, str]:
     return client, f"{TOPICS}/{world.checks.image.topics_by_name[BALLAST].id.hex()}"
 
 
-def _fill_under_load(world: BrokerWorld) -> tuple[Client, Callable[[str], bool]]:
+def _fill_under_load(world: BrokerWorld, *, is_leader_last: bool = False) -> tuple[Client, Callable[[str], bool]]:
     """Fill the disks until the ballast takes no more records. Returns its owner, and a test for its present logs."""
     client, folder = _begin(world)
     writers = IdempotentProducer(world, "idempotent ballast", WHERE), Producer(world, "plain ballast", WHERE)
     world.add_partition(WHERE, *writers)
     world.run_for(US_PER_S)
     leader = world.machine_of(_opened(world).leader)
-    last = world.random("last full disk").choice([leader, leader, leader, *world.in_service[:1]])
+    last = leader if is_leader_last else world.random("last full disk").choice([*[leader] * 3, world.in_service[0]])
     _fill([each for each in world.in_service if each is not last])
     world.spawn(_flood(IdempotentProducer(world, "idempotent flood", WHERE)))
     world.run_for(US_PER_S)

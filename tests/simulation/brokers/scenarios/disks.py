@@ -5,7 +5,12 @@ from __future__ import annotations
 import errno
 
 from simulation.brokers.disk import TOPICS
-from simulation.brokers.full_disks import delete_records_on_full_disks, expire_on_full_disks, fill_all_disks
+from simulation.brokers.full_disks import (
+    delete_records_on_full_disks,
+    expire_on_full_disks,
+    expire_unequal_replicas,
+    fill_all_disks,
+)
 from simulation.brokers.machine import Machine
 from simulation.brokers.plan import COMPACTED, EXPIRING, ROTATING
 from simulation.brokers.rollbacks import roll_back_a_disk
@@ -51,6 +56,16 @@ FULL = {"nodes": 3, "assigned": (), "think_s": 0.3, "has_transactions": True, "p
 def retention_frees_full_disks(scene: Scene) -> None:
     scene.start_clients()
     expire_on_full_disks(scene)
+
+
+@scenario(**FULL | {"fsync": "interval"})
+def retention_frees_full_disks_when_only_a_doubtful_replica_is_whole(scene: Scene) -> None:
+    expire_unequal_replicas(scene, power_losses=2, has_leader_room=False)
+
+
+@scenario(**FULL)
+def retention_frees_full_disks_when_only_a_node_with_room_is_whole(scene: Scene) -> None:
+    expire_unequal_replicas(scene, power_losses=0, has_leader_room=True)
 
 
 @scenario(**FULL)
