@@ -17,9 +17,10 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 from interop.compat.programs import Workshop
-from support import seeds, through_gateway
-from support.more_time import MORE_TIME
+from support import seeds
+from support.nodes import through_gateway
 from support.systems import IS_LINUX
+from support.timing.more_time import MORE_TIME
 from support.waiting import PATIENCE_S
 
 import walrusmq

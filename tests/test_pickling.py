@@ -8,7 +8,7 @@ import pickle
 import pkgutil
 
 import pytest
-from support.embedded import running_node
+from support.nodes.embedded import running_node
 
 import walrusmq
 from walrusmq import Admin, Consumer, Producer, ShareRecord

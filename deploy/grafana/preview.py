@@ -12,10 +12,10 @@ import tempfile
 import time
 from pathlib import Path
 
-from support.browser import browser_page
-from support.clusters import cluster
-from support.prometheus import BOARDS, DEPLOY, Prometheus, running_prometheus
-from support.shop import SETTINGS, open_shop
+from support.clients.shop import SETTINGS, open_shop
+from support.external.browser import browser_page
+from support.external.prometheus import BOARDS, DEPLOY, Prometheus, running_prometheus
+from support.processes.clusters import cluster
 
 PICTURES = DEPLOY.parent / "docs" / "pictures"
 UPLOT = "uplot@1.6.32"

@@ -9,8 +9,8 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from support.clocks import pausable
-from support.copied_topic import copied_topic
+from support.nodes.copied_topic import copied_topic
+from support.timing.clocks import pausable
 from support.waiting import until
 
 from walrusmq.broker.assembly import draining

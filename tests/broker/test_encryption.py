@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import pkcs12
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.embedded_clusters import put, roll, three_nodes
-from support.long_leases import LONG_LEASES
-from support.reading import found_in, only_partition
-from support.tls import issue, tls_wire, trusting
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.embedded_clusters import put, roll, three_nodes
+from support.nodes.tls import issue, tls_wire, trusting
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq import Admin
 from walrusmq.broker.cluster import founding

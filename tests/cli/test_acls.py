@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable, Iterator
 
 import pytest
-from support.embedded import running_node
+from support.nodes.embedded import running_node
 
 from walrusmq import Acl
 from walrusmq.blocking import Admin

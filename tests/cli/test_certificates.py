@@ -5,8 +5,8 @@ import ssl
 import sys
 
 import pytest
-from support.broker_process import free_address
-from support.tls import issue
+from support.nodes.tls import issue
+from support.processes.broker_process import free_address
 
 from walrusmq.certificates import make_certificates
 from walrusmq.cli import main

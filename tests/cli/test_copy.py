@@ -16,8 +16,17 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.copying import SMALL, assert_same, commit, committed, delete_records, fill_with_gaps, killed_at, read
-from support.embedded import running_node
+from support.nodes.embedded import running_node
+from support.processes.copying import (
+    SMALL,
+    assert_same,
+    commit,
+    committed,
+    delete_records,
+    fill_with_gaps,
+    killed_at,
+    read,
+)
 
 from walrusmq import client
 from walrusmq.blocking import Admin, Consumer, Producer

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
-from support.copying import SMALL, commit, committed, delete_records, killed_at, read
+from support.processes.copying import SMALL, commit, committed, delete_records, killed_at, read
 from support.seeds import seeds
 
 from walrusmq.blocking import Admin, Producer

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import confluent_kafka
 import pytest
-from support.apache_kafka import running_kafka
-from support.copying import SMALL, assert_same, commit, committed, delete_records, fill_with_gaps, read
-from support.forked_command import ForkedCommand
+from support.external.apache_kafka import running_kafka
+from support.processes.copying import SMALL, assert_same, commit, committed, delete_records, fill_with_gaps, read
+from support.processes.forked_command import ForkedCommand
 from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.blocking import Admin

@@ -4,7 +4,7 @@ import asyncio
 import json
 
 import pytest
-from support.planned_registry import planned_registry
+from support.external.planned_registry import planned_registry
 
 from walrusmq.cli import main
 from walrusmq.cli.commands import Failed

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 
 import pytest
-from support.long_leases import LONG_LEASES
+from support.timing.long_leases import LONG_LEASES
 
 from walrusmq.blocking import Admin, Consumer
 from walrusmq.cli import FAILED, main

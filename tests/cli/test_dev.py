@@ -25,11 +25,11 @@ from typing import Any
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from support import waiting
-from support.broker_process import free_port
-from support.confluent import produce
-from support.embedded import running_node
-from support.pages import snippets
-from support.samples import Sample
+from support.clients.confluent import produce
+from support.clients.samples import Sample
+from support.nodes.embedded import running_node
+from support.processes.broker_process import free_port
+from support.processes.pages import snippets
 from support.seeds import soak_only
 from support.waiting import PROCESS_PATIENCE_S, eventually
 

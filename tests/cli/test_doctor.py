@@ -6,7 +6,7 @@ import json
 import re
 
 import pytest
-from support.broker_process import BrokerProcess, free_address
+from support.processes.broker_process import BrokerProcess, free_address
 
 from walrusmq.cli import main
 from walrusmq.cli.doctor import (

@@ -7,8 +7,8 @@ import logging
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic
-from support.embedded_clusters import leading, three_nodes
+from support.nodes.embedded import Wire, create_topic
+from support.nodes.embedded_clusters import leading, three_nodes
 from support.waiting import until
 
 from walrusmq import Admin

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, running_node
-from support.embedded_clusters import put, roll
-from support.journaled import Journaled
-from support.transactional_log import abort, commit, write
+from support.nodes.embedded import Wire, batch_of, create_topic, running_node
+from support.nodes.embedded_clusters import put, roll
+from support.segments.journaled import Journaled
+from support.segments.transactional_log import abort, commit, write
 
 from walrusmq.cli import main
 from walrusmq.runtime.files import OsFiles

@@ -9,9 +9,9 @@ import subprocess
 import time
 
 import pytest
-from support.broker_process import installed_command
-from support.raw_client import RawClient
+from support.processes.broker_process import installed_command
 from support.waiting import PATIENCE_S, eventually
+from support.wire.raw_client import RawClient
 
 from walrusmq.blocking import Consumer, Producer, ShareConsumer
 from walrusmq.broker.handlers import api_versions, offset_commit

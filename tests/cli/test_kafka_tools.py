@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.broker_process import free_port
+from support.processes.broker_process import free_port
 
 from walrusmq.kafka_images.commands.kafka_tools import main
 from walrusmq.testing import Broker

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.broker_process import free_address
+from support.processes.broker_process import free_address
 
 from walrusmq.broker.settings import Settings
 from walrusmq.cli import local_brokers

@@ -12,7 +12,7 @@ import click
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.broker_process import BrokerProcess, installed_command
+from support.processes.broker_process import BrokerProcess, installed_command
 
 from walrusmq.cli import main
 from walrusmq.cli.log_lines import KeyValueFormatter, TerminalFormatter, log_to_stderr

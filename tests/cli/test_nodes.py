@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from support.broker_process import free_address
+from support.processes.broker_process import free_address
 
 from walrusmq.cli import main
 from walrusmq.protocol.messages.describe_cluster import (

@@ -7,7 +7,7 @@ import shutil
 from urllib.request import urlopen
 
 import pytest
-from support.embedded import running_node
+from support.nodes.embedded import running_node
 
 from walrusmq.broker.groups.share.share_state import RecordState, ShareState, StoredRun, pack_runs
 from walrusmq.cli import main

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 
 import pytest
-from support.foreign_broker import ForeignBroker, foreign_broker
+from support.external.foreign_broker import ForeignBroker, foreign_broker
 
 from walrusmq.cli import main
 from walrusmq.protocol.error_codes import ErrorCode

@@ -11,7 +11,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
-from support.broker_process import free_address, installed_command
+from support.processes.broker_process import free_address, installed_command
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.blocking import Admin

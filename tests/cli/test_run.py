@@ -12,7 +12,7 @@ import psutil
 import pytest
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.schema_registry import SchemaRegistryClient
-from support.broker_process import free_port
+from support.processes.broker_process import free_port
 from support.waiting import eventually
 
 from walrusmq.cli import main

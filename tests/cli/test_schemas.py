@@ -8,8 +8,8 @@ from base64 import b64encode
 from pathlib import Path
 
 import pytest
-from support.planned_registry import planned_registry
-from support.schema_samples import ORDER, TEXTS, Confluent
+from support.clients.schema_samples import ORDER, TEXTS, Confluent
+from support.external.planned_registry import planned_registry
 
 from walrusmq.certificates import make_certificates
 from walrusmq.cli import main, registries

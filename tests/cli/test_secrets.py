@@ -9,7 +9,7 @@ import urllib.request
 
 import click
 import pytest
-from support.broker_process import BrokerProcess, free_address, free_port, installed_command
+from support.processes.broker_process import BrokerProcess, free_address, free_port, installed_command
 from support.waiting import eventually
 
 from walrusmq.blocking import Admin

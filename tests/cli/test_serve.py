@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess, installed_command
+from support.processes.broker_process import BrokerProcess, installed_command
 from support.systems import IS_LINUX
 from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S
 

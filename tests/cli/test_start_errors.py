@@ -8,7 +8,7 @@ import socket
 import subprocess
 
 import pytest
-from support.broker_process import free_address
+from support.processes.broker_process import free_address
 
 from walrusmq.broker.data_folder import FolderInUse
 from walrusmq.broker.settings import Settings

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import click
 import pytest
-from support.logins import PASSWORD, Issuer
+from support.nodes.logins import PASSWORD, Issuer
 
 from walrusmq.broker.settings import Settings
 from walrusmq.cli import COMMANDS, commands, main

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from uuid import uuid4
 
 import pytest
-from support.apache_kafka import running_kafka
-from support.broker_process import BrokerProcess
-from support.clusters import cluster
+from support.external.apache_kafka import running_kafka
+from support.processes.broker_process import BrokerProcess
+from support.processes.clusters import cluster
 
 ROTATION = {"log.roll.ms": 200, "max.segment.entries": 2000, "monitor.check.ms": 50, "log.retention.ms": -1}
 """Most tests take less than a second, so a slower rotation would miss them."""

@@ -9,7 +9,7 @@ import sys
 import time
 
 import pytest
-from support.cancelling import cancelled_at
+from support.timing.cancelling import cancelled_at
 from support.waiting import until
 
 from walrusmq.client import (

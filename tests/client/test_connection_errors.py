@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess, free_address
-from support.embedded import running_node
+from support.nodes.embedded import running_node
+from support.processes.broker_process import BrokerProcess, free_address
 from support.waiting import PATIENCE_S
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer, cluster

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import confluent_kafka
 import pytest
-from support.broker_process import BrokerProcess
+from support.processes.broker_process import BrokerProcess
 
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition, Unreadable
 from walrusmq.protocol.records.compression import CodecMissing

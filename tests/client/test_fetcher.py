@@ -7,7 +7,7 @@ import struct
 
 import pytest
 from freezegun import freeze_time
-from support.foreign_broker import foreign_broker
+from support.external.foreign_broker import foreign_broker
 from support.waiting import until
 
 from walrusmq.client import Admin, BrokerError, Closed, Consumer, Producer, Timeout, Unreadable, outages, reader

@@ -6,7 +6,7 @@ import asyncio
 import re
 
 import pytest
-from support.foreign_broker import foreign_broker
+from support.external.foreign_broker import foreign_broker
 from support.waiting import until
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer, subscription

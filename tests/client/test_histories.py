@@ -18,8 +18,8 @@ import itertools
 import random
 
 import pytest
-from support.cancelling import cancelled_at
 from support.seeds import seeds
+from support.timing.cancelling import cancelled_at
 from support.waiting import until
 
 from walrusmq.cli import main

@@ -12,9 +12,9 @@ from types import SimpleNamespace
 import confluent_kafka.admin as confluent
 import pytest
 from faststream.security import SASLScram512
-from support.apache_kafka import running_kafka
-from support.broker_process import free_address
-from support.logins import PASSWORD, Issuer, node_with_logins
+from support.external.apache_kafka import running_kafka
+from support.nodes.logins import PASSWORD, Issuer, node_with_logins
+from support.processes.broker_process import free_address
 from support.waiting import until
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from support import loop_programs
+from support.clients import loop_programs
 
 from walrusmq import Consumer, TopicPartition, blocking
 from walrusmq.client import loop_exits

@@ -11,8 +11,8 @@ import subprocess
 import sys
 
 import pytest
-from support.cancelling import cancelled_at
-from support.embedded import running_node
+from support.nodes.embedded import running_node
+from support.timing.cancelling import cancelled_at
 
 from walrusmq.client import Admin, BrokerError, Closed, Consumer, Producer, batch
 

@@ -7,8 +7,8 @@ import contextlib
 import itertools
 
 import pytest
-from support.broker_process import free_address
-from support.embedded import running_node
+from support.nodes.embedded import running_node
+from support.processes.broker_process import free_address
 from support.waiting import PATIENCE_S
 
 from walrusmq.client import Consumer, Producer, ShareConsumer, TopicPartition

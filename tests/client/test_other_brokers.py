@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterator
 
 import pytest
-from support.foreign_broker import ForeignBroker, foreign_broker
+from support.external.foreign_broker import ForeignBroker, foreign_broker
 
 from walrusmq.client import Admin, BrokerError, ConnectError, TopicPartition, cluster
 from walrusmq.protocol.error_codes import ErrorCode

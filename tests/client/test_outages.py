@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess, installed_command
+from support.processes.broker_process import BrokerProcess, installed_command
 from support.waiting import until
 
 from walrusmq.client import Consumer, Producer, Record

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 import uvloop
-from support.broker_process import BrokerProcess
+from support.processes.broker_process import BrokerProcess
 from support.seeds import soak_only
 
 from walrusmq.client import (

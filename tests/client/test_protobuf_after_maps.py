@@ -4,7 +4,7 @@ import base64
 
 import pytest
 from google.protobuf import descriptor_pb2, message_factory
-from support.schema_registry import Rest
+from support.clients.schema_registry import Rest
 
 from walrusmq import Consumer, Producer
 from walrusmq.client import SchemaDeserializer, SchemaSerializer

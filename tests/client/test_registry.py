@@ -4,7 +4,7 @@ from base64 import b64encode
 from uuid import UUID
 
 import pytest
-from support.planned_registry import planned_registry
+from support.external.planned_registry import planned_registry
 
 from walrusmq.client import registry_http
 from walrusmq.client.registry import Reference, RegistryError, RegistryUnavailable, SchemaRegistry, SchemaText

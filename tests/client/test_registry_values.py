@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from support.planned_registry import planned_registry
-from support.schema_samples import ORDER, TEXTS, Confluent, generated_class
+from support.clients.schema_samples import ORDER, TEXTS, Confluent, generated_class
+from support.external.planned_registry import planned_registry
 
 from walrusmq import blocking
 from walrusmq.client import (

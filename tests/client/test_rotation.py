@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.embedded_clusters import three_nodes
+from support.nodes.embedded_clusters import three_nodes
 
 from walrusmq.client import Admin, Consumer, Producer
 from walrusmq.client.cluster import Cluster

@@ -7,7 +7,7 @@ import random
 
 import pytest
 from freezegun import freeze_time
-from support.foreign_broker import foreign_broker
+from support.external.foreign_broker import foreign_broker
 from support.waiting import until
 
 from walrusmq.client import Admin, BrokerError, BufferFull, Consumer, Producer, Timeout, accumulator, routes

@@ -18,9 +18,9 @@ from collections import Counter
 from functools import partial
 
 import pytest
-from support.cancelling import cancelled_at
-from support.long_leases import LONG_LEASES
 from support.seeds import seeds
+from support.timing.cancelling import cancelled_at
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.client import Admin, ClientError, Closed, NotAcknowledged, Producer, ShareConsumer

@@ -3,7 +3,7 @@ import random
 from dataclasses import replace
 
 import pytest
-from support.handler_fakes import FakeNode, answer
+from support.metadata.handler_fakes import FakeNode, answer
 
 from walrusmq.broker.handlers import describe_topic_partitions as handler
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition

@@ -14,9 +14,9 @@ import random
 from collections import Counter
 
 import pytest
-from support.cancelling import cancelled_at
-from support.lost_commits import commits_lost
+from support.clients.lost_commits import commits_lost
 from support.seeds import seeds
+from support.timing.cancelling import cancelled_at
 from support.waiting import PROCESS_PATIENCE_S, until
 
 from walrusmq.client import (

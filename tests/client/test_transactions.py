@@ -8,9 +8,9 @@ import random
 from collections.abc import Callable
 
 import pytest
-from support.lost_commits import commits_lost
-from support.producing import fill
+from support.clients.lost_commits import commits_lost
 from support.waiting import PROCESS_PATIENCE_S, until
+from support.wire.producing import fill
 
 from walrusmq import blocking
 from walrusmq.client import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 import pytest
-from support.lossy_disk import LossyDisk, PowerLoss
+from support.disks.lossy_disk import LossyDisk, PowerLoss
 
 from walrusmq.consensus.entry import Entry
 from walrusmq.consensus.errors import MetadataDamaged

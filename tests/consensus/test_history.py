@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
-from support.lossy_disk import LossyDisk
+from support.disks.lossy_disk import LossyDisk
 
 from walrusmq.consensus.entry import KIND_NOOP, Entry
 from walrusmq.consensus.history import MAX_TERMS, History, HistoryFile, TermRange, decode_ranges, encode_ranges

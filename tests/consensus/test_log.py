@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterator
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.lossy_disk import LossyDisk, PowerLoss
+from support.disks.lossy_disk import LossyDisk, PowerLoss
+from support.disks.strict_files import StrictFiles
 from support.seeds import seeds
-from support.strict_files import StrictFiles
 
 from walrusmq.consensus.entry import Entry, encode_entries
 from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain, MetadataDamaged, NewerFormat

@@ -10,8 +10,8 @@ import time
 from typing import Any
 
 import pytest
-from support.journal import FOLDER, Journal, fail, heal, make_log, outcomes, started
-from support.lossy_disk import LossyDisk
+from support.consensus.journal import FOLDER, Journal, fail, heal, make_log, outcomes, started
+from support.disks.lossy_disk import LossyDisk
 from support.waiting import PATIENCE_S
 
 from walrusmq.consensus.entry import MAX_COMMAND_BYTES

@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from support.journal import fail, heal, outcomes, snapshot_written
-from support.log_group import FOLDER, LogGroup
+from support.consensus.journal import fail, heal, outcomes, snapshot_written
+from support.consensus.log_group import FOLDER, LogGroup
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.consensus import forwarding, metadata_log

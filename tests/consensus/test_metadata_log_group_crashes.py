@@ -9,8 +9,8 @@ import random
 import time
 
 import pytest
-from support.log_group import LogGroup
-from support.lossy_disk import PowerLoss
+from support.consensus.log_group import LogGroup
+from support.disks.lossy_disk import PowerLoss
 from support.seeds import seeds
 from support.waiting import PATIENCE_S
 

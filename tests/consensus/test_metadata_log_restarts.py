@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.journal import FOLDER, fail, heal, outcomes, snapshot_written, started
-from support.lossy_disk import LossyDisk, PowerLoss
+from support.consensus.journal import FOLDER, fail, heal, outcomes, snapshot_written, started
+from support.disks.lossy_disk import LossyDisk, PowerLoss
 from support.seeds import seeds
 
 from walrusmq.consensus.errors import MetadataDamaged

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.lossy_disk import LossyDisk
+from support.disks.lossy_disk import LossyDisk
 
 from walrusmq.consensus.entry import ENTRY_HEADER_BYTES, Entry
 from walrusmq.consensus.errors import EntriesRefused

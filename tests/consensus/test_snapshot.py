@@ -7,7 +7,7 @@ import logging
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.lossy_disk import LossyDisk, PowerLoss
+from support.disks.lossy_disk import LossyDisk, PowerLoss
 
 from walrusmq.consensus.errors import MetadataDamaged, NewerFormat
 from walrusmq.consensus.raft.types import NO_SNAPSHOT, Snapshot

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.lossy_disk import LossyDisk
+from support.disks.lossy_disk import LossyDisk
 
 from walrusmq.consensus.errors import MetadataDamaged, NewerFormat
 from walrusmq.consensus.raft.types import NOBODY, HardState

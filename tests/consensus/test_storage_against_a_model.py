@@ -7,7 +7,7 @@ import random
 from collections.abc import Iterator
 
 import pytest
-from support.lossy_disk import LossyDisk, PowerLoss
+from support.disks.lossy_disk import LossyDisk, PowerLoss
 from support.seeds import seeds
 
 from walrusmq.consensus.entry import KINDS, Entry

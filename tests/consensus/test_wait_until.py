@@ -2,7 +2,7 @@
 
 import asyncio
 
-from support.log_group import LogGroup
+from support.consensus.log_group import LogGroup
 
 
 async def test_a_wait_ends_with_its_condition_or_its_timeout_and_leaves_nothing_behind() -> None:

@@ -16,7 +16,7 @@ from pathlib import Path
 import docker
 import pytest
 from docker.errors import BuildError, DockerException, ImageNotFound
-from support import isolation
+from support.external import isolation
 
 SOURCES = Path(__file__).parents[2]
 

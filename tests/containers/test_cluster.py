@@ -18,8 +18,8 @@ import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from docker.models.containers import Container
-from support.containers import PROMETHEUS_PORT, get, run, wait_for_series
-from support.steady_producer import PERSISTENT
+from support.clients.steady_producer import PERSISTENT
+from support.external.containers import PROMETHEUS_PORT, get, run, wait_for_series
 from testcontainers.core.container import DockerContainer
 
 from benchmarks.containers import PARTITIONS, PATIENCE_S, CheckedTraffic, ContainerCluster, live_nodes, until

@@ -15,9 +15,9 @@ import docker
 import pytest
 import yaml
 from docker.models.containers import Container
-from support import isolation
-from support.broker_process import free_port
-from support.containers import has_all_copies, run, wait_for_series
+from support.external import isolation
+from support.external.containers import has_all_copies, run, wait_for_series
+from support.processes.broker_process import free_port
 from support.seeds import soak_only
 
 from benchmarks.containers import CheckedTraffic, until

@@ -12,11 +12,11 @@ import docker
 import pytest
 from confluent_kafka.admin import AdminClient
 from docker.errors import ContainerError
-from support import isolation
-from support.broker_process import free_port
-from support.confluent import consume, produce
-from support.containers import run
-from support.samples import Sample
+from support.clients.confluent import consume, produce
+from support.clients.samples import Sample
+from support.external import isolation
+from support.external.containers import run
+from support.processes.broker_process import free_port
 
 from benchmarks.containers import until
 

@@ -13,11 +13,11 @@ import docker
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from docker.errors import ContainerError
-from support import isolation
-from support.confluent import consume, produce
-from support.containers import get, run
-from support.pages import commands, snippets
-from support.samples import Sample
+from support.clients.confluent import consume, produce
+from support.clients.samples import Sample
+from support.external import isolation
+from support.external.containers import get, run
+from support.processes.pages import commands, snippets
 from testcontainers.core.network import Network
 
 from benchmarks.containers import HTTP_PORT, CheckedTraffic, until
@@ -34,7 +34,7 @@ walrusmq.cli.main(["serve"])
 ISOLATED = f"""
 import sys, docker, pytest
 sys.path.append({str(Path(__file__).parents[1])!r})
-from support.isolation import isolated
+from support.external.isolation import isolated
 
 @pytest.fixture(autouse=True)
 def without_a_route():

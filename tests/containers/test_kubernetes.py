@@ -17,7 +17,7 @@ import docker
 import pytest
 import yaml
 from docker.models.containers import Container
-from support.containers import get, has_all_copies, run
+from support.external.containers import get, has_all_copies, run
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.network import Network
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from confluent_kafka.admin import AdminClient
-from support.confluent import committed
+from support.clients.confluent import committed
 
 from benchmarks.containers import CLIENT_SETTINGS, PARTITIONS, PATIENCE_S, CheckedTraffic, ContainerCluster
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.pages import PAGES
+from support.processes.pages import PAGES
 from support.wire_vectors.vectors import read_vectors
 
 from walrusmq import __version__

@@ -4,7 +4,7 @@ import shlex
 import subprocess
 import sys
 
-from support.pages import LIMIT_S, snippets
+from support.processes.pages import LIMIT_S, snippets
 
 from walrusmq.cli import main
 

@@ -10,8 +10,8 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from support.broker_process import free_address
-from support.pages import ROOT, Terminal, commands, snippets
+from support.processes.broker_process import free_address
+from support.processes.pages import ROOT, Terminal, commands, snippets
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 

@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.apache_kafka import running_kafka
-from support.pages import Terminal, snippets
+from support.external.apache_kafka import running_kafka
+from support.processes.pages import Terminal, snippets
 
 PAGE = Path(__file__).parents[2] / "docs" / "testing.md"
 LIMIT_S = 100.0

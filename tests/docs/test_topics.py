@@ -2,7 +2,7 @@
 
 import shlex
 
-from support.pages import snippets
+from support.processes.pages import snippets
 
 from walrusmq.cli import main
 

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.broker_process import BrokerProcess, StartBroker
-from support.more_time import give_more_time
-from support.topics import make_topic
+from support.clients.topics import make_topic
+from support.processes.broker_process import BrokerProcess, StartBroker
+from support.timing.more_time import give_more_time
 
 #: The monitor runs often, so a full segment is sealed quickly. Replaced files are deleted immediately.
 SETTINGS = {"monitor.check.ms": 20, "log.segment.delete.delay.ms": 0}

@@ -18,8 +18,8 @@ from confluent_kafka.admin import (
 )
 from kafka import KafkaAdminClient
 from kafka.structs import TopicPartition as PythonPartition
-from support.broker_process import BrokerProcess
-from support.confluent import produce_numbers
+from support.clients.confluent import produce_numbers
+from support.processes.broker_process import BrokerProcess
 from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.protocol.errors import ErrorCode

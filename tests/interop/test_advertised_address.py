@@ -12,8 +12,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess, StartBroker
-from support.raw_client import RawClient
+from support.processes.broker_process import BrokerProcess, StartBroker
+from support.wire.raw_client import RawClient
 
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
@@ -26,8 +26,8 @@ PROGRAM = f"""
 import json, sys
 from pathlib import Path
 sys.path.insert(0, {str(TESTS)!r})
-from support.broker_process import BrokerProcess
-from support.raw_client import RawClient
+from support.processes.broker_process import BrokerProcess
+from support.wire.raw_client import RawClient
 from walrusmq.protocol.messages.metadata import MetadataRequest
 settings = json.loads(sys.argv[2])
 broker = BrokerProcess(Path(sys.argv[1]), {{"listen": "0.0.0.0:0", **settings}}).start()

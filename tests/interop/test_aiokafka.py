@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
-from support.broker_process import BrokerProcess
-from support.confluent import consume as confluent_consume
-from support.samples import Received, Sample, check_same, samples
+from support.clients.confluent import consume as confluent_consume
+from support.clients.samples import Received, Sample, check_same, samples
+from support.processes.broker_process import BrokerProcess
 
 RECORDS = 1000
 TIMEOUT_S = 60.0

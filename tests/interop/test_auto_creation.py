@@ -12,12 +12,12 @@ import pytest
 from aiokafka import AIOKafkaProducer
 from confluent_kafka.admin import AdminClient
 from kafka import KafkaProducer
-from support.broker_process import BrokerProcess, StartBroker
-from support.confluent import consume, produce
-from support.embedded import batch_of
-from support.raw_client import RawClient, produce_request
-from support.samples import Received, Sample
+from support.clients.confluent import consume, produce
+from support.clients.samples import Received, Sample
+from support.nodes.embedded import batch_of
+from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S
+from support.wire.raw_client import RawClient, produce_request
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
-from support.broker_process import BrokerProcess, StartBroker
-from support.topics import make_topic
+from support.clients.topics import make_topic
+from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 KEYS = 50

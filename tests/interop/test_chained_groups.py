@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
-from support.broker_process import BrokerProcess
-from support.topics import make_topic
+from support.clients.topics import make_topic
+from support.processes.broker_process import BrokerProcess
 from support.waiting import PROCESS_PATIENCE_S
 
 PARTITIONS = 4

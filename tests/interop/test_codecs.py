@@ -5,10 +5,10 @@ from __future__ import annotations
 import sys
 
 import pytest
-from support.broker_process import StartBroker
-from support.confluent import consume, produce
-from support.samples import check_same, samples
-from support.topics import make_topic
+from support.clients.confluent import consume, produce
+from support.clients.samples import check_same, samples
+from support.clients.topics import make_topic
+from support.processes.broker_process import StartBroker
 
 pytestmark = pytest.mark.slow
 

@@ -8,10 +8,10 @@ from pathlib import Path
 import aiokafka
 import confluent_kafka
 import pytest
-from support.embedded import running_node
-from support.embedded_clusters import roll
-from support.sealed_copies import create
-from support.transactional_log import abort, commit, write
+from support.nodes.embedded import running_node
+from support.nodes.embedded_clusters import roll
+from support.nodes.sealed_copies import create
+from support.segments.transactional_log import abort, commit, write
 from support.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.slow

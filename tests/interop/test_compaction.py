@@ -11,11 +11,11 @@ from typing import NamedTuple
 
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
-from support.broker_process import BrokerProcess, StartBroker
-from support.compacted import CompactedModel
-from support.confluent import end_offset
-from support.steady_producer import SteadyProducer
-from support.topics import make_topic
+from support.clients.compacted import CompactedModel
+from support.clients.confluent import end_offset
+from support.clients.steady_producer import SteadyProducer
+from support.clients.topics import make_topic
+from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC

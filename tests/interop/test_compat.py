@@ -13,8 +13,8 @@ from interop.compat.cells import Cell, Cells
 from interop.compat.programs import CLIENTS, Outcome, Verdict, Workshop
 from interop.compat.scenarios import FEATURES
 from interop.compat.table import PAGE, Row, Table, documented, renewed, with_absent_rows, worse
-from support.broker_process import BrokerProcess
-from support.patient_nodes import patient_cluster
+from support.processes.broker_process import BrokerProcess
+from support.processes.patient_nodes import patient_cluster
 from support.waiting import eventually
 
 #: The first run of a toolchain's clients fetches and compiles them.

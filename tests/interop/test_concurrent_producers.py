@@ -5,11 +5,11 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support.broker_process import StartBroker
-from support.confluent import consume, end_offset, produce
-from support.samples import Sample
-from support.stored_segments import check_chain
-from support.topics import SEGMENT_ENTRIES, make_topic
+from support.clients.confluent import consume, end_offset, produce
+from support.clients.samples import Sample
+from support.clients.topics import SEGMENT_ENTRIES, make_topic
+from support.nodes.stored_segments import check_chain
+from support.processes.broker_process import StartBroker
 
 PRODUCERS = 32
 RECORDS_EACH = 300

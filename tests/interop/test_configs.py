@@ -14,12 +14,12 @@ from confluent_kafka.admin import (
     ConfigSource,
     ResourceType,
 )
-from support.broker_process import BrokerProcess, StartBroker
-from support.confluent import consume, produce
-from support.raw_client import RawClient
-from support.samples import check_same, samples
-from support.topics import SEGMENT_ENTRIES, make_topic
+from support.clients.confluent import consume, produce
+from support.clients.samples import check_same, samples
+from support.clients.topics import SEGMENT_ENTRIES, make_topic
+from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S
+from support.wire.raw_client import RawClient
 
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest

@@ -6,9 +6,9 @@ from contextlib import closing
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
-from support.broker_process import BrokerProcess
-from support.confluent import consume, produce
-from support.samples import Sample, check_same, samples
+from support.clients.confluent import consume, produce
+from support.clients.samples import Sample, check_same, samples
+from support.processes.broker_process import BrokerProcess
 from support.waiting import PROCESS_PATIENCE_S
 
 RECORDS = 2000

@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
 from interop.compat.programs import Client, NotHere, Workshop
-from support.broker_process import BrokerProcess, StartBroker, free_address
-from support.confluent import consume, end_offset
+from support.clients.confluent import consume, end_offset
+from support.processes.broker_process import BrokerProcess, StartBroker, free_address
 
 #: A worker takes a few seconds to start, then waits for the killed worker's session to expire.
 WORKER_START_S = 90.0

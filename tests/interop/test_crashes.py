@@ -9,11 +9,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess, StartBroker
-from support.confluent import consume, end_offset
-from support.steady_producer import SteadyProducer
-from support.stored_segments import check_chain
-from support.topics import make_topic
+from support.clients.confluent import consume, end_offset
+from support.clients.steady_producer import SteadyProducer
+from support.clients.topics import make_topic
+from support.nodes.stored_segments import check_chain
+from support.processes.broker_process import BrokerProcess, StartBroker
 
 #: The maximum random delay before each kill.
 MAX_DELAY_S = 0.05

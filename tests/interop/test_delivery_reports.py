@@ -3,11 +3,11 @@
 import asyncio
 
 from confluent_kafka import Producer
-from support.confluent import delivered_offset
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, create_topic, running_node
-from support.reading import read_all
+from support.clients.confluent import delivered_offset
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import read_all
 
 from walrusmq.broker.handlers import produce
 from walrusmq.broker.handlers.produce import PendingProduce

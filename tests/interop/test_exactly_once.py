@@ -14,7 +14,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from interop.compat.programs import Client, NotHere, Workshop
-from support.clusters import ClusterOfProcesses, cluster
+from support.processes.clusters import ClusterOfProcesses, cluster
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq import blocking

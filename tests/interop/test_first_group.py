@@ -6,7 +6,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource
 from interop.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measured
-from support.broker_process import BrokerProcess, StartBroker
+from support.processes.broker_process import BrokerProcess, StartBroker
 from support.seeds import soak_only
 from support.waiting import PROCESS_PATIENCE_S
 

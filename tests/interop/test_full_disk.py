@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka.admin import AdminClient
-from support.broker_process import BrokerProcess
-from support.raw_client import RawClient, produce_request
-from support.small_disk import mounted_small_disk
-from support.topics import make_topic
+from support.clients.topics import make_topic
+from support.disks.small_disk import mounted_small_disk
+from support.processes.broker_process import BrokerProcess
 from support.waiting import PROCESS_PATIENCE_S
+from support.wire.raw_client import RawClient, produce_request
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic

@@ -9,10 +9,10 @@ from contextlib import asynccontextmanager
 import pytest
 from aiokafka import AIOKafkaConsumer, TopicPartition
 from confluent_kafka import Consumer, Producer
-from support.broker_process import BrokerProcess
-from support.raw_client import RawClient
-from support.topics import make_topic
+from support.clients.topics import make_topic
+from support.processes.broker_process import BrokerProcess
 from support.waiting import PROCESS_PATIENCE_S
+from support.wire.raw_client import RawClient
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest

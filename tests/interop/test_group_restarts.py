@@ -12,9 +12,9 @@ import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka import TopicPartition as AioPartition
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
-from support.broker_process import BrokerProcess, StartBroker
-from support.confluent import produce_numbers
-from support.topics import make_topic
+from support.clients.confluent import produce_numbers
+from support.clients.topics import make_topic
+from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S, until
 
 pytestmark = pytest.mark.slow

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer
 from confluent_kafka.admin import AdminClient
-from support.broker_process import BrokerProcess, StartBroker
-from support.topics import make_topic
+from support.clients.topics import make_topic
+from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S
 
 pytestmark = pytest.mark.slow

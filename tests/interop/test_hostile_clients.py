@@ -9,12 +9,12 @@ import time
 from contextlib import ExitStack
 
 import pytest
-from support.broker_process import BrokerProcess, StartBroker, installed_command
-from support.confluent import consume, produce
-from support.raw_client import RawClient, produce_request
-from support.samples import Received, Sample
-from support.topics import make_topic
+from support.clients.confluent import consume, produce
+from support.clients.samples import Received, Sample
+from support.clients.topics import make_topic
+from support.processes.broker_process import BrokerProcess, StartBroker, installed_command
 from support.waiting import eventually
+from support.wire.raw_client import RawClient, produce_request
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic

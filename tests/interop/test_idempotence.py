@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from support.broker_process import StartBroker
-from support.confluent import end_offset
-from support.raw_client import RawClient, produce_request
-from support.topics import make_topic
+from support.clients.confluent import end_offset
+from support.clients.topics import make_topic
+from support.processes.broker_process import StartBroker
+from support.wire.raw_client import RawClient, produce_request
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest

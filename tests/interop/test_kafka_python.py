@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
-from support.broker_process import BrokerProcess
-from support.samples import Received, Sample, check_same, samples
+from support.clients.samples import Received, Sample, check_same, samples
+from support.processes.broker_process import BrokerProcess
 
 pytestmark = pytest.mark.slow
 

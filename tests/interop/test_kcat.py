@@ -6,9 +6,9 @@ import shutil
 import subprocess
 
 import pytest
-from support.broker_process import BrokerProcess
-from support.confluent import consume
-from support.samples import Received, Sample, check_same
+from support.clients.confluent import consume
+from support.clients.samples import Received, Sample, check_same
+from support.processes.broker_process import BrokerProcess
 
 RECORDS = 1000
 TIMEOUT_S = 60.0

@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupState, ConsumerGroupTopicPartitions, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
-from support.broker_process import BrokerProcess
-from support.confluent import produce_numbers
-from support.topics import make_topic
+from support.clients.confluent import produce_numbers
+from support.clients.topics import make_topic
+from support.processes.broker_process import BrokerProcess
 from support.waiting import PROCESS_PATIENCE_S
 
 RECORDS = 100

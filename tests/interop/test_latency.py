@@ -5,10 +5,10 @@ from __future__ import annotations
 import statistics
 import time
 
-from support.broker_process import BrokerProcess
-from support.confluent import produce
-from support.raw_client import RawClient
-from support.samples import Sample
+from support.clients.confluent import produce
+from support.clients.samples import Sample
+from support.processes.broker_process import BrokerProcess
+from support.wire.raw_client import RawClient
 
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from walrusmq.protocol.messages.metadata import MetadataRequest

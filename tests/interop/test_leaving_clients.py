@@ -12,11 +12,11 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess, StartBroker
-from support.embedded import batch_of, fetch, produce
-from support.random_requests import ROUTES, RandomRequests
-from support.raw_client import RawClient
+from support.nodes.embedded import batch_of, fetch, produce
+from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import eventually
+from support.wire.random_requests import ROUTES, RandomRequests
+from support.wire.raw_client import RawClient
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 from interop.test_exactly_once import command_of
-from support.clusters import cluster
-from support.group_members import join_request
-from support.raw_client import RawClient
+from support.processes.clusters import cluster
 from support.waiting import eventually
+from support.wire.group_members import join_request
+from support.wire.raw_client import RawClient
 
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.broker.handlers.steps.removed_members import PLAIN_ASSIGNORS

@@ -14,7 +14,7 @@ import confluent_kafka.admin
 import kafka
 import kafka.errors
 import pytest
-from support.logins import PASSWORD, PASSWORD_MECHANISMS, Issuer
+from support.nodes.logins import PASSWORD, PASSWORD_MECHANISMS, Issuer
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 import walrusmq.blocking

@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess
-from support.confluent import consume
-from support.samples import Received, Sample
+from support.clients.confluent import consume
+from support.clients.samples import Received, Sample
+from support.processes.broker_process import BrokerProcess
 from uv import find_uv_bin
 
 INSTALL_TIMEOUT_S = 240

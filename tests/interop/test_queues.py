@@ -12,8 +12,8 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from interop.compat.programs import Client, NotHere, Workshop
-from support.clusters import GATEWAY_ONLY, ClusterOfProcesses, cluster
-from support.confluent import first_messages
+from support.clients.confluent import first_messages
+from support.processes.clusters import GATEWAY_ONLY, ClusterOfProcesses, cluster
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(800)]

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess
+from support.processes.broker_process import BrokerProcess
 
 pytestmark = pytest.mark.slow
 

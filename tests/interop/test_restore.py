@@ -8,8 +8,8 @@ import time
 import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from support.broker_process import BrokerProcess, free_port
-from support.buckets import SECRET_KEY, moto_server, s3_settings
+from support.external.buckets import SECRET_KEY, moto_server, s3_settings
+from support.processes.broker_process import BrokerProcess, free_port
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 pytestmark = pytest.mark.slow

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from support.broker_process import BrokerProcess, free_address, installed_command
-from support.raw_client import RawClient
+from support.processes.broker_process import BrokerProcess, free_address, installed_command
 from support.waiting import PROCESS_PATIENCE_S
+from support.wire.raw_client import RawClient
 
 from walrusmq.protocol.messages.metadata import MetadataRequest
 

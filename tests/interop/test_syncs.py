@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess, StartBroker
-from support.raw_client import RawClient, produce_request
-from support.topics import make_topic
+from support.clients.topics import make_topic
+from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S
+from support.wire.raw_client import RawClient, produce_request
 
 from walrusmq.protocol.records.batch import Record, encode_batch
 

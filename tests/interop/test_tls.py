@@ -10,8 +10,8 @@ import aiokafka
 import confluent_kafka
 import kafka
 import pytest
-from support.broker_process import free_address
-from support.tls import issue, trusting
+from support.nodes.tls import issue, trusting
+from support.processes.broker_process import free_address
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 import walrusmq.blocking

@@ -8,9 +8,9 @@ from typing import NamedTuple
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from support.broker_process import BrokerProcess, StartBroker
-from support.confluent import end_offset, produce
-from support.samples import Sample
+from support.clients.confluent import end_offset, produce
+from support.clients.samples import Sample
+from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S
 
 

@@ -10,12 +10,12 @@ import aiokafka
 import confluent_kafka
 import kafka
 import pytest
-from support.broker_process import BrokerProcess, StartBroker
-from support.embedded import batch_of
-from support.raw_client import RawClient, produce_request
-from support.topics import make_topic
-from support.transactional_producer import TransactionalProducer
+from support.clients.topics import make_topic
+from support.nodes.embedded import batch_of
+from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S, eventually
+from support.wire.raw_client import RawClient, produce_request
+from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC

@@ -11,13 +11,13 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from support.clusters import ClusterOfProcesses, cluster
-from support.long_leases import LONG_LEASES
-from support.pages import snippets
-from support.prometheus import BOARDS, DEPLOY, Prometheus, running_prometheus
-from support.raw_client import RawClient
-from support.shop import SETTINGS, open_shop
+from support.clients.shop import SETTINGS, open_shop
+from support.external.prometheus import BOARDS, DEPLOY, Prometheus, running_prometheus
+from support.processes.clusters import ClusterOfProcesses, cluster
+from support.processes.pages import snippets
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import PROCESS_PATIENCE_S, eventually
+from support.wire.raw_client import RawClient
 
 from walrusmq.blocking import Admin, Producer
 from walrusmq.protocol.messages import alter_share_group_offsets as altering

@@ -11,11 +11,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from support.browser import CHROMIUM, browser_page
-from support.clusters import cluster
-from support.prometheus import BOARDS, running_prometheus
-from support.shop import SETTINGS, open_shop
-from support.small_disk import mounted_small_disk
+from support.clients.shop import SETTINGS, open_shop
+from support.disks.small_disk import mounted_small_disk
+from support.external.browser import CHROMIUM, browser_page
+from support.external.prometheus import BOARDS, running_prometheus
+from support.processes.clusters import cluster
 
 pytestmark = [
     pytest.mark.soak,

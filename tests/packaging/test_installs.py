@@ -13,8 +13,8 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
-from support.broker_process import BrokerProcess
-from support.pages import Terminal, snippets
+from support.processes.broker_process import BrokerProcess
+from support.processes.pages import Terminal, snippets
 from support.seeds import soak_only
 
 from walrusmq import __version__

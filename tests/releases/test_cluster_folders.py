@@ -5,10 +5,10 @@ import sys
 from contextlib import asynccontextmanager
 
 import pytest
-from support.clocks import MovedClock
-from support.embedded import settings
-from support.released_cluster import LOGIN, ask_registry, records_of, served
-from support.released_folders import RELEASES, cluster_settings, expectation, unpack
+from support.nodes.embedded import settings
+from support.releases.released_cluster import LOGIN, ask_registry, records_of, served
+from support.releases.released_folders import RELEASES, cluster_settings, expectation, unpack
+from support.timing.clocks import MovedClock
 from support.waiting import eventually
 
 from walrusmq.blocking import Producer, ShareConsumer

@@ -3,11 +3,11 @@
 import re
 
 import pytest
-from support.clocks import MovedClock
-from support.embedded import Wire, batch_of, produce, running_node
-from support.embedded_clusters import put, roll, three_nodes
-from support.reading import only_partition, read_compacted
-from support.released_folders import RELEASES, contents, expectation, unpack, when_ready
+from support.nodes.embedded import Wire, batch_of, produce, running_node
+from support.nodes.embedded_clusters import put, roll, three_nodes
+from support.releases.released_folders import RELEASES, contents, expectation, unpack, when_ready
+from support.timing.clocks import MovedClock
+from support.wire.reading import only_partition, read_compacted
 
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 

@@ -7,9 +7,9 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from support.clusters import cluster
-from support.record_release import install
-from support.stock_traffic import PARTITIONS, stock_traffic
+from support.clients.stock_traffic import PARTITIONS, stock_traffic
+from support.processes.clusters import cluster
+from support.releases.record_release import install
 from support.waiting import eventually
 
 from walrusmq.blocking import Admin, Consumer, Producer

@@ -5,10 +5,10 @@ import json
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.public_interface import breaks, listing, signature
-from support.record_release import commit
-from support.released_folders import RELEASES
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.releases.public_interface import breaks, listing, signature
+from support.releases.record_release import commit
+from support.releases.released_folders import RELEASES
 
 ROOT = Path(__file__).parents[2]
 RELEASED = {path.stem: json.loads(path.read_text()) for path in (RELEASES / "interfaces").glob("*.json")}

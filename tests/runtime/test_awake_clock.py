@@ -4,7 +4,7 @@ import asyncio
 import time
 
 import pytest
-from support.clocks import StoppedClock
+from support.timing.clocks import StoppedClock
 
 from walrusmq.runtime.awake_clock import MAX_STEP_S, AwakeClock
 

@@ -4,7 +4,7 @@ import asyncio
 import socket
 
 import pytest
-from support.broker_process import free_port
+from support.processes.broker_process import free_port
 from support.waiting import PATIENCE_S
 
 from walrusmq.runtime.dialing import dial, dial_blocking

@@ -9,8 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.sick_disk import HANGS, SYNCS, WRITES, sick
+from support.disks.crash_disk import CrashDisk
+from support.disks.sick_disk import HANGS, SYNCS, WRITES, sick
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.runtime.disk_health import CHECK_S, MAX_UNREADABLE_FILES, SYNCS_IN_A_ROW, DiskHealth

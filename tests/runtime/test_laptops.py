@@ -15,12 +15,12 @@ from itertools import permutations
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess, free_address, free_port, installed_command
-from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings
-from support.embedded_clusters import others, three_nodes
-from support.reading import only_partition
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node, settings
+from support.nodes.embedded_clusters import others, three_nodes
+from support.processes.broker_process import BrokerProcess, free_address, free_port, installed_command
 from support.systems import PROFILE
 from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S, eventually, until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.cluster.founding import listening_time_s
 from walrusmq.cli.record_output import Output

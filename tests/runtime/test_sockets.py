@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from support.embedded import Wire, running_node
+from support.nodes.embedded import Wire, running_node
 from support.waiting import until
 
 from walrusmq.runtime.address import is_loopback

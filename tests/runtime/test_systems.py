@@ -12,7 +12,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from support.strict_files import UNSAFE_NAME, StrictFiles
+from support.disks.strict_files import UNSAFE_NAME, StrictFiles
 
 from walrusmq.broker.partitions.inspection import logs_in
 from walrusmq.cli.blocked_loop import what_blocks

@@ -6,7 +6,7 @@ import pytest
 from cryptography import x509
 from hypothesis import given
 from hypothesis import strategies as st
-from support.tls import issue
+from support.nodes.tls import issue
 
 from walrusmq.certificates import make_certificates
 from walrusmq.runtime.tls.certificate import host_names, read_certificate

@@ -6,7 +6,7 @@ import errno
 import os
 
 import pytest
-from support.lossy_disk import LossyDisk, PowerLoss
+from support.disks.lossy_disk import LossyDisk, PowerLoss
 
 from walrusmq.runtime.whole_files import UNFINISHED, read_file, remove_unfinished, write_durably, write_exactly
 

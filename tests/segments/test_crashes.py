@@ -12,10 +12,10 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
+from support.disks.crash_disk import CrashDisk
 from support.seeds import seeds
-from support.segment_stores import Image, StillClock, a_partition, a_store, append, batch, read_batches, roll
-from support.stepped_threads import SteppedThreads
+from support.segments.segment_stores import Image, StillClock, a_partition, a_store, append, batch, read_batches, roll
+from support.segments.stepped_threads import SteppedThreads
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError, NotLeaderOrFollower
 from walrusmq.protocol.records.batch import Producer, decode_batches

@@ -8,8 +8,8 @@ import logging
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.segment_stores import (
+from support.disks.crash_disk import CrashDisk
+from support.segments.segment_stores import (
     Image,
     a_partition,
     a_store,

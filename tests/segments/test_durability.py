@@ -6,8 +6,8 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.segment_stores import (
+from support.disks.crash_disk import CrashDisk
+from support.segments.segment_stores import (
     Image,
     a_partition,
     a_store,

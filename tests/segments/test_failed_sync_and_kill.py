@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.segment_stores import (
+from support.disks.crash_disk import CrashDisk
+from support.segments.segment_stores import (
     a_partition,
     a_store,
     acknowledged,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.segment_stores import StillClock, a_partition, a_store, append, read_all, values
+from support.segments.segment_stores import StillClock, a_partition, a_store, append, read_all, values
 
 from walrusmq.protocol.errors import NotLeaderOrFollower, OffsetOutOfRange
 from walrusmq.protocol.records.batch import Producer

@@ -10,9 +10,9 @@ import threading
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.open_files import WatchedFiles
-from support.segment_stores import (
+from support.disks.crash_disk import CrashDisk
+from support.disks.open_files import WatchedFiles
+from support.segments.segment_stores import (
     TOPIC_ID,
     Image,
     StillClock,

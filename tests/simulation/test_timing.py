@@ -15,10 +15,10 @@ from simulation.brokers.scene import LONG_US
 from simulation.brokers.sick_files import HANGS, SYNCS, Sickness
 from simulation.brokers.timed import TimedWorld, in_virtual_time
 from simulation.test_brokers import a_process
-from support.client_calls import BOUND_S, CALLS, LOCAL, OTHER_BOUNDS_S, SUCCEED, prepared
-from support.embedded import Wire, batch_of, create_topic, fetch, produce
-from support.reading import found_in, only_partition
+from support.clients.client_calls import BOUND_S, CALLS, LOCAL, OTHER_BOUNDS_S, SUCCEED, prepared
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce
 from support.waiting import until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.client import Admin, ClientError, Consumer
 from walrusmq.client.access import DEFAULT

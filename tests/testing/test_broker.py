@@ -18,9 +18,9 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from freezegun import freeze_time
 from kafka import KafkaProducer
-from support.broker_process import free_port
-from support.kit_process import keep_data_in, kit_process
-from support.leftovers import Belongings
+from support.nodes.leftovers import Belongings
+from support.processes.broker_process import free_port
+from support.processes.kit_process import keep_data_in, kit_process
 from support.waiting import PATIENCE_S, eventually
 
 from walrusmq.broker.assembly.startup import Startup

@@ -21,8 +21,8 @@ from types import MappingProxyType
 
 import psutil
 import pytest
-from support.broker_process import free_port
-from support.kit_process import keep_data_in, kit_process
+from support.processes.broker_process import free_port
+from support.processes.kit_process import keep_data_in, kit_process
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.broker.settings import SettingError

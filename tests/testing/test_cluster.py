@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from confluent_kafka import Consumer, Producer
-from support.broker_process import free_port
+from support.processes.broker_process import free_port
 from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.testing import Broker, Cluster

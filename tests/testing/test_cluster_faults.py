@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from support.kit_process import keep_data_in, kit_process
-from support.long_leases import LONG_LEASES
-from support.raw_client import RawClient
+from support.processes.kit_process import keep_data_in, kit_process
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import PROCESS_PATIENCE_S, eventually
+from support.wire.raw_client import RawClient
 
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.testing import Broker, Cluster

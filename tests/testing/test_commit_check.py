@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 from confluent_kafka import Producer
 from kafka import KafkaProducer
-from support.services import AUTO_COMMIT, Service, running_service
+from support.clients.services import AUTO_COMMIT, Service, running_service
 from support.waiting import PATIENCE_S
 
 from walrusmq import client

@@ -18,7 +18,7 @@ import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from confluent_kafka import Consumer, Producer
 from kafka import KafkaConsumer, KafkaProducer
-from support.leftovers import Belongings
+from support.nodes.leftovers import Belongings
 from support.waiting import PATIENCE_S
 
 from walrusmq.testing.local_broker import LocalBroker

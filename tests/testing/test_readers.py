@@ -4,7 +4,7 @@ import threading
 
 import pytest
 from aiokafka import AIOKafkaConsumer
-from support.services import Service, running_service
+from support.clients.services import Service, running_service
 from support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.slow

@@ -1,7 +1,7 @@
 """``redeliver`` gives a running group its last records again."""
 
 import pytest
-from support.services import AUTO_COMMIT, running_service
+from support.clients.services import AUTO_COMMIT, running_service
 
 pytestmark = pytest.mark.slow
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from freezegun import freeze_time
-from support.foreign_broker import foreign_broker
-from support.long_leases import LONG_LEASES
+from support.external.foreign_broker import foreign_broker
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq import Acl, Admin, Consumer, ShareConsumer, ShareRecord, blocking

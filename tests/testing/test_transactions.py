@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterator
 
 import pytest
-from support.long_leases import LONG_LEASES
+from support.timing.long_leases import LONG_LEASES
 
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.client import (

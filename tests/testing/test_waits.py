@@ -6,7 +6,7 @@ import asyncio
 
 import anyio
 import pytest
-from support.long_leases import LONG_LEASES
+from support.timing.long_leases import LONG_LEASES
 
 from walrusmq import Producer
 from walrusmq.testing import Broker, Cluster

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from support.broker_process import free_port
+from support.processes.broker_process import free_port
 
 pytestmark = pytest.mark.slow
 

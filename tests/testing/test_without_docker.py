@@ -13,7 +13,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from cryptography.hazmat.primitives import serialization
 from docker.errors import DockerException
-from support.broker_process import free_port
+from support.processes.broker_process import free_port
 from testcontainers.community.kafka import KafkaContainer, RedpandaContainer
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.network import Network

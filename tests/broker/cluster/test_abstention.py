@@ -8,9 +8,9 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from support.broker_process import free_address
-from support.embedded import Wire, create_topic, running_node, settings
-from support.embedded_clusters import again, others, put, roll, three_nodes, voters
+from support.nodes.embedded import Wire, create_topic, running_node, settings
+from support.nodes.embedded_clusters import again, others, put, roll, three_nodes, voters
+from support.processes.broker_process import free_address
 from support.waiting import until
 
 from walrusmq.broker.cluster import abstention, cluster

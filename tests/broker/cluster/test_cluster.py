@@ -5,7 +5,7 @@ from __future__ import annotations
 from unittest.mock import AsyncMock
 
 import pytest
-from support.embedded import running_node
+from support.nodes.embedded import running_node
 
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown, ResponseTimedOut
 from walrusmq.protocol.errors import PolicyViolation

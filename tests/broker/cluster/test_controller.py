@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from support.embedded_clusters import others, three_nodes
-from support.long_leases import LONG_LEASES
+from support.nodes.embedded_clusters import others, three_nodes
+from support.timing.long_leases import LONG_LEASES
 
 from walrusmq.broker.cluster.heartbeats import SESSION_ENDED
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest

@@ -5,8 +5,8 @@ from __future__ import annotations
 import shutil
 
 import pytest
-from support.embedded import running_node
-from support.embedded_clusters import three_nodes
+from support.nodes.embedded import running_node
+from support.nodes.embedded_clusters import three_nodes
 
 from walrusmq.broker.cluster.errors import JoinRefused
 

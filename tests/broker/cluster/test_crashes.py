@@ -7,9 +7,9 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from support.broker_process import free_address
-from support.embedded import running_node
-from support.embedded_clusters import again, others, three_nodes
+from support.nodes.embedded import running_node
+from support.nodes.embedded_clusters import again, others, three_nodes
+from support.processes.broker_process import free_address
 from support.waiting import until
 
 from walrusmq.broker.node import Node

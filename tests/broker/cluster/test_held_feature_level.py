@@ -7,9 +7,9 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
-from support.broker_process import free_address
-from support.embedded import running_node
-from support.embedded_clusters import again, put, three_nodes
+from support.nodes.embedded import running_node
+from support.nodes.embedded_clusters import again, put, three_nodes
+from support.processes.broker_process import free_address
 from support.waiting import until
 
 from walrusmq import Admin

@@ -8,8 +8,8 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
-from support.broker_process import free_address
-from support.embedded import running_node
+from support.nodes.embedded import running_node
+from support.processes.broker_process import free_address
 from support.waiting import until
 
 from walrusmq.broker.cluster import membership

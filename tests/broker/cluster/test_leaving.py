@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.copied_topic import copied_topic
-from support.embedded import Wire, create_topic
-from support.embedded_clusters import leading, others, put, roll, three_nodes
-from support.reading import read_compacted
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, create_topic
+from support.nodes.embedded_clusters import leading, others, put, roll, three_nodes
 from support.waiting import until
+from support.wire.reading import read_compacted
 
 from walrusmq.broker.cluster import leaving
 from walrusmq.broker.metadata.commands import RemoveNode

@@ -7,13 +7,13 @@ from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
 import pytest
-from support.broker_process import free_address
-from support.copied_topic import copied_topic
-from support.embedded import Wire, batch_of, fetch, produce, running_node
-from support.embedded_clusters import three_nodes, voters
-from support.image_check import check_image
-from support.reading import only_partition
+from support.metadata.image_check import check_image
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, batch_of, fetch, produce, running_node
+from support.nodes.embedded_clusters import three_nodes, voters
+from support.processes.broker_process import free_address
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.lost_majority import NotRecoverable, StoppedMember

@@ -7,8 +7,8 @@ import logging
 from collections.abc import AsyncIterator
 
 import pytest
-from support.raft_samples import answer
-from support.transports import Node, stop_all
+from support.consensus.raft_samples import answer
+from support.consensus.transports import Node, stop_all
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.cluster.relays import MAX_MESSAGES_IN_FLIGHT, Relays

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.embedded_clusters import others, three_nodes
+from support.nodes.embedded_clusters import others, three_nodes
 
 from walrusmq.broker.cluster.node_status import UNKNOWN
 from walrusmq.broker.metadata.commands import ResourceType, SetConfigs

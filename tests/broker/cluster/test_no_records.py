@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from support.copied_topic import copied_topic
-from support.doctor import doctors_problems
-from support.embedded import settings
+from support.nodes.copied_topic import copied_topic
+from support.nodes.doctor import doctors_problems
+from support.nodes.embedded import settings
 from support.waiting import until
 
 from walrusmq.broker.cluster import heartbeats

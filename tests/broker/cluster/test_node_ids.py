@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.embedded import running_node
-from support.embedded_clusters import members, three_nodes
+from support.nodes.embedded import running_node
+from support.nodes.embedded_clusters import members, three_nodes
 from support.waiting import until
 
 from walrusmq.broker.cluster.errors import JoinRefused

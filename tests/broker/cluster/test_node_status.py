@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire
-from support.embedded_clusters import members, others, three_nodes
+from support.nodes.embedded import Wire
+from support.nodes.embedded_clusters import members, others, three_nodes
 from support.waiting import until
 
 from walrusmq.broker.cluster.node_status import Described

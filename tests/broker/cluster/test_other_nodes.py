@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 
 from walrusmq.broker.coordination.records import partition_for
 from walrusmq.broker.metadata.commands import CommandListener, CreateTopic, EndSession, NewPartition, RegisterNode

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from support.embedded_clusters import again, put, three_nodes
+from support.nodes.embedded_clusters import again, put, three_nodes
 
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
 from walrusmq.cli.dump import dump

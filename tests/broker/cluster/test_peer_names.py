@@ -10,8 +10,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.broker_process import free_port
-from support.embedded import running_node
+from support.nodes.embedded import running_node
+from support.processes.broker_process import free_port
 from support.waiting import until
 
 from walrusmq.broker.cluster import peer_names

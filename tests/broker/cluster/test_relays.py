@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, create_topic
-from support.embedded_clusters import others, three_nodes
+from support.nodes.embedded import Wire, create_topic
+from support.nodes.embedded_clusters import others, three_nodes
 from support.waiting import until
 
 from walrusmq.broker.node import Node

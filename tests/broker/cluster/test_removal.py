@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.image_commands import Applied, create, register, roll
+from support.metadata.image_commands import Applied, create, register, roll
 
 from walrusmq.broker.cluster.errors import LastVoter, NoMajorityLeft
 from walrusmq.broker.cluster.leaving import MAX_LISTED_PARTITIONS, lost_with

@@ -6,9 +6,9 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.broker_process import free_address
-from support.embedded import Wire, running_node
-from support.embedded_clusters import members, three_nodes, voters
+from support.nodes.embedded import Wire, running_node
+from support.nodes.embedded_clusters import members, three_nodes, voters
+from support.processes.broker_process import free_address
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster

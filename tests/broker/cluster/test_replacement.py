@@ -7,10 +7,10 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import again, leading, members, put, roll, three_nodes, voters
-from support.image_commands import Applied, register
-from support.sealed_copies import consume
+from support.metadata.image_commands import Applied, register
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.embedded_clusters import again, leading, members, put, roll, three_nodes, voters
+from support.nodes.sealed_copies import consume
 from support.waiting import until
 
 from walrusmq.broker.cluster import founding

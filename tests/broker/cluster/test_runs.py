@@ -8,9 +8,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, running_node, settings
-from support.embedded_clusters import again, put, roll, three_nodes
-from support.long_leases import LONG_LEASES
+from support.nodes.embedded import Wire, create_topic, running_node, settings
+from support.nodes.embedded_clusters import again, put, roll, three_nodes
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import EndSession, Loss

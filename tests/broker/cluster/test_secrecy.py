@@ -6,8 +6,8 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
-from support.embedded import running_node
-from support.embedded_clusters import again, members, others, three_nodes
+from support.nodes.embedded import running_node
+from support.nodes.embedded_clusters import again, members, others, three_nodes
 from support.waiting import until
 
 from walrusmq.broker.cluster import cluster

@@ -10,10 +10,10 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from support.copied_topic import Nodes, copied_topic
-from support.doctor import doctors_problems
-from support.embedded import Wire
-from support.sick_disk import HANGS, SYNCS, WRITES, sick
+from support.disks.sick_disk import HANGS, SYNCS, WRITES, sick
+from support.nodes.copied_topic import Nodes, copied_topic
+from support.nodes.doctor import doctors_problems
+from support.nodes.embedded import Wire
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node

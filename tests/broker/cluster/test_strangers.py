@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import running_node
-from support.raw_peers import RawDialer
+from support.consensus.raw_peers import RawDialer
+from support.nodes.embedded import running_node
 from support.waiting import until
 
 from walrusmq.broker.metadata.command_encoding import encode_command

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from support.embedded_clusters import members, others, three_nodes
+from support.nodes.embedded_clusters import members, others, three_nodes
 from support.waiting import PATIENCE_S
 
 from walrusmq.broker.data_folder import FORMAT_VERSION

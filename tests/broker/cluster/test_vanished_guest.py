@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.embedded_clusters import members, voters
-from support.reading import only_partition
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded_clusters import members, voters
 from support.waiting import until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.metadata.commands import RegisterNode
 from walrusmq.broker.node import Node

@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.chains import sealed_of
-from support.clocks import MovedClock
-from support.counted_work import CountedFiles, counted
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.image_check import check_image
-from support.reading import only_partition, read_compacted
-from support.sealed_copies import flip, log_of
+from support.metadata.image_check import check_image
+from support.nodes.chains import sealed_of
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.sealed_copies import flip, log_of
+from support.timing.clocks import MovedClock
+from support.timing.counted_work import CountedFiles, counted
 from support.waiting import until
+from support.wire.reading import only_partition, read_compacted
 
 from walrusmq.broker.compaction import compaction_rounds
 from walrusmq.broker.metadata.commands import MoveLogStart, NamedValue, ResourceType, SetConfigs

@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, create_topic, produce, running_node
-from support.embedded_clusters import known_to_all, leading, put, roll, three_nodes
-from support.long_leases import LONG_LEASES
-from support.reading import only_partition, read_compacted
+from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.nodes.embedded_clusters import known_to_all, leading, put, roll, three_nodes
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
+from support.wire.reading import only_partition, read_compacted
 
 from walrusmq.broker.metadata.commands import DeleteTopic, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node

@@ -10,11 +10,10 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from support.copied_topic import PATIENT, copied_topic
-from support.embedded import Wire, produce
-from support.embedded_clusters import again, leading, roll, three_nodes
-from support.reading import only_partition
-from support.sealed_copies import (
+from support.nodes.copied_topic import PATIENT, copied_topic
+from support.nodes.embedded import Wire, produce
+from support.nodes.embedded_clusters import again, leading, roll, three_nodes
+from support.nodes.sealed_copies import (
     SETTINGS,
     assign,
     consume,
@@ -29,6 +28,7 @@ from support.sealed_copies import (
     sealed,
 )
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.repair.copy_reads import CopyReads, LogName

@@ -6,12 +6,12 @@ import shutil
 from dataclasses import replace
 
 import pytest
-from support.copied_topic import copied_topic
-from support.embedded import Wire, produce
-from support.image_check import check_image
-from support.reading import only_partition
-from support.sealed_copies import flip
+from support.metadata.image_check import check_image
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, produce
+from support.nodes.sealed_copies import flip
 from support.waiting import until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.cluster.outvoted import _is_known
 from walrusmq.broker.metadata.image import StaleMove

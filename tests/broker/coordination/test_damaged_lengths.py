@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.segment_stores import Image, a_partition, a_store, append
+from support.segments.segment_stores import Image, a_partition, a_store, append
 
 from walrusmq.broker.coordination.state_log import _batches
 from walrusmq.protocol.errors import CorruptMessage

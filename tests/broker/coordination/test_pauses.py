@@ -3,11 +3,11 @@
 import asyncio
 
 import pytest
-from support.clocks import StoppedClock
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import JOIN_VERSION, join_request, make_coordinator, stable_member
-from support.transactional_producer import TransactionalProducer
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.timing.clocks import StoppedClock
 from support.waiting import until
+from support.wire.group_members import JOIN_VERSION, join_request, make_coordinator, stable_member
+from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import commit, commit_request, committed, loaded, make_coordinator
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.waiting import until
+from support.wire.group_members import commit, commit_request, committed, loaded, make_coordinator
 
 from walrusmq.protocol.errors import ErrorCode
 

@@ -6,10 +6,10 @@ import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import commit, committed, loaded, make_coordinator
-from support.transactional_producer import TransactionalProducer
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.waiting import until
+from support.wire.group_members import commit, committed, loaded, make_coordinator
+from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.broker.coordination import snapshots
 from walrusmq.broker.coordination.snapshots import Snapshots

@@ -13,13 +13,13 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from support.compacted import CompactedModel
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, create_topic, produce, settings
-from support.image_check import check_image
-from support.reading import only_partition, read_compacted
+from support.clients.compacted import CompactedModel
+from support.disks.crash_disk import CrashDisk
+from support.metadata.image_check import check_image
+from support.nodes.embedded import Wire, create_topic, produce, settings
 from support.seeds import seeds
 from support.waiting import PATIENCE_S
+from support.wire.reading import only_partition, read_compacted
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import KafkaError

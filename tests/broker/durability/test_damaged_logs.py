@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 import pytest_asyncio
-from support.embedded import Wire, create_topic, fetch
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.long_leases import LONG_LEASES
-from support.reading import Found, found_in, only_partition
+from support.nodes.embedded import Wire, create_topic, fetch
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import Found, found_in, only_partition
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import CorruptMessage, KafkaStorageError

@@ -9,11 +9,11 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.copied_topic import copied_topic
-from support.embedded import Wire, batch_of, create_topic, produce, settings
-from support.reading import only_partition
-from support.sealed_copies import flip
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, settings
+from support.nodes.sealed_copies import flip
 from support.waiting import until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.data_folder import MetadataMissing
 from walrusmq.broker.metadata.commands import Loss

@@ -6,11 +6,11 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.copied_topic import copied_topic
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.reading import only_partition
+from support.disks.crash_disk import CrashDisk
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.waiting import until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.metadata.commands import DeleteTopic, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.reserve_shares import ReserveSpent

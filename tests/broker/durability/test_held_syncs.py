@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.reading import found_in, only_partition, read_all
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.waiting import until
+from support.wire.reading import found_in, only_partition, read_all
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest

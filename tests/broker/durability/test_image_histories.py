@@ -8,8 +8,8 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
-from support.image_check import check_image
-from support.image_commands import compact, create, move, register, roll, topic_id
+from support.metadata.image_check import check_image
+from support.metadata.image_commands import compact, create, move, register, roll, topic_id
 
 from walrusmq.broker.metadata.command_encoding import encode_command
 from walrusmq.broker.metadata.commands import (

@@ -8,8 +8,8 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
-from support.copied_topic import copied_topic
-from support.sealed_copies import flip
+from support.nodes.copied_topic import copied_topic
+from support.nodes.sealed_copies import flip
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import RolloverSegment

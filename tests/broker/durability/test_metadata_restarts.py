@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.image_check import check_image
-from support.image_commands import create, register, roll, topic_id
-from support.image_log import started
+from support.metadata.image_check import check_image
+from support.metadata.image_commands import create, register, roll, topic_id
+from support.metadata.image_log import started
 from support.seeds import soak_only
 
 from walrusmq.broker.metadata.command_encoding import decode_command, encode_command
@@ -131,8 +131,8 @@ WRITER = """
 import asyncio, sys
 from pathlib import Path
 sys.path.insert(0, sys.argv[2])
-from support.image_commands import create, register
-from support.image_log import started
+from support.metadata.image_commands import create, register
+from support.metadata.image_log import started
 
 async def write():
     metadata = await started(Path(sys.argv[1]))

@@ -13,12 +13,12 @@ from collections import deque
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, produce, settings
-from support.image_check import check_image
-from support.reading import only_partition, read_all, read_compacted
+from support.disks.crash_disk import CrashDisk
+from support.metadata.image_check import check_image
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, settings
 from support.seeds import seeds
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import only_partition, read_all, read_compacted
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rollovers

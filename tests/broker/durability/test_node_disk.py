@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.image_check import check_image
-from support.reading import only_partition, read_all
+from support.disks.crash_disk import CrashDisk
+from support.metadata.image_check import check_image
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.waiting import until
+from support.wire.reading import only_partition, read_all
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode

@@ -8,12 +8,12 @@ import os
 import shutil
 
 import pytest
-from support.copied_topic import copied_topic
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, produce, settings
-from support.journaled import WorstLuck
-from support.reading import only_partition, read_compacted
+from support.disks.crash_disk import CrashDisk
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, settings
+from support.segments.journaled import WorstLuck
 from support.waiting import until
+from support.wire.reading import only_partition, read_compacted
 
 from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.node import Node

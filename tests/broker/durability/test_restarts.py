@@ -7,11 +7,11 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.chains import Chain, chain_of, check_chain, no_rollover
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, settings
-from support.reading import Found, only_partition, read_all
+from support.disks.crash_disk import CrashDisk
+from support.nodes.chains import Chain, chain_of, check_chain, no_rollover
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, settings
 from support.waiting import until
+from support.wire.reading import Found, only_partition, read_all
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode

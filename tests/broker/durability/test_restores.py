@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from support.chains import no_rollover
-from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings
-from support.embedded_clusters import put, roll, three_nodes
-from support.image_check import check_image
-from support.reading import only_partition, read_compacted
+from support.metadata.image_check import check_image
+from support.nodes.chains import no_rollover
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node, settings
+from support.nodes.embedded_clusters import put, roll, three_nodes
 from support.waiting import until
+from support.wire.reading import only_partition, read_compacted
 
 from walrusmq.broker.metadata.commands import RegisterNode, UnregisterNode
 from walrusmq.broker.node import Node

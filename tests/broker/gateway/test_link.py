@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.embedded import running_node
+from support.nodes.embedded import running_node
 from support.waiting import until
 
 from walrusmq.broker.gateway.link import MAX_GREETING_BYTES, NOT_THE_NODE, Link, Upstream

@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 import pytest_asyncio
-from support.embedded import Wire, batch_of, fetch, produce, running_node
-from support.embedded_clusters import again, leading, others, put, three_nodes
-from support.live_events import get
-from support.long_leases import LONG_LEASES
-from support.random_requests import ROUTES, RandomRequests
-from support.reading import found_in, only_partition
+from support.nodes.embedded import Wire, batch_of, fetch, produce, running_node
+from support.nodes.embedded_clusters import again, leading, others, put, three_nodes
+from support.nodes.live_events import get
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
+from support.wire.random_requests import ROUTES, RandomRequests
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.broker.gateway import upstreams
 from walrusmq.broker.gateway.listener import FORWARDED, Gateway

@@ -10,11 +10,11 @@ from unittest.mock import Mock
 
 import pytest
 import pytest_asyncio
-from support.clocks import StoppedClock
-from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import put, three_nodes
-from support.long_leases import LONG_LEASES
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.embedded_clusters import put, three_nodes
 from support.systems import needs_files
+from support.timing.clocks import StoppedClock
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq.broker.gateway import response_memory

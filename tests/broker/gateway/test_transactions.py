@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from support.copied_topic import copied_topic
-from support.embedded import Wire, running_node
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, running_node
 from support.waiting import PATIENCE_S, until
-from support.wire_transactions import Route, WireProducer
+from support.wire.wire_transactions import Route, WireProducer
 
 from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
 from walrusmq.protocol.errors import ErrorCode

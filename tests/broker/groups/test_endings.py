@@ -6,9 +6,17 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import commit, committed, join_request, loaded, make_coordinator, stable_member, sync_request
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.waiting import until
+from support.wire.group_members import (
+    commit,
+    committed,
+    join_request,
+    loaded,
+    make_coordinator,
+    stable_member,
+    sync_request,
+)
 
 from walrusmq.broker.groups.offsets import CommittedOffset
 from walrusmq.protocol.errors import ErrorCode

@@ -8,11 +8,12 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
-from support.broker_process import installed_command
-from support.clocks import MovedClock
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import (
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.processes.broker_process import installed_command
+from support.timing.clocks import MovedClock
+from support.waiting import until
+from support.wire.group_members import (
     commit,
     commit_request,
     committed,
@@ -22,8 +23,7 @@ from support.group_members import (
     stable_member,
     subscription,
 )
-from support.producing import put
-from support.waiting import until
+from support.wire.producing import put
 
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.node import Node

@@ -8,9 +8,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import (
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.waiting import until
+from support.wire.group_members import (
     commit,
     commit_request,
     committed,
@@ -19,7 +20,6 @@ from support.group_members import (
     make_coordinator,
     sync_request,
 )
-from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import ErrorCode

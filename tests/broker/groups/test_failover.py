@@ -6,11 +6,11 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.copied_topic import copied_topic
-from support.embedded import Wire
-from support.embedded_clusters import known_to_all
-from support.group_members import commit, committed, fetch_error, loaded, make_coordinator, stable_member
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire
+from support.nodes.embedded_clusters import known_to_all
 from support.waiting import until
+from support.wire.group_members import commit, committed, fetch_error, loaded, make_coordinator, stable_member
 
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.handlers.cluster_view import failover_waits

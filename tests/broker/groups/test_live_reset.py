@@ -7,8 +7,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import (
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.waiting import until
+from support.wire.group_members import (
     commit,
     commit_request,
     committed,
@@ -17,9 +18,8 @@ from support.group_members import (
     make_coordinator,
     sync_request,
 )
-from support.group_members import stable_member as static_member
-from support.waiting import until
-from support.wire_transactions import Route, WireProducer
+from support.wire.group_members import stable_member as static_member
+from support.wire.wire_transactions import Route, WireProducer
 
 from walrusmq import Acl
 from walrusmq.broker.groups import reset_fences

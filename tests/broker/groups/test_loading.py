@@ -6,9 +6,10 @@ import errno
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import (
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.waiting import until
+from support.wire.group_members import (
     StaticMember,
     commit,
     committed,
@@ -19,7 +20,6 @@ from support.group_members import (
     stable_member,
     sync_request,
 )
-from support.waiting import until
 
 from walrusmq.broker.coordination import shards, state_log
 from walrusmq.broker.groups.offsets import CommittedOffset

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import commit, committed, join_request, loaded, make_coordinator, stable_member
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.wire.group_members import commit, committed, join_request, loaded, make_coordinator, stable_member
 
 from walrusmq.broker.groups.assigned.consumer_members import NAME_BYTES, ConsumerMember
 from walrusmq.broker.groups.assigned.subscriptions import Subscription

@@ -6,10 +6,10 @@ import logging
 from types import SimpleNamespace
 
 import pytest
-from support.clocks import StoppedClock
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import join_request, make_coordinator, stable_member, subscription
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.timing.clocks import StoppedClock
 from support.waiting import until
+from support.wire.group_members import join_request, make_coordinator, stable_member, subscription
 
 from walrusmq.broker.groups import rebalances
 from walrusmq.broker.groups.causes import Cause, Change

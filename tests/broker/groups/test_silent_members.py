@@ -4,11 +4,11 @@ If its program has come back as a new member, it loses them sooner.
 """
 
 import pytest
-from support.clocks import StoppedClock
-from support.consumer_world import SESSION_MS, ClassicConsumer, Consumer, World, settle
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import loaded, make_coordinator, stable_member
+from support.coordinators.consumer_world import SESSION_MS, ClassicConsumer, Consumer, World, settle
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.timing.clocks import StoppedClock
 from support.waiting import until
+from support.wire.group_members import loaded, make_coordinator, stable_member
 
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.runtime.time_slicer import run_to_end

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, running_node
-from support.handler_fakes import FakeNode, answer
+from support.metadata.handler_fakes import FakeNode, answer
+from support.nodes.embedded import Wire, running_node
 
 from walrusmq.broker.handlers.create_acls import create_acls
 from walrusmq.broker.handlers.delete_acls import delete_acls

@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.clocks import MovedClock
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.handler_fakes import FakeContext, FakeNode
-from support.reading import only_partition
+from support.metadata.handler_fakes import FakeContext, FakeNode
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.timing.clocks import MovedClock
+from support.wire.reading import only_partition
 
 from walrusmq.broker.handlers import alter_configs
 from walrusmq.broker.handlers.incremental_alter_configs import incremental_alter_configs

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.handler_fakes import FakeNode, answer
+from support.metadata.handler_fakes import FakeNode, answer
 
 from walrusmq.broker.handlers.alter_partition_reassignments import alter_partition_reassignments
 from walrusmq.broker.metadata.commands import CreateTopic, EndSession, NewPartition

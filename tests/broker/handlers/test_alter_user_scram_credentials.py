@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from support.embedded import Wire, running_node
-from support.logins import PASSWORD, log_in, node_with_logins
+from support.nodes.embedded import Wire, running_node
+from support.nodes.logins import PASSWORD, log_in, node_with_logins
 from support.waiting import until
 
 from walrusmq.broker.metadata.image import ClusterImage

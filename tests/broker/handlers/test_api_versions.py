@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.handler_fakes import FakeContext, FakeNode, answer
+from support.metadata.handler_fakes import FakeContext, FakeNode, answer
 
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.api_versions import FEATURES, api_versions

@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 
 import pytest
-from support.clocks import MovedClock
-from support.embedded import running_node
+from support.nodes.embedded import running_node
+from support.timing.clocks import MovedClock
 
 from walrusmq import Acl
 from walrusmq.broker.handlers.context import AUDIT_LINES_PER_SOURCE

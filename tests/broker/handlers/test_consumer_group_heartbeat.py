@@ -1,11 +1,11 @@
 """Groups with the consumer protocol, over the wire: the requests that they share with classic groups, and rights."""
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import known_to_all, three_nodes
-from support.group_members import commit, committed, join_request, loaded, make_coordinator
-from support.live_events import get
-from support.long_leases import LONG_LEASES
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.embedded_clusters import known_to_all, three_nodes
+from support.nodes.live_events import get
+from support.timing.long_leases import LONG_LEASES
+from support.wire.group_members import commit, committed, join_request, loaded, make_coordinator
 
 from walrusmq import Acl
 from walrusmq.broker.metadata.commands import COPIES_LEVEL

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.handler_fakes import FakeNode, answer
+from support.metadata.handler_fakes import FakeNode, answer
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 
 from walrusmq.broker.handlers.create_partitions import create_partitions
 from walrusmq.broker.metadata.commands import COPIES_LEVEL, CreateTopic, NewPartition, SetFeatureLevel

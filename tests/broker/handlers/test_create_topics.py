@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from support.handler_fakes import FakeConnection, FakeContext, FakeNode, answer
+from support.metadata.handler_fakes import FakeConnection, FakeContext, FakeNode, answer
 
 from walrusmq.broker.handlers.create_topics import create_topics
 from walrusmq.broker.settings.config_rows import ConfigSource

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import commit, committed, join_request, loaded, make_coordinator, stable_member
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.wire.group_members import commit, committed, join_request, loaded, make_coordinator, stable_member
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest

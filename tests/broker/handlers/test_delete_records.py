@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.handler_fakes import FakeNode, FakePartition, answer
+from support.disks.crash_disk import CrashDisk
+from support.metadata.handler_fakes import FakeNode, FakePartition, answer
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 
 from walrusmq.broker.handlers.delete_records import delete_records
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition

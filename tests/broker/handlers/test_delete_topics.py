@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, running_node
-from support.handler_fakes import FakeNode, answer
-from support.raw_client import RawClient
+from support.metadata.handler_fakes import FakeNode, answer
+from support.nodes.embedded import Wire, running_node
+from support.wire.raw_client import RawClient
 
 from walrusmq.broker.handlers.delete_topics import delete_topics
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition

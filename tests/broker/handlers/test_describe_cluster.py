@@ -6,8 +6,8 @@ import time
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.handler_fakes import FakeNode, answer
+from support.metadata.handler_fakes import FakeNode, answer
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 
 from walrusmq import __version__
 from walrusmq.broker.handlers.describe_cluster import describe_cluster

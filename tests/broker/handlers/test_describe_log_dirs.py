@@ -6,9 +6,9 @@ import os
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.embedded_clusters import known_to_all, put, roll, three_nodes
-from support.long_leases import LONG_LEASES
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded_clusters import known_to_all, put, roll, three_nodes
+from support.timing.long_leases import LONG_LEASES
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import ErrorCode

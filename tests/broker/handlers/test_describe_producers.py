@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 
 from walrusmq.broker.handlers import describe_producers
 from walrusmq.protocol.errors import ErrorCode

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
+from support.nodes.embedded import Wire, create_topic, running_node
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_quorum import DescribeQuorumRequest, RequestedPartition, RequestedTopic

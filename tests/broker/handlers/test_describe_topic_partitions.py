@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.handler_fakes import FakeNode, answer
+from support.metadata.handler_fakes import FakeNode, answer
 
 from walrusmq.broker.handlers.describe_topic_partitions import MAX_PAGE_PARTITIONS, describe_topic_partitions
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition

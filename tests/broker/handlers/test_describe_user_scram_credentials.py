@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from support.handler_fakes import FakeNode, answer
+from support.metadata.handler_fakes import FakeNode, answer
 
 from walrusmq.broker.handlers.describe_user_scram_credentials import describe_user_scram_credentials
 from walrusmq.protocol.errors import ErrorCode

@@ -5,12 +5,12 @@ import time
 from contextlib import asynccontextmanager
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.long_leases import LONG_LEASES
-from support.reading import found_in, only_partition
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.broker.handlers.records import fetch_errors
 from walrusmq.broker.partitions import pending_reads

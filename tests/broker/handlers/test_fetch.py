@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.open_files import WatchedFiles
-from support.producing import put_zeros
-from support.reading import Found, found_in, only_partition, read_all
+from support.disks.open_files import WatchedFiles
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.waiting import until
+from support.wire.producing import put_zeros
+from support.wire.reading import Found, found_in, only_partition, read_all
 
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.node import Node

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.producing import put
-from support.reading import found_in
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.waiting import until
+from support.wire.producing import put
+from support.wire.reading import found_in
 
 from walrusmq.broker.handlers.records.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH
 from walrusmq.broker.metadata.commands import MoveLogStart

@@ -1,7 +1,7 @@
 """Configs of groups: they are checked, described, listed and stored."""
 
 import pytest
-from support.embedded import Wire, running_node
+from support.nodes.embedded import Wire, running_node
 
 from walrusmq.broker.metadata import appliers
 from walrusmq.broker.metadata.commands import COPIES_LEVEL, TRANSACTIONS_LEVEL, NamedValue, ResourceType, SetConfigs

@@ -6,8 +6,8 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, running_node
-from support.group_members import join_request, make_coordinator, stable_member
+from support.nodes.embedded import Wire, running_node
+from support.wire.group_members import join_request, make_coordinator, stable_member
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest

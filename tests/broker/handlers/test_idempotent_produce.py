@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.chains import sealed_of
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings
-from support.reading import only_partition, read_all
+from support.disks.crash_disk import CrashDisk
+from support.nodes.chains import sealed_of
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node, settings
 from support.waiting import until
+from support.wire.reading import only_partition, read_all
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode

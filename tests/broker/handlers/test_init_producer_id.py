@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from support.handler_fakes import FakeContext, FakeNode, answer
+from support.metadata.handler_fakes import FakeContext, FakeNode, answer
 
 from walrusmq.broker.handlers.init_producer_id import init_producer_id
 from walrusmq.broker.metadata.producer_ids import BLOCK_SIZE

@@ -6,9 +6,9 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, running_node
-from support.group_members import join_request, make_coordinator, stable_member
+from support.nodes.embedded import Wire, running_node
 from support.waiting import PATIENCE_S, until
+from support.wire.group_members import join_request, make_coordinator, stable_member
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.handler_fakes import FakeNode, answer
+from support.metadata.handler_fakes import FakeNode, answer
 
 from walrusmq.broker.handlers.list_config_resources import list_config_resources
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition

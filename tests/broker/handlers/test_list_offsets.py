@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from support.handler_fakes import FakeNode, FakePartition, answer
+from support.metadata.handler_fakes import FakeNode, FakePartition, answer
 
 from walrusmq.broker.handlers.list_offsets import list_offsets
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RolloverReason, RolloverSegment

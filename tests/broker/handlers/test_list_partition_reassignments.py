@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.handler_fakes import FakeNode, answer
+from support.metadata.handler_fakes import FakeNode, answer
 
 from walrusmq.broker.handlers.list_partition_reassignments import list_partition_reassignments
 from walrusmq.protocol.messages.list_partition_reassignments import (

@@ -4,9 +4,9 @@ import errno
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.reading import only_partition, read_all
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.wire.reading import only_partition, read_all
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.batch import Producer

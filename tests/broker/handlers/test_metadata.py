@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from support.handler_fakes import FakeConnection, FakeContext, FakeNode, answer
+from support.metadata.handler_fakes import FakeConnection, FakeContext, FakeNode, answer
 
 from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES
 from walrusmq.broker.handlers.metadata import MIN_PARTITIONS_TO_KEEP, metadata

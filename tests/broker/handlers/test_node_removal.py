@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, running_node
+from support.nodes.embedded import Wire, running_node
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest

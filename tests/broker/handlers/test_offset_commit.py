@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import commit, committed, loaded, make_coordinator
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.wire.group_members import commit, committed, loaded, make_coordinator
 
 from walrusmq.protocol.errors import ErrorCode
 

@@ -7,8 +7,16 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import commit, committed, join_request, loaded, make_coordinator, stable_member, subscription
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.wire.group_members import (
+    commit,
+    committed,
+    join_request,
+    loaded,
+    make_coordinator,
+    stable_member,
+    subscription,
+)
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.offset_delete import (

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.handler_fakes import FakeNode, FakePartition, answer
+from support.metadata.handler_fakes import FakeNode, FakePartition, answer
 
 from walrusmq.broker.handlers.offset_for_leader_epoch import offset_for_leader_epoch
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition

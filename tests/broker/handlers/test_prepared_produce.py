@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.clocks import MovedClock
-from support.embedded import Wire, create_topic, fetch, produce, running_node
-from support.reading import only_partition, read_all
+from support.nodes.embedded import Wire, create_topic, fetch, produce, running_node
+from support.timing.clocks import MovedClock
 from support.waiting import PROCESS_PATIENCE_S, until
+from support.wire.reading import only_partition, read_all
 
 from walrusmq.broker.metadata.commands import DeleteTopic, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.clocks import MovedClock
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.reading import only_partition, read_all
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.timing.clocks import MovedClock
+from support.wire.reading import only_partition, read_all
 
 from walrusmq.broker.metadata.commands import MoveLogStart, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node

@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, create_topic, fetch, running_node
-from support.embedded_clusters import put
-from support.reading import found_in, only_partition
-from support.transactional_log import READ_COMMITTED, abort, commit, end, write
+from support.nodes.embedded import Wire, create_topic, fetch, running_node
+from support.nodes.embedded_clusters import put
+from support.segments.transactional_log import READ_COMMITTED, abort, commit, end, write
 from support.waiting import until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.broker.handlers.fetch import SHORT_STEPS
 from walrusmq.broker.node import Node

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.copied_topic import Nodes, copied_topic
-from support.embedded import Wire
+from support.nodes.copied_topic import Nodes, copied_topic
+from support.nodes.embedded import Wire
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import AUTO_COPIES

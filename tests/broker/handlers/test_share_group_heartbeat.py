@@ -3,11 +3,11 @@
 import asyncio
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.group_members import commit, join_request, loaded, make_coordinator
-from support.long_leases import LONG_LEASES
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
+from support.wire.group_members import commit, join_request, loaded, make_coordinator
 
 from walrusmq.broker.groups.share.share_group import STATES_PER_REQUEST
 from walrusmq.broker.groups.share.share_state import RecordState, ShareKey, StoredRun

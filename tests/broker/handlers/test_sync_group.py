@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, running_node
-from support.group_members import make_coordinator, stable_member, sync_request
+from support.nodes.embedded import Wire, running_node
+from support.wire.group_members import make_coordinator, stable_member, sync_request
 
 from walrusmq.protocol.errors import ErrorCode
 

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, running_node
-from support.producing import put_zeros
-from support.reading import found_in, only_partition
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, running_node
 from support.waiting import until
+from support.wire.producing import put_zeros
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode

@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.image_check import check_image
+from support.metadata.image_check import check_image
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import (

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess
-from support.embedded import batch_of, fetch, produce
-from support.raw_client import RawClient
-from support.reading import found_in, only_partition
+from support.nodes.embedded import batch_of, fetch, produce
+from support.processes.broker_process import BrokerProcess
+from support.wire.raw_client import RawClient
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 

@@ -13,13 +13,13 @@ import weakref
 from pathlib import Path
 
 import pytest
-from support.broker_process import free_address
-from support.cancelling import cancelled_at
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, settings
-from support.leftovers import Belongings
-from support.reading import read_all
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, settings
+from support.nodes.leftovers import Belongings
+from support.processes.broker_process import free_address
+from support.timing.cancelling import cancelled_at
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import read_all
 
 from walrusmq.broker import node as node_module
 from walrusmq.broker.data_folder import FolderInUse

@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 
 from walrusmq.broker.data_folder import MetadataMissing
 

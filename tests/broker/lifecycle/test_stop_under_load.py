@@ -7,10 +7,10 @@ import logging
 from pathlib import Path
 
 import pytest
-from support.chains import check_chain
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, settings
-from support.reading import found_in, only_partition, read_all
+from support.nodes.chains import check_chain
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, settings
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import found_in, only_partition, read_all
 
 from walrusmq.broker import node as node_module
 from walrusmq.broker.node import Node

@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.counted_work import CountedFiles
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings
-from support.embedded_clusters import others, three_nodes
-from support.producing import put
-from support.reading import read_all
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node, settings
+from support.nodes.embedded_clusters import others, three_nodes
+from support.timing.counted_work import CountedFiles
 from support.waiting import PATIENCE_S, until
+from support.wire.producing import put
+from support.wire.reading import read_all
 
 from walrusmq.broker import node as node_module
 from walrusmq.broker.data_folder import FolderInUse

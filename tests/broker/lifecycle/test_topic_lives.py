@@ -8,11 +8,11 @@ import random
 from pathlib import Path
 
 import pytest
-from support.chains import check_chain, no_rollover
-from support.embedded import Wire, batch_of, fetch, produce, running_node
-from support.reading import only_partition, read_all
+from support.nodes.chains import check_chain, no_rollover
+from support.nodes.embedded import Wire, batch_of, fetch, produce, running_node
 from support.seeds import seeds
 from support.waiting import until
+from support.wire.reading import only_partition, read_all
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode

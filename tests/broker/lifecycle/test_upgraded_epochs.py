@@ -6,9 +6,9 @@ import json
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.reading import only_partition
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.waiting import until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.data_folder import LATER_NAMES
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, DeleteTopic

@@ -7,9 +7,9 @@ import json
 from pathlib import Path
 
 import pytest
-from support.embedded import running_node
-from support.embedded_clusters import put
-from support.sealed_copies import content, create
+from support.nodes.embedded import running_node
+from support.nodes.embedded_clusters import put
+from support.nodes.sealed_copies import content, create
 
 from walrusmq.segments.log.checkpoint import MARKER_FILE
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 import uvloop
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.embedded_clusters import three_nodes
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.embedded_clusters import three_nodes
 
 LARGE = b"x" * 1_000_000
 #: More than a socket holds: the rest of the answer goes out as the client reads.

@@ -8,14 +8,14 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support.buckets import MemoryBucket
-from support.embedded import Wire, create_topic, produce, running_node
-from support.embedded_clusters import roll
-from support.reading import only_partition
-from support.restores import next_snapshot
-from support.sealed_copies import sealed
-from support.tiered import in_memory
+from support.external.buckets import MemoryBucket
+from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.nodes.embedded_clusters import roll
+from support.nodes.restores import next_snapshot
+from support.nodes.sealed_copies import sealed
+from support.nodes.tiered import in_memory
 from support.waiting import until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.object_store import snapshots
 from walrusmq.protocol.records.batch import Record, encode_batch

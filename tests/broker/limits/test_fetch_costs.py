@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.subscriptions import subscription_of, wanted
+from support.metadata.subscriptions import subscription_of, wanted
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.waiting import until
 
 from walrusmq.broker.handlers.records import fetch_reads, fetch_responses, fetch_sessions, subscription

@@ -9,11 +9,11 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from support.chains import no_rollover, sealed_of
-from support.counted_work import CountedFiles, Work, counted
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.reading import found_in, only_partition
+from support.nodes.chains import no_rollover, sealed_of
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.timing.counted_work import CountedFiles, Work, counted
 from support.waiting import until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node

@@ -11,12 +11,12 @@ from typing import BinaryIO
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from support.broker_process import BrokerProcess
-from support.embedded import batch_of, fetch, produce
-from support.random_requests import ROUTES, RandomRequests
-from support.raw_client import RawClient
-from support.reading import found_in, only_partition
+from support.nodes.embedded import batch_of, fetch, produce
+from support.processes.broker_process import BrokerProcess
 from support.seeds import soak_only
+from support.wire.random_requests import ROUTES, RandomRequests
+from support.wire.raw_client import RawClient
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 

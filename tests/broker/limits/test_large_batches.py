@@ -8,14 +8,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, fetch, produce, running_node
-from support.embedded_clusters import leading, roll, three_nodes
-from support.long_leases import LONG_LEASES
-from support.reading import found_in, only_partition
-from support.restores import next_snapshot, restored_node, url_of
-from support.sealed_copies import copied, create, holders, sealed
-from support.tiered import QUICK, configure, only_stored
+from support.nodes.embedded import Wire, batch_of, fetch, produce, running_node
+from support.nodes.embedded_clusters import leading, roll, three_nodes
+from support.nodes.restores import next_snapshot, restored_node, url_of
+from support.nodes.sealed_copies import copied, create, holders, sealed
+from support.nodes.tiered import QUICK, configure, only_stored
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.client import Consumer
 from walrusmq.protocol.frames import MAX_FRAME_BYTES

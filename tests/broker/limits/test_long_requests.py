@@ -14,9 +14,9 @@ from time import thread_time
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.live_events import get
-from support.long_requests import LongRequests
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.live_events import get
+from support.wire.long_requests import LongRequests
 
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RegisterNode

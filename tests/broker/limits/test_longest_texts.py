@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.group_members import make_coordinator
-from support.random_requests import ROUTES
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.wire.group_members import make_coordinator
+from support.wire.random_requests import ROUTES
 
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest

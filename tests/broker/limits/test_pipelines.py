@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.reading import read_all
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.waiting import until
+from support.wire.reading import read_all
 
 from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.protocol.messages.produce import ProduceRequest

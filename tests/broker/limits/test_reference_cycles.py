@@ -7,10 +7,10 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
-from support.embedded import Wire, create_topic, fetch
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.group_members import commit, loaded, make_coordinator, stable_member
+from support.nodes.embedded import Wire, create_topic, fetch
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
 from support.waiting import until
+from support.wire.group_members import commit, loaded, make_coordinator, stable_member
 
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node import Node

@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.long_leases import LONG_LEASES
-from support.reading import only_partition, read_all
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
+from support.wire.reading import only_partition, read_all
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest

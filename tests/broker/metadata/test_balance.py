@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.embedded import settings
-from support.image_commands import Applied, create, register, roll, topic_id
+from support.metadata.image_commands import Applied, create, register, roll, topic_id
+from support.nodes.embedded import settings
 
 from walrusmq.broker.metadata import balance
 from walrusmq.broker.metadata.balance import Balance, Move, evened

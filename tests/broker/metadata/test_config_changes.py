@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.handler_fakes import FakeNode
+from support.metadata.handler_fakes import FakeNode
 
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition, ResourceType, SetConfigs
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation, check_change_total

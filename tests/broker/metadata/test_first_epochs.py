@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.image_commands import Applied, create, register, roll, topic_id
+from support.metadata.image_commands import Applied, create, register, roll, topic_id
+from support.nodes.embedded import Wire, create_topic, running_node
 
 from walrusmq.broker.metadata import first_epochs
 from walrusmq.broker.metadata.commands import DeleteTopic, SetFeatureLevel

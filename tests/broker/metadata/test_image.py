@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from support.image_check import check_image
-from support.image_commands import Applied, compact, create, move, register, roll, topic_id
+from support.metadata.image_check import check_image
+from support.metadata.image_commands import Applied, compact, create, move, register, roll, topic_id
 
 from walrusmq.broker.metadata.command_encoding import encode_command
 from walrusmq.broker.metadata.commands import (

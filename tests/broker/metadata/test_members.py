@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from support.image_commands import Applied, create, register, roll, topic_id
+from support.metadata.image_commands import Applied, create, register, roll, topic_id
 
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand, encode_command
 from walrusmq.broker.metadata.commands import (

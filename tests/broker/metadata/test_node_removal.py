@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from support.image_check import check_image
-from support.image_commands import Applied, create, register, roll, topic_id
+from support.metadata.image_check import check_image
+from support.metadata.image_commands import Applied, create, register, roll, topic_id
 
 from walrusmq.broker.metadata.commands import COPIES_LEVEL, EndSession, Loss, RemoveNode, SetFeatureLevel
 from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, StaleIncarnation

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from support.image_commands import Applied, register, topic_id
+from support.metadata.image_commands import Applied, register, topic_id
 
 from walrusmq.broker.metadata.placement import spread_over_others
 

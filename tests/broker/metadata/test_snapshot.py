@@ -8,8 +8,8 @@ import tracemalloc
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.image_check import check_image
-from support.image_commands import Applied, compact, create, register, roll
+from support.metadata.image_check import check_image
+from support.metadata.image_commands import Applied, compact, create, register, roll
 
 from walrusmq.broker.metadata.commands import EndSession
 from walrusmq.broker.metadata.image import ClusterImage

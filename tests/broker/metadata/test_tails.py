@@ -7,8 +7,8 @@ from math import log2
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.image_check import check_image
-from support.image_commands import Applied, compact, create, register, roll, topic_id
+from support.metadata.image_check import check_image
+from support.metadata.image_commands import Applied, compact, create, register, roll, topic_id
 
 from walrusmq.broker.metadata.commands import (
     AGEING_LEVEL,

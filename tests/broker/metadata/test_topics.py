@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.handler_fakes import FakeNode
+from support.metadata.handler_fakes import FakeNode
 
 from walrusmq.broker.metadata.commands import COPIES_LEVEL, CreateTopic, EndSession, SetFeatureLevel
 from walrusmq.broker.metadata.placement import assigned_with

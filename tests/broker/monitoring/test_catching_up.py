@@ -6,9 +6,9 @@ import asyncio
 import shutil
 
 import pytest
-from support.embedded_clusters import again, leading, put, roll, three_nodes
-from support.live_events import get
-from support.made_up_images import image_with
+from support.metadata.made_up_images import image_with
+from support.nodes.embedded_clusters import again, leading, put, roll, three_nodes
+from support.nodes.live_events import get
 from support.waiting import until
 
 from walrusmq import Admin

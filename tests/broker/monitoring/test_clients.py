@@ -7,13 +7,13 @@ import json
 from contextlib import AsyncExitStack
 
 import pytest
-from support.clocks import pausable
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.embedded_clusters import known_to_all, three_nodes
-from support.group_members import commit, make_coordinator, stable_member
-from support.live_events import get
-from support.logins import PASSWORD, node_with_logins
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded_clusters import known_to_all, three_nodes
+from support.nodes.live_events import get
+from support.nodes.logins import PASSWORD, node_with_logins
+from support.timing.clocks import pausable
 from support.waiting import until
+from support.wire.group_members import commit, make_coordinator, stable_member
 
 from walrusmq import Acl
 from walrusmq.broker.handlers import produce as produce_handler

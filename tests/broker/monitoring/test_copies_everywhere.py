@@ -7,10 +7,10 @@ import json
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support.embedded import Wire, batch_of
-from support.embedded_clusters import again, put, roll, three_nodes
-from support.live_events import get, watching
-from support.long_leases import LONG_LEASES
+from support.nodes.embedded import Wire, batch_of
+from support.nodes.embedded_clusters import again, put, roll, three_nodes
+from support.nodes.live_events import get, watching
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
 
 from walrusmq import Admin

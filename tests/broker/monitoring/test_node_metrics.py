@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
-from support.embedded import Wire, batch_of, create_topic, running_node
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.live_events import get
-from support.long_leases import LONG_LEASES
+from support.nodes.embedded import Wire, batch_of, create_topic, running_node
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
+from support.nodes.live_events import get
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq import Admin

@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings
-from support.reading import only_partition
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node, settings
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.monitoring.readiness import MAX_REASONS

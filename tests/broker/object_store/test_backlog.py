@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import leading, put, three_nodes
-from support.restores import QUICK, commit, committed, old_node, restored_node, url_of, values
-from support.sealed_copies import sealed
-from support.tiered import warnings
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.embedded_clusters import leading, put, three_nodes
+from support.nodes.restores import QUICK, commit, committed, old_node, restored_node, url_of, values
+from support.nodes.sealed_copies import sealed
+from support.nodes.tiered import warnings
 from support.waiting import until
 
 from walrusmq.broker.object_store import backlog

@@ -6,12 +6,12 @@ import errno
 from dataclasses import replace
 
 import pytest
-from support.buckets import MemoryBucket
-from support.crash_disk import CrashDisk
-from support.embedded import running_node
-from support.sealed_copies import create, holders, sealed, write_segment
-from support.segment_stores import Image, a_partition, a_store, append, roll
-from support.tiered import configure, in_memory, stored
+from support.disks.crash_disk import CrashDisk
+from support.external.buckets import MemoryBucket
+from support.nodes.embedded import running_node
+from support.nodes.sealed_copies import create, holders, sealed, write_segment
+from support.nodes.tiered import configure, in_memory, stored
+from support.segments.segment_stores import Image, a_partition, a_store, append, roll
 from support.waiting import until
 
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed

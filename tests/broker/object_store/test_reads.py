@@ -10,15 +10,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.buckets import MemoryBucket
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.embedded_clusters import put, roll
-from support.reading import found_in, only_partition
-from support.sealed_copies import VALUES, consume, create, holders, sealed, write_segment
-from support.tiered import configure, fetch_error, in_folder, in_memory, only_stored, stored, warnings
+from support.external.buckets import MemoryBucket
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.embedded_clusters import put, roll
+from support.nodes.sealed_copies import VALUES, consume, create, holders, sealed, write_segment
+from support.nodes.tiered import configure, fetch_error, in_folder, in_memory, only_stored, stored, warnings
 from support.waiting import until
-from support.wire_sharer import Sharer, share_group
-from support.wire_transactions import Route, WireProducer
+from support.wire.reading import found_in, only_partition
+from support.wire.wire_sharer import Sharer, share_group
+from support.wire.wire_transactions import Route, WireProducer
 
 from walrusmq.broker.object_store import cache, objects, reads
 from walrusmq.protocol.errors import ErrorCode

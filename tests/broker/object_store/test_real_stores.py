@@ -14,10 +14,10 @@ from random import Random
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from support.broker_process import BrokerProcess, StartBroker, free_port, installed_command
-from support.buckets import ACCESS_KEY, SECRET_KEY, azurite_store, moto_server, s3_settings, seaweed_server
-from support.embedded import running_node, settings
-from support.tiered import warnings
+from support.external.buckets import ACCESS_KEY, SECRET_KEY, azurite_store, moto_server, s3_settings, seaweed_server
+from support.nodes.embedded import running_node, settings
+from support.nodes.tiered import warnings
+from support.processes.broker_process import BrokerProcess, StartBroker, free_port, installed_command
 from support.waiting import PROCESS_PATIENCE_S, eventually, until
 
 from walrusmq.broker.object_store import bucket as buckets

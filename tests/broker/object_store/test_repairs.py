@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.buckets import MemoryBucket
-from support.embedded import running_node
-from support.embedded_clusters import three_nodes
-from support.restores import next_snapshot, old_node, restored_node, values
-from support.sealed_copies import VALUES, consume, create, flip, holders, logs_of, sealed, write_segment
-from support.tiered import configure, in_memory, only_stored, stored, warnings
+from support.external.buckets import MemoryBucket
+from support.nodes.embedded import running_node
+from support.nodes.embedded_clusters import three_nodes
+from support.nodes.restores import next_snapshot, old_node, restored_node, values
+from support.nodes.sealed_copies import VALUES, consume, create, flip, holders, logs_of, sealed, write_segment
+from support.nodes.tiered import configure, in_memory, only_stored, stored, warnings
 from support.waiting import until
 
 from walrusmq.broker.object_store import repairs

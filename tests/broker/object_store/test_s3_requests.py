@@ -8,8 +8,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
-from support.buckets import s3_settings
-from support.embedded import settings
+from support.external.buckets import s3_settings
+from support.nodes.embedded import settings
 
 from walrusmq.broker.object_store.bucket import _s3_defaults, open_bucket
 from walrusmq.certificates import make_certificates

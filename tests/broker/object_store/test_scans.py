@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from support.buckets import MemoryBucket
-from support.embedded import Wire, create_topic, running_node
-from support.image_commands import Applied, create, register, roll, topic_id
-from support.tiered import configure, in_memory
+from support.external.buckets import MemoryBucket
+from support.metadata.image_commands import Applied, create, register, roll, topic_id
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.tiered import configure, in_memory
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import MoveLogStart

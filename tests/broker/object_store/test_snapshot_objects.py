@@ -7,7 +7,7 @@ from itertools import chain
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.restores import decoded_snapshot, encoded_snapshot
+from support.nodes.restores import decoded_snapshot, encoded_snapshot
 
 from walrusmq.broker.object_store.lineage import Description
 from walrusmq.broker.object_store.objects import DamagedObject

@@ -7,15 +7,15 @@ import shutil
 import subprocess
 
 import pytest
-from support.broker_process import installed_command
-from support.buckets import MemoryBucket
-from support.embedded import Wire, batch_of, create_topic, produce
-from support.embedded_clusters import roll
-from support.reading import read_compacted
-from support.restores import commit, kept, next_snapshot, old_node, restored_node, seal, values
-from support.sealed_copies import sealed
-from support.tiered import hold_uploads
+from support.external.buckets import MemoryBucket
+from support.nodes.embedded import Wire, batch_of, create_topic, produce
+from support.nodes.embedded_clusters import roll
+from support.nodes.restores import commit, kept, next_snapshot, old_node, restored_node, seal, values
+from support.nodes.sealed_copies import sealed
+from support.nodes.tiered import hold_uploads
+from support.processes.broker_process import installed_command
 from support.waiting import until
+from support.wire.reading import read_compacted
 
 from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.object_store import snapshots

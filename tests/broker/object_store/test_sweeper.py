@@ -6,10 +6,10 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.buckets import MemoryBucket
-from support.embedded import running_node
-from support.sealed_copies import VALUES, consume, create, holders, sealed, write_segment
-from support.tiered import in_folder, in_memory, only_stored, stored, warnings
+from support.external.buckets import MemoryBucket
+from support.nodes.embedded import running_node
+from support.nodes.sealed_copies import VALUES, consume, create, holders, sealed, write_segment
+from support.nodes.tiered import in_folder, in_memory, only_stored, stored, warnings
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import DeleteTopic, MoveLogStart

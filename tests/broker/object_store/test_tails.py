@@ -8,15 +8,15 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support.buckets import MemoryBucket
-from support.clocks import StoppedClock
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.embedded_clusters import put, roll
-from support.restores import QUICK, commit, committed, next_snapshot, old_node, restored_node, url_of, values
-from support.sealed_copies import sealed
-from support.tiered import configure, hold_uploads, in_memory, stored
-from support.transactional_producer import TransactionalProducer
+from support.external.buckets import MemoryBucket
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded_clusters import put, roll
+from support.nodes.restores import QUICK, commit, committed, next_snapshot, old_node, restored_node, url_of, values
+from support.nodes.sealed_copies import sealed
+from support.nodes.tiered import configure, hold_uploads, in_memory, stored
+from support.timing.clocks import StoppedClock
 from support.waiting import until
+from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.broker.metadata.commands import RecordTails
 from walrusmq.broker.object_store import backlog, snapshots

@@ -5,15 +5,26 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.buckets import MemoryBucket
-from support.embedded import Wire, create_topic, produce, running_node
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.reading import only_partition, read_compacted
-from support.restores import commit, next_snapshot
-from support.sealed_copies import VALUES, consume, copied, create, flip, holders, log_of, logs_of, sealed, write_segment
-from support.tiered import QUICK, configure, fetch_error, in_folder, in_memory, only_stored, stored, warnings
+from support.external.buckets import MemoryBucket
+from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
+from support.nodes.restores import commit, next_snapshot
+from support.nodes.sealed_copies import (
+    VALUES,
+    consume,
+    copied,
+    create,
+    flip,
+    holders,
+    log_of,
+    logs_of,
+    sealed,
+    write_segment,
+)
+from support.nodes.tiered import QUICK, configure, fetch_error, in_folder, in_memory, only_stored, stored, warnings
 from support.waiting import until
-from support.wire_transactions import Route
+from support.wire.reading import only_partition, read_compacted
+from support.wire.wire_transactions import Route
 
 from walrusmq.broker.metadata.commands import MarkLeaving, NamedValue, RemoveNode, ResourceType, SetConfigs
 from walrusmq.broker.object_store import stand_ins

@@ -6,12 +6,12 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.live_events import watching
-from support.sealed_copies import create
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
+from support.nodes.live_events import watching
+from support.nodes.sealed_copies import create
 from support.waiting import PATIENCE_S, until
-from support.wire_sharer import ACCEPT, GROUP, Sharer, share_group
+from support.wire.wire_sharer import ACCEPT, GROUP, Sharer, share_group
 
 from walrusmq.broker.overview import live_picture
 from walrusmq.broker.overview.cluster_activity import ClusterActivity

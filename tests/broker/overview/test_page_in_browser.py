@@ -10,10 +10,10 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from support.broker_process import installed_command
-from support.browser import CHROMIUM, browser_page
-from support.clusters import cluster
-from support.planned_registry import planned_registry
+from support.external.browser import CHROMIUM, browser_page
+from support.external.planned_registry import planned_registry
+from support.processes.broker_process import installed_command
+from support.processes.clusters import cluster
 from support.waiting import eventually
 
 from walrusmq.blocking import Admin, Consumer, Producer, ShareConsumer

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import leading, put, three_nodes
-from support.live_events import get, watching
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.embedded_clusters import leading, put, three_nodes
+from support.nodes.live_events import get, watching
 
 from walrusmq.broker import overview
 from walrusmq.broker.overview import PATHS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 import pytest
-from support.made_up_images import image_with
+from support.metadata.made_up_images import image_with
 
 from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
 from walrusmq.broker.overview.problems import FAILOVER_S, Health, warnings

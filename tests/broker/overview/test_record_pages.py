@@ -10,11 +10,11 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from support.embedded import Wire, create_topic, produce, running_node
-from support.embedded_clusters import leading, put, three_nodes
-from support.live_events import get, watching
-from support.sealed_copies import create, sealed, write_segment
-from support.transactional_log import abort, commit, write
+from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.nodes.embedded_clusters import leading, put, three_nodes
+from support.nodes.live_events import get, watching
+from support.nodes.sealed_copies import create, sealed, write_segment
+from support.segments.transactional_log import abort, commit, write
 from support.waiting import until
 
 from walrusmq import Admin, Consumer, Producer, TopicPartition

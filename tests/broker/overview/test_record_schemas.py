@@ -7,11 +7,11 @@ import sys
 from uuid import UUID
 
 import pytest
-from support.broker_process import free_port
-from support.embedded import running_node
-from support.live_events import get
-from support.logins import ADA, Issuer, node_with_logins
-from support.planned_registry import planned_registry
+from support.external.planned_registry import planned_registry
+from support.nodes.embedded import running_node
+from support.nodes.live_events import get
+from support.nodes.logins import ADA, Issuer, node_with_logins
+from support.processes.broker_process import free_port
 
 from walrusmq import Acl, Admin, Producer
 from walrusmq.broker.overview import record_pages, record_schemas, viewers_registry

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support.embedded import Wire, create_topic
-from support.embedded_clusters import leading, roll, three_nodes
-from support.live_events import get, watching
+from support.nodes.embedded import Wire, create_topic
+from support.nodes.embedded_clusters import leading, roll, three_nodes
+from support.nodes.live_events import get, watching
 
 from walrusmq import Admin, Producer
 from walrusmq.broker.node import Node

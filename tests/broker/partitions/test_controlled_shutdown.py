@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic
-from support.embedded_clusters import leading, roll, three_nodes
-from support.group_members import commit, committed, loaded, make_coordinator, stable_member
-from support.long_leases import LONG_LEASES
+from support.nodes.embedded import Wire, create_topic
+from support.nodes.embedded_clusters import leading, roll, three_nodes
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
+from support.wire.group_members import commit, committed, loaded, make_coordinator, stable_member
 
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC

@@ -6,11 +6,11 @@ from contextlib import asynccontextmanager
 from unittest.mock import Mock
 
 import pytest
-from support.clocks import pausable
-from support.embedded import Wire, batch_of, create_topic, produce
-from support.embedded_clusters import roll, three_nodes
-from support.reading import only_partition
+from support.nodes.embedded import Wire, batch_of, create_topic, produce
+from support.nodes.embedded_clusters import roll, three_nodes
+from support.timing.clocks import pausable
 from support.waiting import until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.partitions import earlier_batches
 from walrusmq.consensus.transport.errors import PeerUnreachable

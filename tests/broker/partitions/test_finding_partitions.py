@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.handler_fakes import FakeNode, FakePartition
+from support.metadata.handler_fakes import FakeNode, FakePartition
 
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH

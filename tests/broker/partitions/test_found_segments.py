@@ -7,9 +7,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, produce, running_node
-from support.image_check import check_image
-from support.reading import only_partition, read_compacted
+from support.metadata.image_check import check_image
+from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.wire.reading import only_partition, read_compacted
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.records.batch import Record, encode_batch

@@ -9,9 +9,9 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from support.clocks import pausable
-from support.embedded import batch_of
-from support.segment_stores import TOPIC_ID
+from support.nodes.embedded import batch_of
+from support.segments.segment_stores import TOPIC_ID
+from support.timing.clocks import pausable
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import SHARED_HAND_OVERS_LEVEL

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, fetch
-from support.embedded_clusters import leading, put, three_nodes
+from support.nodes.embedded import Wire, fetch
+from support.nodes.embedded_clusters import leading, put, three_nodes
 from support.waiting import until
 
 from walrusmq.broker.handlers.list_offsets import EARLIEST, LATEST, MAX_TIMESTAMP

@@ -6,9 +6,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.reading import only_partition, read_all
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.waiting import until
+from support.wire.reading import only_partition, read_all
 
 from walrusmq.broker.metadata.commands import (
     CreatePartitions,

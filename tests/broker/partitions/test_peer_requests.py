@@ -6,8 +6,8 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.waiting import until
 
 from walrusmq.broker.partitions.peer_requests import PeerRequests

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.copied_topic import copied_topic
-from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import put
-from support.group_members import commit, committed, fetch_error, loaded, make_coordinator
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.embedded_clusters import put
 from support.waiting import PATIENCE_S, until
+from support.wire.group_members import commit, committed, fetch_error, loaded, make_coordinator
 
 from walrusmq.broker.coordination.records import partition_for
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC

@@ -7,12 +7,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.chains import sealed_of
-from support.embedded import Wire, create_topic, produce, running_node
-from support.embedded_clusters import known_to_all, leading, roll, three_nodes
-from support.reading import only_partition, read_compacted
-from support.segment_stores import a_partition, a_store, append
+from support.nodes.chains import sealed_of
+from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.nodes.embedded_clusters import known_to_all, leading, roll, three_nodes
+from support.segments.segment_stores import a_partition, a_store, append
 from support.waiting import until
+from support.wire.reading import only_partition, read_compacted
 
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.partitions import retention

@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.chains import chain_of, check_chain, no_rollover, sealed_of
-from support.clocks import MovedClock
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.producing import put
-from support.reading import Found, found_in, only_partition, read_all
+from support.nodes.chains import chain_of, check_chain, no_rollover, sealed_of
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.seeds import soak_only
+from support.timing.clocks import MovedClock
 from support.waiting import until
+from support.wire.producing import put
+from support.wire.reading import Found, found_in, only_partition, read_all
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
+from support.nodes.embedded import Wire, create_topic, running_node
 
 from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
 from walrusmq.protocol.errors import KafkaStorageError, NotLeaderOrFollower

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import known_to_all, leading, put, roll, three_nodes
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.embedded_clusters import known_to_all, leading, put, roll, three_nodes
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.metadata.commands import MoveLogStart, NamedValue, ResourceType, SetConfigs

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from contextlib import AsyncExitStack
 
-from support.copied_topic import copied_topic
-from support.embedded import Wire, batch_of, produce
-from support.reading import only_partition
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, batch_of, produce
 from support.waiting import until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.partitions.rollovers import CLOSES_AT_ONCE, SPREAD_AT_ONCE
 

@@ -7,14 +7,14 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, fetch, running_node
-from support.embedded_clusters import roll, three_nodes
-from support.live_events import get
-from support.reading import only_partition
-from support.sealed_copies import create, log_of, sealed
-from support.segment_stores import acknowledged, read_all
-from support.transactional_log import abort, commit, fetch_committed, filtered, write
+from support.nodes.embedded import Wire, fetch, running_node
+from support.nodes.embedded_clusters import roll, three_nodes
+from support.nodes.live_events import get
+from support.nodes.sealed_copies import create, log_of, sealed
+from support.segments.segment_stores import acknowledged, read_all
+from support.segments.transactional_log import abort, commit, fetch_committed, filtered, write
 from support.waiting import until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.metadata.command_encoding import encode_command
 from walrusmq.broker.metadata.commands import (

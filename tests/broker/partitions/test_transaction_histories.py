@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from support.copied_topic import Nodes, copied_topic
-from support.embedded import Wire
+from support.nodes.copied_topic import Nodes, copied_topic
+from support.nodes.embedded import Wire
 from support.seeds import seeds
-from support.segment_stores import acknowledged
-from support.transactional_log import end, fetch_committed, write
+from support.segments.segment_stores import acknowledged
+from support.segments.transactional_log import end, fetch_committed, write
 from support.waiting import until
 
 from walrusmq.broker.compaction import compaction_rounds

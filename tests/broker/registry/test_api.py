@@ -6,7 +6,7 @@ import random
 import uuid
 
 import pytest
-from support.schema_registry import Rest, avro
+from support.clients.schema_registry import Rest, avro
 
 from walrusmq.broker.registry.routes import ROUTES
 from walrusmq.client import SchemaDeserializer, SchemaSerializer

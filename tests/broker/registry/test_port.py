@@ -10,9 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.request import urlopen
 
 import pytest
-from support.broker_process import free_address
-from support.embedded import running_node
-from support.schema_registry import Rest, avro
+from support.clients.schema_registry import Rest, avro
+from support.nodes.embedded import running_node
+from support.processes.broker_process import free_address
 
 from walrusmq.broker.registry.call import Call
 from walrusmq.broker.server.http import HttpConnection

@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import confluent_kafka
 import pytest
-from support.embedded import running_node
-from support.restores import next_snapshot, old_node, restored_node
-from support.schema_registry import Rest, avro
+from support.clients.schema_registry import Rest, avro
+from support.nodes.embedded import running_node
+from support.nodes.restores import next_snapshot, old_node, restored_node
 
 from walrusmq.broker.registry.records import counter_record
 from walrusmq.broker.registry.shard import RegistryShard

@@ -8,8 +8,8 @@ import time
 from pathlib import Path
 
 import pytest
-from support.embedded_clusters import again, three_nodes
-from support.sealed_copies import (
+from support.nodes.embedded_clusters import again, three_nodes
+from support.nodes.sealed_copies import (
     SETTINGS,
     VALUES,
     consume,

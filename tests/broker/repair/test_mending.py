@@ -7,10 +7,9 @@ import os
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, running_node
-from support.embedded_clusters import again, leading, put, roll, three_nodes
-from support.group_members import commit, committed, loaded, make_coordinator
-from support.sealed_copies import (
+from support.nodes.embedded import Wire, running_node
+from support.nodes.embedded_clusters import again, leading, put, roll, three_nodes
+from support.nodes.sealed_copies import (
     SETTINGS,
     VALUES,
     consume,
@@ -24,6 +23,7 @@ from support.sealed_copies import (
     write_segment,
 )
 from support.waiting import until
+from support.wire.group_members import commit, committed, loaded, make_coordinator
 
 from walrusmq.broker.metadata.commands import MarkLeaving
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC

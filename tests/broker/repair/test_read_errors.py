@@ -10,13 +10,13 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from support.copied_topic import Nodes, copied_topic
-from support.embedded import Wire, fetch
-from support.embedded_clusters import roll
-from support.reading import found_in, only_partition
-from support.sealed_copies import content, log_of
-from support.sick_disk import sick
+from support.disks.sick_disk import sick
+from support.nodes.copied_topic import Nodes, copied_topic
+from support.nodes.embedded import Wire, fetch
+from support.nodes.embedded_clusters import roll
+from support.nodes.sealed_copies import content, log_of
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.batch import Producer

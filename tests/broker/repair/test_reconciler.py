@@ -7,11 +7,10 @@ import os
 from contextlib import AsyncExitStack
 
 import pytest
-from support.broker_process import free_address
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, produce, running_node
-from support.embedded_clusters import again, roll, three_nodes
-from support.sealed_copies import (
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, produce, running_node
+from support.nodes.embedded_clusters import again, roll, three_nodes
+from support.nodes.sealed_copies import (
     SETTINGS,
     VALUES,
     assign,
@@ -25,6 +24,7 @@ from support.sealed_copies import (
     sealed,
     write_segment,
 )
+from support.processes.broker_process import free_address
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import ALL_NODES, MarkLeaving, NamedValue, ResourceType, SetConfigs

@@ -6,8 +6,8 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.segment_stores import Image, a_partition, a_store, append
+from support.disks.crash_disk import CrashDisk
+from support.segments.segment_stores import Image, a_partition, a_store, append
 from support.waiting import until
 
 from walrusmq.broker.replication.stream import Follower, ReplicatedSegment

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.copied_topic import Nodes, copied_topic
-from support.embedded import batch_of
+from support.nodes.copied_topic import Nodes, copied_topic
+from support.nodes.embedded import batch_of
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.protocol.errors import ErrorCode

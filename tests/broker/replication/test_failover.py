@@ -9,11 +9,11 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.copied_topic import Nodes, copied_topic
-from support.crash_disk import CrashDisk
-from support.embedded import Wire
-from support.reading import only_partition
+from support.disks.crash_disk import CrashDisk
+from support.nodes.copied_topic import Nodes, copied_topic
+from support.nodes.embedded import Wire
 from support.waiting import until
+from support.wire.reading import only_partition
 
 from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
 from walrusmq.broker.metadata.commands import EndSession, MoveLogStart, NamedValue, ResourceType, SetConfigs

@@ -6,8 +6,8 @@ import logging
 import time
 
 import pytest
-from support.copied_topic import copied_topic
-from support.embedded import Wire, batch_of, produce
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, batch_of, produce
 from support.waiting import until
 
 from walrusmq.protocol.errors import ErrorCode

@@ -8,11 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from support.copied_topic import copied_topic
-from support.embedded import Wire, fetch
-from support.embedded_clusters import roll
-from support.reading import found_in, only_partition
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, fetch
+from support.nodes.embedded_clusters import roll
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import found_in, only_partition
 
 
 @pytest.mark.parametrize("value_bytes", [1000, 100_000])

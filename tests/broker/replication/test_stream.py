@@ -7,8 +7,8 @@ import errno
 from pathlib import Path
 
 import pytest
-from support.copied_topic import copied_topic
-from support.embedded import Wire, batch_of, produce
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, batch_of, produce
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import AssignPartition, MarkLeaving, NamedValue, ResourceType, SetConfigs

@@ -7,11 +7,10 @@ import shutil
 from itertools import count
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.logins import log_in, node_with_logins
-from support.reading import only_partition, read_compacted
-from support.restores import (
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
+from support.nodes.logins import log_in, node_with_logins
+from support.nodes.restores import (
     QUICK,
     commit,
     committed,
@@ -24,9 +23,10 @@ from support.restores import (
     url_of,
     values,
 )
-from support.sealed_copies import flip, sealed
-from support.transactional_producer import TransactionalProducer
+from support.nodes.sealed_copies import flip, sealed
 from support.waiting import until
+from support.wire.reading import only_partition, read_compacted
+from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.groups.share.share_state import ShareKey, StoredRun

@@ -9,11 +9,10 @@ import shutil
 import subprocess
 
 import pytest
-from support.broker_process import installed_command
-from support.buckets import MemoryBucket
-from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import put
-from support.restores import (
+from support.external.buckets import MemoryBucket
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.embedded_clusters import put
+from support.nodes.restores import (
     QUICK,
     decoded_snapshot,
     encoded_snapshot,
@@ -24,9 +23,10 @@ from support.restores import (
     url_of,
     values,
 )
-from support.sealed_copies import flip, sealed
-from support.transactional_producer import TransactionalProducer
+from support.nodes.sealed_copies import flip, sealed
+from support.processes.broker_process import installed_command
 from support.waiting import until
+from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.object_store.bucket import ObjectArchived, Refused, Throttled

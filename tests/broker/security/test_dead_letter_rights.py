@@ -1,7 +1,7 @@
 """Whoever may configure a share group gains no other right through its dead letters."""
 
 import pytest
-from support.logins import ADA, node_with_logins
+from support.nodes.logins import ADA, node_with_logins
 
 from walrusmq import Acl, Admin, Consumer, Producer, ShareConsumer
 from walrusmq.client.errors import BrokerError

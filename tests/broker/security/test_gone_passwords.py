@@ -7,9 +7,9 @@ import stat
 from base64 import b64encode
 
 import pytest
-from support.embedded import Wire, create_topic, fetch, running_node
-from support.live_events import get
-from support.logins import ADA, PASSWORD, Issuer, log_in, login_settings, node_with_logins
+from support.nodes.embedded import Wire, create_topic, fetch, running_node
+from support.nodes.live_events import get
+from support.nodes.logins import ADA, PASSWORD, Issuer, log_in, login_settings, node_with_logins
 from support.waiting import until
 
 from walrusmq import Admin

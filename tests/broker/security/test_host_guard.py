@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from support.embedded import running_node
-from support.live_events import get
+from support.nodes.embedded import running_node
+from support.nodes.live_events import get
 
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage
 from walrusmq.broker.security.host_guard import FOR_PROGRAMS, refuse_foreign_name

@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from support import rights
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.embedded_clusters import three_nodes
-from support.live_events import get, watching
-from support.rights import CASES, CLUSTER, GUEST, GUEST_HOST, TOPIC, Cluster, errors, guest, may, prepared
-from support.transactional_producer import TransactionalProducer
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.embedded_clusters import three_nodes
+from support.nodes.live_events import get, watching
 from support.waiting import until
+from support.wire import rights
+from support.wire.rights import CASES, CLUSTER, GUEST, GUEST_HOST, TOPIC, Cluster, errors, guest, may, prepared
+from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq import Acl, AclFilter, Admin
 from walrusmq.broker.node import Node

@@ -6,8 +6,8 @@ from base64 import b64encode
 from collections import Counter
 
 import pytest
-from support.live_events import get
-from support.logins import ADA, PASSWORD, Issuer, node_with_logins
+from support.nodes.live_events import get
+from support.nodes.logins import ADA, PASSWORD, Issuer, node_with_logins
 from support.waiting import until
 
 from walrusmq import Admin, Producer

@@ -9,8 +9,8 @@ from base64 import b64encode
 from pathlib import Path
 
 import pytest
-from support.live_events import get, watching
-from support.logins import ADA, PASSWORD, Issuer, node_with_logins
+from support.nodes.live_events import get, watching
+from support.nodes.logins import ADA, PASSWORD, Issuer, node_with_logins
 
 from walrusmq import Acl, Admin, Consumer, Producer
 from walrusmq.broker.overview import PATHS, live_picture

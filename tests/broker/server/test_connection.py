@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.reading import only_partition, read_all
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import only_partition, read_all
 
 from walrusmq.broker.server.handling import PRODUCE_KEY
 from walrusmq.protocol.frames import FileRegion

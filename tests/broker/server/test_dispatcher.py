@@ -16,7 +16,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from support.embedded import Wire, running_node, settings
+from support.nodes.embedded import Wire, running_node, settings
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.handlers import SLOW_IMPORTS

@@ -6,8 +6,8 @@ import re
 import time
 from contextlib import suppress
 
-from support.embedded import running_node
-from support.live_events import get
+from support.nodes.embedded import running_node
+from support.nodes.live_events import get
 
 from walrusmq.broker.server.http import MAX_HEAD_BYTES, BadHttpRequest, pop_request
 

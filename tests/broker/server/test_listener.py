@@ -11,11 +11,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.clocks import StoppedClock
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.reading import found_in, only_partition
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.timing.clocks import StoppedClock
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.broker.assembly import client_ports
 from walrusmq.broker.server import listener

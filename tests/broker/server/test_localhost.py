@@ -7,8 +7,8 @@ import errno
 import socket
 
 import pytest
-from support.broker_process import free_port
-from support.embedded import Wire, running_node
+from support.nodes.embedded import Wire, running_node
+from support.processes.broker_process import free_port
 
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.runtime import sockets

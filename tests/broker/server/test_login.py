@@ -10,8 +10,8 @@ import time
 from base64 import b64decode
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.logins import ADA, PASSWORD, PASSWORD_MECHANISMS, log_in, login_settings, node_with_logins
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.logins import ADA, PASSWORD, PASSWORD_MECHANISMS, log_in, login_settings, node_with_logins
 from support.waiting import until
 
 from walrusmq.broker.handlers import HANDLER_MODULES

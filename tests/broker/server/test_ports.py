@@ -6,10 +6,10 @@ import ssl
 
 import pytest
 import uvloop
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.reading import found_in, only_partition
-from support.tls import issue, tls_wire, trusting
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.tls import issue, tls_wire, trusting
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.certificates import make_certificates
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest

@@ -3,10 +3,10 @@
 import random
 
 import pytest
-from support.embedded import batch_of, create_topic, fetch, produce, running_node
-from support.reading import found_in, only_partition
-from support.tls import tls_wire, trusting
+from support.nodes.embedded import batch_of, create_topic, fetch, produce, running_node
+from support.nodes.tls import tls_wire, trusting
 from support.waiting import until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.broker.server.response_writer import JOINED_BYTES
 from walrusmq.certificates import make_certificates

@@ -11,8 +11,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 from cryptography.hazmat.primitives import serialization
-from support.embedded import Wire
-from support.logins import Issuer, log_in, login_settings, node_with_logins
+from support.nodes.embedded import Wire
+from support.nodes.logins import Issuer, log_in, login_settings, node_with_logins
 from support.waiting import until
 
 from walrusmq.broker.assembly.logins import login_rules

@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.clocks import StoppedClock
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.live_events import get
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.live_events import get
+from support.timing.clocks import StoppedClock
 from support.waiting import until
 
 from walrusmq.broker.node import Node

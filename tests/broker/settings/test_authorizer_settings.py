@@ -5,7 +5,7 @@ from __future__ import annotations
 from logging import INFO
 
 import pytest
-from support.embedded import running_node
+from support.nodes.embedded import running_node
 
 from walrusmq import Acl
 from walrusmq.broker.security.acl_changes import add_acls

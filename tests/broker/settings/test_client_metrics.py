@@ -1,7 +1,7 @@
 """Subscriptions to client metrics are checked and kept. The errors are those of Apache Kafka 4.4."""
 
 import pytest
-from support.embedded import Wire, running_node
+from support.nodes.embedded import Wire, running_node
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.settings.client_metrics import validate

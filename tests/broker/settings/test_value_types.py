@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 import pytest
-from support.handler_fakes import FakeNode
+from support.metadata.handler_fakes import FakeNode
 
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
+from support.nodes.embedded import Wire, create_topic, running_node
 
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, SettingError, Source

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support.copied_topic import PATIENT
-from support.embedded import Wire
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.live_events import get
+from support.nodes.copied_topic import PATIENT
+from support.nodes.embedded import Wire
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
+from support.nodes.live_events import get
 from support.waiting import PATIENCE_S, until
-from support.wire_sharer import (
+from support.wire.wire_sharer import (
     ACCEPT,
     FOREVER_MS,
     REJECT,
@@ -26,7 +26,7 @@ from support.wire_sharer import (
     share_group,
     waiting,
 )
-from support.wire_transactions import Route, WireProducer
+from support.wire.wire_transactions import Route, WireProducer
 
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.metadata.commands import RolloverReason

@@ -10,11 +10,12 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from support import rights, tiered
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.embedded_clusters import put, roll
+from support.nodes import tiered
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded_clusters import put, roll
 from support.waiting import PATIENCE_S, until
-from support.wire_sharer import (
+from support.wire import rights
+from support.wire.wire_sharer import (
     ACCEPT,
     FOREVER_MS,
     GROUP,
@@ -28,7 +29,7 @@ from support.wire_sharer import (
     share_group,
     waiting,
 )
-from support.wire_transactions import Route, WireProducer
+from support.wire.wire_transactions import Route, WireProducer
 
 from walrusmq import Admin, Producer
 from walrusmq.broker.node import Node

@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.clocks import StoppedClock
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.group_members import commit, committed, loaded, make_coordinator, stable_member
-from support.transactional_producer import TransactionalProducer
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.timing.clocks import StoppedClock
 from support.waiting import PATIENCE_S, until
+from support.wire.group_members import commit, committed, loaded, make_coordinator, stable_member
+from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.transactions import shard, tickets

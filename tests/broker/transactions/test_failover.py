@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.copied_topic import Nodes, copied_topic
-from support.embedded import Wire
-from support.embedded_clusters import known_to_all
-from support.group_members import committed, loaded, make_coordinator
-from support.transactional_producer import TransactionalProducer
+from support.nodes.copied_topic import Nodes, copied_topic
+from support.nodes.embedded import Wire
+from support.nodes.embedded_clusters import known_to_all
 from support.waiting import until
+from support.wire.group_members import committed, loaded, make_coordinator
+from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
+from support.coordinators.transaction_world import World
 from support.seeds import seeds
-from support.transaction_world import World
 
 from walrusmq.broker.transactions import shard as shard_module
 from walrusmq.broker.transactions import transaction as rules

@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.clocks import MovedClock
-from support.copied_topic import Nodes, copied_topic
-from support.embedded import Wire, batch_of, create_topic, running_node
-from support.embedded_clusters import roll
-from support.reading import only_partition
+from support.nodes.copied_topic import Nodes, copied_topic
+from support.nodes.embedded import Wire, batch_of, create_topic, running_node
+from support.nodes.embedded_clusters import roll
+from support.timing.clocks import MovedClock
 from support.waiting import until
-from support.wire_transactions import Route, WireProducer
+from support.wire.reading import only_partition
+from support.wire.wire_transactions import Route, WireProducer
 
 from walrusmq.broker.handlers.records.produce_fast_path import ProduceFastPath
 from walrusmq.broker.node import Node

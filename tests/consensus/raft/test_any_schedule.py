@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.raft_world import World
+from support.consensus.raft_world import World
 
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader, TooMuchUncommitted
 from walrusmq.consensus.raft.types import Role

@@ -8,7 +8,7 @@ A scenario begins with a description in `#` lines. Each block then has commands,
     1 applies 3.1:x
 
 An entry is written index.term:content. `RAFT_STORIES=rewrite` regenerates the expected output. Review it before you
-commit. The methods of `Story` document the commands, and the engine is tests/support/raft_world.py.
+commit. The methods of `Story` document the commands, and the engine is tests/support/consensus/raft_world.py.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from support.raft_world import World, told_entry
+from support.consensus.raft_world import World, told_entry
 
 from walrusmq.consensus.raft.configuration import (
     AddLearner,

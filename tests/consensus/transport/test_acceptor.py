@@ -13,11 +13,11 @@ from random import Random
 from typing import Any
 
 import pytest
-from support.hellos import PREFIX_BYTES, SECRET, identity
-from support.leftovers import Belongings
-from support.raft_samples import answer
-from support.raw_peers import RawDialer
-from support.transports import QUICK, Node, acquaint, are_linked
+from support.consensus.hellos import PREFIX_BYTES, SECRET, identity
+from support.consensus.raft_samples import answer
+from support.consensus.raw_peers import RawDialer
+from support.consensus.transports import QUICK, Node, acquaint, are_linked
+from support.nodes.leftovers import Belongings
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.consensus.transport.errors import HelloRefused, TooManyJoining

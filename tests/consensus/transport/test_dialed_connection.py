@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from support.transports import QUICK, cluster, stop_all
+from support.consensus.transports import QUICK, cluster, stop_all
 from support.waiting import until
 
 from walrusmq.consensus.transport import accepted_connection

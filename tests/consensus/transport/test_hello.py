@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.hellos import (
+from support.consensus.hellos import (
     CLUSTER,
     OTHER_CLUSTER,
     PREFIX_BYTES,

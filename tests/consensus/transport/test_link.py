@@ -10,10 +10,10 @@ from typing import NoReturn
 from unittest.mock import patch
 
 import pytest
-from support.hellos import identity
-from support.raft_samples import answer, piece
-from support.raw_peers import Manner, RawAcceptor
-from support.transports import QUICK, Node, are_linked, cluster, stop_all
+from support.consensus.hellos import identity
+from support.consensus.raft_samples import answer, piece
+from support.consensus.raw_peers import Manner, RawAcceptor
+from support.consensus.transports import QUICK, Node, are_linked, cluster, stop_all
 from support.waiting import until
 
 from walrusmq.consensus.transport.errors import (

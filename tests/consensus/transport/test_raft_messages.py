@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.raft_samples import MESSAGE_TYPES, RECEIVER, SENDER, messages, messages_of
+from support.consensus.raft_samples import MESSAGE_TYPES, RECEIVER, SENDER, messages, messages_of
 
 from walrusmq.consensus.entry import MAX_COMMAND_BYTES, Entry
 from walrusmq.consensus.raft.types import AppendRequest, Message, SnapshotPiece

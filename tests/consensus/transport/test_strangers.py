@@ -6,8 +6,8 @@ import logging
 from typing import Any
 
 import pytest
-from support.hellos import OTHER_CLUSTER, SECRET, identity
-from support.transports import Node, acquaint, are_linked, cluster, stop_all
+from support.consensus.hellos import OTHER_CLUSTER, SECRET, identity
+from support.consensus.transports import Node, acquaint, are_linked, cluster, stop_all
 from support.waiting import until
 
 from walrusmq.consensus.transport.errors import (

@@ -7,10 +7,10 @@ import dataclasses
 from typing import Any
 
 import pytest
-from support.hellos import SECRET
-from support.leftovers import Belongings
-from support.raft_samples import answer, piece
-from support.transports import QUICK, Node, acquaint, are_linked, cluster, stop_all
+from support.consensus.hellos import SECRET
+from support.consensus.raft_samples import answer, piece
+from support.consensus.transports import QUICK, Node, acquaint, are_linked, cluster, stop_all
+from support.nodes.leftovers import Belongings
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.consensus.entry import MAX_COMMAND_BYTES, Entry

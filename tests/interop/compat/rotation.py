@@ -21,9 +21,9 @@ from typing import IO
 
 from interop.compat.programs import CLIENTS, ENVIRONMENT, Client, NotHere, Outcome, Verdict, Workshop, from_file
 from interop.compat.scenarios import Missing, new_name, require
-from support.clusters import ClusterOfProcesses
-from support.long_leases import LONG_LEASES
-from support.patient_nodes import patient_cluster
+from support.processes.clusters import ClusterOfProcesses
+from support.processes.patient_nodes import patient_cluster
+from support.timing.long_leases import LONG_LEASES
 
 from walrusmq.cli.rollover import TIMEOUT_MS, refused_rollovers
 from walrusmq.client import Admin

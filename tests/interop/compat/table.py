@@ -19,7 +19,7 @@ from interop.compat.cells import Cell, Cells
 from interop.compat.programs import CLIENTS, Outcome, Verdict, Workshop
 from interop.compat.rotation import COLUMN, PIPES, measure_rotation
 from interop.compat.scenarios import FEATURES
-from support.clusters import GATEWAY_ONLY, cluster
+from support.processes.clusters import GATEWAY_ONLY, cluster
 
 PAGE = Path(__file__).parents[1] / "README.md"
 COLUMNS = (*FEATURES, COLUMN)

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.segment_stores import TOPIC_ID, a_store
+from support.disks.crash_disk import CrashDisk
+from support.segments.segment_stores import TOPIC_ID, a_store
 from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaError

@@ -9,9 +9,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.appends import offset, refusal, send, send_batch
-from support.crash_disk import CrashDisk
-from support.segment_stores import (
+from support.disks.crash_disk import CrashDisk
+from support.segments.appends import offset, refusal, send, send_batch
+from support.segments.segment_stores import (
     NOW_MS,
     Image,
     a_partition,

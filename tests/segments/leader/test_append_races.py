@@ -8,11 +8,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.producer_model import LARGE_BYTES, ProducerModel
+from support.disks.crash_disk import CrashDisk
 from support.seeds import seeds
-from support.segment_stores import NOW_MS, TOPIC_ID, Image, a_partition, a_store
-from support.stepped_threads import SteppedThreads
+from support.segments.producer_model import LARGE_BYTES, ProducerModel
+from support.segments.segment_stores import NOW_MS, TOPIC_ID, Image, a_partition, a_store
+from support.segments.stepped_threads import SteppedThreads
 
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.segments.leader import append_queue, slow_writes

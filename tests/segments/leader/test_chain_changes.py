@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from support.segment_stores import Image, a_partition, a_store, append, append_durably, roll
+from support.segments.segment_stores import Image, a_partition, a_store, append, append_durably, roll
 
 from walrusmq.segments.leader.chain_changes import move_log_start
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.segment_stores import (
+from support.segments.segment_stores import (
     NOW_MS,
     Image,
     a_partition,

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.crash_disk import CrashDisk
-from support.segment_stores import (
+from support.disks.crash_disk import CrashDisk
+from support.segments.segment_stores import (
     NOW_MS,
     Image,
     a_partition,

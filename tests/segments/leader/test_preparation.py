@@ -6,7 +6,7 @@ import struct
 from collections.abc import Sequence
 
 import pytest
-from support.segment_stores import NOW_MS, batch
+from support.segments.segment_stores import NOW_MS, batch
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, InvalidTimestamp, MessageTooLarge
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, decode_batch, encode_batch

@@ -6,7 +6,7 @@ import itertools
 from pathlib import Path
 
 import pytest
-from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, append_durably, roll
+from support.segments.segment_stores import NOW_MS, Image, a_partition, a_store, append, append_durably, roll
 
 from walrusmq.segments.leader import partition as partition_module
 from walrusmq.segments.leader import thresholds

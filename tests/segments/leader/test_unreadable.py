@@ -6,8 +6,8 @@ import errno
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, batch, read_bytes, roll
+from support.disks.crash_disk import CrashDisk
+from support.segments.segment_stores import NOW_MS, Image, a_partition, a_store, append, batch, read_bytes, roll
 from support.waiting import until
 
 from walrusmq.protocol.records.compression import Codec

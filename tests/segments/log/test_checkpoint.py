@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.crash_disk import CrashDisk
-from support.segment_stores import TOPIC_ID
+from support.disks.crash_disk import CrashDisk
+from support.segments.segment_stores import TOPIC_ID
 
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.log.checkpoint import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.segment_stores import a_partition, a_store, append, append_durably, batch, read_all, values
+from support.disks.crash_disk import CrashDisk
+from support.segments.segment_stores import a_partition, a_store, append, append_durably, batch, read_all, values
 
 from walrusmq.protocol.records.header import pack_place
 from walrusmq.protocol.records.scan import DamagedLog

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from support.segment_stores import TOPIC_ID, a_partition, a_store, append_durably
+from support.segments.segment_stores import TOPIC_ID, a_partition, a_store, append_durably
 
 from walrusmq.segments.log import expected_files
 from walrusmq.segments.log.expected_files import EXPECTED_FILE

@@ -6,7 +6,7 @@ import gc
 from pathlib import Path
 
 import pytest
-from support.open_files import WatchedFiles
+from support.disks.open_files import WatchedFiles
 
 from walrusmq.segments.log.handles import HandlePool, LogFile
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.segment_stores import batch
+from support.segments.segment_stores import batch
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.header import HEADER_BYTES, pack_place

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.lossy_disk import LossyDisk
-from support.segment_stores import TOPIC_ID
+from support.disks.lossy_disk import LossyDisk
+from support.segments.segment_stores import TOPIC_ID
 
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.log.partition_folder import (

@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 import pytest
-from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, roll
+from support.segments.segment_stores import NOW_MS, Image, a_partition, a_store, append, roll
 
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.files import OsFiles

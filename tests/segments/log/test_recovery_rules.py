@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.segment_stores import a_store
+from support.segments.segment_stores import a_store
 
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.header import HEADER_BYTES

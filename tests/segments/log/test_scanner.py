@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 import pytest
-from support.segment_stores import batch
+from support.segments.segment_stores import batch
 
 from walrusmq.protocol.records.header import pack_place
 from walrusmq.protocol.records.scan import DamagedLog

@@ -10,7 +10,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from support.segment_stores import (
+from support.disks.strict_files import StrictFiles
+from support.segments.segment_stores import (
     Image,
     a_partition,
     a_store,
@@ -20,7 +21,6 @@ from support.segment_stores import (
     roll,
     values,
 )
-from support.strict_files import StrictFiles
 
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.runtime.files import OsFiles

@@ -8,11 +8,11 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
-from support.copied_topic import copied_topic
-from support.crash_disk import CrashDisk
-from support.journaled import Journaled
+from support.disks.crash_disk import CrashDisk
+from support.nodes.copied_topic import copied_topic
 from support.seeds import seeds
-from support.segment_stores import TOPIC_ID, acknowledged
+from support.segments.journaled import Journaled
+from support.segments.segment_stores import TOPIC_ID, acknowledged
 
 from walrusmq.broker.metadata.commands import AGEING_LEVEL
 from walrusmq.protocol.errors import KafkaError

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.journaled import WorstLuck
+from support.disks.crash_disk import CrashDisk
+from support.segments.journaled import WorstLuck
 
 from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.log.damage import ByteRange, copy_out, remove_ranges

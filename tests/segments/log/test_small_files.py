@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.crash_disk import CrashDisk, PowerIsOff
+from support.disks.crash_disk import CrashDisk, PowerIsOff
 
 from walrusmq.runtime.files import Buffer, OsFiles
 from walrusmq.runtime.whole_files import read_exactly, read_whole, write_whole

@@ -7,9 +7,9 @@ from itertools import product
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.sealed_copies import content, flip
-from support.segment_stores import (
+from support.disks.crash_disk import CrashDisk
+from support.nodes.sealed_copies import content, flip
+from support.segments.segment_stores import (
     NOW_MS,
     Image,
     StillClock,

@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.sealed_copies import flip
-from support.segment_stores import Image, a_partition, a_store, acknowledged, append, roll
-from support.transactional_log import abort, commit, committed, write
+from support.disks.crash_disk import CrashDisk
+from support.nodes.sealed_copies import flip
+from support.segments.segment_stores import Image, a_partition, a_store, acknowledged, append, roll
+from support.segments.transactional_log import abort, commit, committed, write
 from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaStorageError, NotEnoughReplicas, OffsetOutOfRange

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, append_durably, batch, roll
+from support.segments.segment_stores import NOW_MS, Image, a_partition, a_store, append, append_durably, batch, roll
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.protocol.records.compression import Codec

@@ -11,7 +11,7 @@ from random import Random
 
 import pytest
 from support.seeds import seeds
-from support.segment_stores import TOPIC_ID
+from support.segments.segment_stores import TOPIC_ID
 
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.runtime.files import OsFiles

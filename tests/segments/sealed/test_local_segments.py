@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.segment_stores import TOPIC_ID, Image, a_partition, a_store, append, roll
+from support.disks.crash_disk import CrashDisk
+from support.segments.segment_stores import TOPIC_ID, Image, a_partition, a_store, append, roll
 
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot

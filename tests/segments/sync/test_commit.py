@@ -9,8 +9,8 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.segment_stores import TOPIC_ID, batch
+from support.disks.crash_disk import CrashDisk
+from support.segments.segment_stores import TOPIC_ID, batch
 from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError

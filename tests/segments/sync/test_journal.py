@@ -10,9 +10,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.journaled import Journaled
-from support.segment_stores import TOPIC_ID, acknowledged, append, removals_done, start_store
+from support.disks.crash_disk import CrashDisk
+from support.segments.journaled import Journaled
+from support.segments.segment_stores import TOPIC_ID, acknowledged, append, removals_done, start_store
 from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaStorageError

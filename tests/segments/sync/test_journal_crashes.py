@@ -12,9 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.journaled import Journaled, WorstLuck
+from support.disks.crash_disk import CrashDisk
 from support.seeds import seeds
+from support.segments.journaled import Journaled, WorstLuck
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.whole_files import write_durably

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 from simulation.brokers.process import Killed, Process
 from simulation.brokers.sync_queue import SyncQueue
 from simulation.brokers.threads import on_thread, pause
-from support.lossy_disk import Inode
-from support.sectors import SECTOR_BYTES
+from support.disks.lossy_disk import Inode
+from support.disks.sectors import SECTOR_BYTES
 
 from walrusmq.runtime.files import Buffer
 

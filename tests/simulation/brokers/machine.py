@@ -11,7 +11,7 @@ from simulation.brokers.sick_files import SickFiles, Sickness
 from simulation.brokers.sync_queue import SyncQueue
 from simulation.clock import MAX_BEGIN_S, MAX_DRIFT_PPM, PPM
 from simulation.events import US_PER_MS, US_PER_S
-from support.strict_files import StrictFiles
+from support.disks.strict_files import StrictFiles
 
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.node import Node

@@ -28,8 +28,8 @@ from simulation.brokers.wrong_clocks import HOUR_MS
 from simulation.events import US_PER_S
 from simulation.statistics import Statistics
 from simulation.violations import Violation
-from support.buckets import MemoryBucket
-from support.restores import decoded_snapshot
+from support.external.buckets import MemoryBucket
+from support.nodes.restores import decoded_snapshot
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.tails import Tail

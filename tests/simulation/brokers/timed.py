@@ -1,7 +1,7 @@
 """Runs an ``async def`` test against one simulated node, so that the test can check durations exactly.
 
-The test runs on the clients' machine. It can use `support.embedded.Wire` and our asyncio clients, and its sleeps and
-timeouts take no real time. It runs in another process, so it can have parameters but no fixtures.
+The test runs on the clients' machine. It can use `support.nodes.embedded.Wire` and our asyncio clients, and its sleeps
+and timeouts take no real time. It runs in another process, so it can have parameters but no fixtures.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ from simulation.events import US_PER_MS, US_PER_S, EventQueue
 from simulation.statistics import Statistics
 from simulation.trace import Trace
 from simulation.violations import Violation
-from support.buckets import MemoryBucket
+from support.external.buckets import MemoryBucket
 
 from walrusmq.broker.repair.transfers import SegmentName
 from walrusmq.consensus.metadata_log import MetadataLog

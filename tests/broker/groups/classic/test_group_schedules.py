@@ -6,8 +6,8 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, MultipleResults, RuleBasedStateMachine, initialize, invariant, multiple, rule
-from support.group_client import REBALANCE_MS, SESSION_MS, GroupClient, Phase
-from support.group_world import GroupWorld
+from support.coordinators.group_client import REBALANCE_MS, SESSION_MS, GroupClient, Phase
+from support.coordinators.group_world import GroupWorld
 
 from walrusmq.broker.groups.members import GroupLimits, GroupState
 

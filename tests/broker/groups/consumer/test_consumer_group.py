@@ -1,7 +1,16 @@
 """A consumer group's rules, one at a time: epochs, static members, deadlines, limits, refused writes, migration."""
 
 import pytest
-from support.consumer_world import GROUP, HOST, REBALANCE_MS, SESSION_MS, ClassicConsumer, Consumer, World, settle
+from support.coordinators.consumer_world import (
+    GROUP,
+    HOST,
+    REBALANCE_MS,
+    SESSION_MS,
+    ClassicConsumer,
+    Consumer,
+    World,
+    settle,
+)
 
 from walrusmq.broker.groups.assigned import assigned_group
 from walrusmq.broker.groups.assigned.subscriptions import Viewer

@@ -7,7 +7,7 @@ coordinator restarts.
 import random
 
 import pytest
-from support.consumer_world import SESSION_MS, ClassicConsumer, Consumer, World, settle
+from support.coordinators.consumer_world import SESSION_MS, ClassicConsumer, Consumer, World, settle
 from support.seeds import seeds
 
 from walrusmq.broker.groups.assigned import assigned_group, consumer_records, reconciliation, subscriptions

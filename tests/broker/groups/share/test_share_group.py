@@ -1,8 +1,8 @@
 """A share group in a shard with a pretended shell: epochs, sessions, refused writes and limits."""
 
 import pytest
-from support.consumer_world import GROUP, HOST, SESSION_MS, World
-from support.image_commands import topic_id
+from support.coordinators.consumer_world import GROUP, HOST, SESSION_MS, World
+from support.metadata.image_commands import topic_id
 
 from walrusmq.broker.groups.assigned.turns import Request
 from walrusmq.broker.groups.consumer.consumer_requests import Client

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.handler_fakes import FakeConnection, FakeContext, FakeNode
+from support.metadata.handler_fakes import FakeConnection, FakeContext, FakeNode
 
 from walrusmq.broker.handlers.cluster_view.addresses import (
     NO_CONTROLLER,

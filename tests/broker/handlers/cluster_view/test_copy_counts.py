@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from support.made_up_images import SEGMENT_BYTES, image_with
+from support.metadata.made_up_images import SEGMENT_BYTES, image_with
 
 from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
 from walrusmq.runtime.time_slicer import run_to_end

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from support.handler_fakes import FakeContext, FakeNode
+from support.metadata.handler_fakes import FakeContext, FakeNode
 
 from walrusmq.broker.handlers.api_versions import api_versions
 from walrusmq.broker.handlers.cluster_view import failover_waits, listed_nodes

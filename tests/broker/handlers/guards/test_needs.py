@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support import rights
-from support.apache_kafka import running_kafka
-from support.embedded import Wire, running_node
-from support.random_requests import ROUTES, RandomRequests
-from support.rights import CASES, PATTERNS, Cluster, described, differences, guest, prepared
+from support.external.apache_kafka import running_kafka
+from support.nodes.embedded import Wire, running_node
+from support.wire import rights
+from support.wire.random_requests import ROUTES, RandomRequests
+from support.wire.rights import CASES, PATTERNS, Cluster, described, differences, guest, prepared
 
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.server.handling import Route
@@ -41,7 +41,9 @@ def test_every_handler_declares_the_rights_that_it_needs() -> None:
         API_BY_KEY[key].name: Route(name, key, API_BY_KEY[key].max_version) for key, name in HANDLER_MODULES.items()
     }
     assert [name for name, route in routes.items() if not route.needs] == []
-    assert routes.keys() - BEFORE_LOGIN == {case.api for case in CASES}, "each API needs a case in support/rights.py"
+    assert routes.keys() - BEFORE_LOGIN == {case.api for case in CASES}, (
+        "each API needs a case in support/wire/rights.py"
+    )
 
 
 @BOTH_WAYS

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from support.embedded import Wire, create_topic, running_node
+from support.nodes.embedded import Wire, create_topic, running_node
 
 from walrusmq.broker.gateway import context as gateway_context
 from walrusmq.broker.handlers import metadata

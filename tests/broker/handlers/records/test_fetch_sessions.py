@@ -1,5 +1,5 @@
 import pytest
-from support.subscriptions import subscription_of, wanted
+from support.metadata.subscriptions import subscription_of, wanted
 
 from walrusmq.broker.handlers.records.fetch_sessions import EVICT_AFTER_S, MAX_EPOCH, FetchSessions
 from walrusmq.protocol.errors import FetchSessionIdNotFound, InvalidFetchSessionEpoch

@@ -4,9 +4,9 @@ import struct
 from pathlib import Path
 
 import pytest
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.reading import only_partition
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.wire.reading import only_partition
 
 from walrusmq.broker.handlers import produce as handler
 from walrusmq.protocol.errors import ErrorCode

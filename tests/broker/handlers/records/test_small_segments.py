@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from support.copied_topic import copied_topic
-from support.embedded import Wire, fetch
-from support.embedded_clusters import roll
-from support.reading import found_in, only_partition
+from support.nodes.copied_topic import copied_topic
+from support.nodes.embedded import Wire, fetch
+from support.nodes.embedded_clusters import roll
 from support.waiting import until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq.segments.leader import partition_reads
 

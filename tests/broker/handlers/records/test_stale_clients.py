@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 import pytest_asyncio
-from support.embedded import Wire, batch_of, create_topic, fetch, produce
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.logins import ADA, PASSWORD, log_in
-from support.long_leases import LONG_LEASES
-from support.reading import found_in, only_partition
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
+from support.nodes.logins import ADA, PASSWORD, log_in
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
+from support.wire.reading import found_in, only_partition
 
 from walrusmq import Admin
 from walrusmq.broker.handlers.records import forwarded_rate

@@ -11,15 +11,15 @@ from random import Random
 from typing import Any
 
 import pytest
-from support import rights
-from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.embedded_clusters import known_to_all, leading, put, three_nodes
-from support.long_leases import LONG_LEASES
-from support.reading import found_in, only_partition
+from support.disks.crash_disk import CrashDisk
+from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.embedded_clusters import known_to_all, leading, put, three_nodes
 from support.seeds import seeds
-from support.transactional_log import end, write
+from support.segments.transactional_log import end, write
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
+from support.wire import rights
+from support.wire.reading import found_in, only_partition
 
 from walrusmq import Acl, Admin
 from walrusmq.broker.handlers import fetch as fetch_handler

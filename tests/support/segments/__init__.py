@@ -1,0 +1,5 @@
+"""Stores and partitions without a node.
+
+`segment_stores` makes them, and `journaled` makes some that share the journal. `stepped_threads` orders their threads.
+`appends` and `transactional_log` write to them. `producer_model` knows what a partition has promised its producers.
+"""

@@ -1,0 +1,71 @@
+"""Reads records and their offsets over the wire, as a consumer would."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from support.nodes.embedded import Wire, fetch
+from support.waiting import PATIENCE_S
+
+from walrusmq.protocol.frames import FileRegion
+from walrusmq.protocol.records.batch import Record, decode_batches
+from walrusmq.runtime.system import native
+
+Found = list[tuple[int, bytes | None]]
+"""Offset and value of each record, in the order in which they came."""
+
+
+def only_partition(answer: Any) -> Any:
+    """The only partition in a Produce, Fetch or ListOffsets response."""
+    (topic,) = answer.responses if hasattr(answer, "responses") else answer.topics
+    (part,) = getattr(topic, "partition_responses", None) or topic.partitions
+    return part
+
+
+def found_in(data: Any) -> Found:
+    """The records of one partition's part of a Fetch answer."""
+    records = data.records or b""
+    if isinstance(records, FileRegion):
+        records = native.pread(records.handle.fd, records.size, records.position)
+    return [(record.offset, record.value) for batch in decode_batches(records) for record in batch.records]
+
+
+async def read_all(wire: Wire, topic: str, *, partition: int = 0, offset: int = 0, max_bytes: int = 1 << 20) -> Found:
+    """Every record from ``offset`` to the high watermark. Offsets must strictly increase."""
+    found: Found = []
+    while True:
+        request = fetch(topic, offset, partition=partition, partition_max_bytes=max_bytes)
+        data = only_partition(await wire.ask(request, 12))
+        assert data.error_code == 0, f"error {data.error_code} at offset {offset} of {topic}-{partition}"
+        new = [each for each in found_in(data) if each[0] >= offset]
+        if not new:
+            assert offset == data.high_watermark, f"nothing at {offset} below {data.high_watermark}"
+            return found
+        assert [each[0] for each in new] == list(range(offset, offset + len(new)))
+        found += new
+        offset = new[-1][0] + 1
+
+
+async def read_compacted(
+    wire: Wire, topic: str, *, partition: int = 0, offset: int = 0, max_wait_ms: int = 0
+) -> list[Record]:
+    """Every record from ``offset`` to the high watermark of a log that has gaps. Offsets must increase.
+
+    Segments that other nodes hold need a ``max_wait_ms``. If they take longer, this asks again, as a consumer does.
+    """
+    found: list[Record] = []
+    give_up_s = time.monotonic() + PATIENCE_S
+    while True:
+        request = fetch(topic, offset, partition=partition, max_wait_ms=max_wait_ms)
+        data = only_partition(await wire.ask(request, 12))
+        assert data.error_code == 0, f"error {data.error_code} at offset {offset} of {topic}-{partition}"
+        batches = list(decode_batches(data.records or b""))
+        if not batches and max_wait_ms and offset < data.high_watermark and time.monotonic() < give_up_s:
+            continue
+        if not batches:
+            assert offset == data.high_watermark, f"nothing at {offset} below {data.high_watermark}"
+            return found
+        found += [record for batch in batches for record in batch.records if record.offset >= offset]
+        assert batches[-1].header.last_offset >= offset, "what comes lies before what was asked for"
+        offset = batches[-1].header.last_offset + 1
