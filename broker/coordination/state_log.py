@@ -35,9 +35,10 @@ from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTo
 from walrusmq.protocol.records.batch import Producer, RecordBatch, decode_batches, encode_batch
 from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker, encode_marker
-from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.leader.tickets import MARKER
+from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.segment import OpenSegment
 from walrusmq.segments.sync.commit import settles
 

@@ -67,9 +67,10 @@ from walrusmq.protocol.records.header import codec_in
 from walrusmq.protocol.records.legacy import NotOneBatch
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.runtime.waits import Deferred
-from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.preparation import RecordsRefused
 from walrusmq.segments.leader.queued_batches import QueuedBatch
+from walrusmq.segments.leader.validation import Appended
 
 #: From this version on topics have ids and no names (KIP-516).
 FIRST_VERSION_WITH_IDS = 13

@@ -51,10 +51,10 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.backoff import doubling_pauses_s
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.leader.partition import Appended
 from walrusmq.segments.leader.preparation import RecordsOutOfTime, RecordsWithoutKey
 from walrusmq.segments.leader.queued_batches import HandedOver, QueuedBatch
 from walrusmq.segments.leader.tickets import MARKER, Origin, Ticket
+from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log.producers import REFUSAL_MS, comes_after
 
 if TYPE_CHECKING:

@@ -28,9 +28,10 @@ from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentReques
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse, SegmentAbort
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.segments.leader.append_queue import AppendQueue
-from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.preparation import RecordsRefused
 from walrusmq.segments.leader.queued_batches import QueuedBatch
+from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import place_of
 from walrusmq.segments.store import SegmentStore

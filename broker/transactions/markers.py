@@ -29,9 +29,10 @@ from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.batcher import NodeBatcher
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.queued_batches import QueuedBatch
 from walrusmq.segments.leader.tickets import MARKER
+from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.sync.commit import Acknowledged
 
 if TYPE_CHECKING:

@@ -40,11 +40,12 @@ from walrusmq.protocol.records.compression import CodecMissing
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.runtime.background import FairThreads
 from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.preparation import checked, is_out_of_time, needs_preparation, prepared, time_to_check
 from walrusmq.segments.leader.queued_batches import Done, HandedOver, PartitionQueue, QueuedBatch, TicketSource, size_of
 from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES, SlowWrites, append_error
 from walrusmq.segments.leader.tickets import MARKER, FencedTransaction, NeedsTicket, Origin, Ticket
+from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, EarlierBatchesPending, address_of
 from walrusmq.segments.log_config import LogConfig

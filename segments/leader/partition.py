@@ -6,7 +6,7 @@ segment and opens the next, possibly on another node. The open segment's replica
 
 An append has three steps:
 
-1. `validate` checks the batch and assigns its offsets.
+1. ``validation`` checks the batch and assigns its offsets.
 2. The batch is written behind the log's end, where no reader looks.
 3. `finish_append` moves the log's end, records the producer's sequence number, and sends the batch to the followers.
 
@@ -22,21 +22,14 @@ import logging
 from collections.abc import Callable
 from enum import Enum
 from functools import partial
-from typing import Any, NamedTuple, Protocol, final
+from typing import Any, Protocol
 
 from walrusmq.protocol.errors import (
     FencedLeaderEpoch,
-    InvalidRecord,
-    InvalidTimestamp,
-    InvalidTxnState,
     KafkaError,
     KafkaStorageError,
-    MessageTooLarge,
-    NotEnoughReplicas,
     NotEnoughReplicasAfterAppend,
     NotLeaderOrFollower,
-    OutOfOrderSequenceNumber,
-    TransactionalIdAuthorizationFailed,
     UnknownLeaderEpoch,
     UnknownTopicOrPartition,
 )
@@ -44,28 +37,21 @@ from walrusmq.protocol.records.header import (
     CODEC_AT,
     CONTROL,
     HEADER_BYTES,
-    LOG_APPEND_TIME,
     MAX_SEQUENCE,
     TRANSACTIONAL,
-    check_fields,
-    pack_place,
     parse_header,
-    set_create_time,
-    set_log_append_time,
 )
 from walrusmq.protocol.records.markers import read_marker
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.chain import Chain
-from walrusmq.segments.leader.preparation import time_to_check
 from walrusmq.segments.leader.thresholds import AT_ONCE, MAX_ENTRIES, Thresholds
-from walrusmq.segments.leader.tickets import MARKER, Origin, check_ticket, is_late
-from walrusmq.segments.lease import ENDLESS
+from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.leader.validation import Appended, ValidatedBatch, validate
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CHECKPOINT
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, ProducerBatch, Producers, Snapshot
 from walrusmq.segments.log.recovery import LogRecovery, Recovery
-from walrusmq.segments.log.transactions import MAX_OPEN_TRANSACTIONS
 from walrusmq.segments.log.verification import FreshOffsets
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, TimestampType
 from walrusmq.segments.reads.reading import ReadEnds, UnreadableRanges
@@ -86,26 +72,6 @@ _new_tuple = tuple.__new__
 
 class SegmentStopped(NotLeaderOrFollower):
     """The open segment no longer accepts appends, so nothing was written. The next segment opens shortly."""
-
-
-@final
-class Appended(NamedTuple):
-    """The result of an append. A duplicate batch gets the original's offsets, and is acknowledged with the original."""
-
-    base_offset: int
-    end_offset: int
-    log_append_time_ms: int
-    """The broker's timestamp, or -1 if the producer's timestamps are kept.
-
-    For a duplicate, it is the original's largest timestamp, as in Kafka.
-    """
-    acknowledged: bool
-    """Whether the batch is already as durable as the topic requires. If not, see `Partition.when_acknowledged`."""
-
-
-ValidatedBatch = tuple[int, int, int, int, int, int, int]
-"""A batch that is ready to be written. It is a plain tuple, because that is faster: size, entries, largest timestamp,
-log append time, and the producer's id, epoch and first sequence number."""
 
 
 RequestRollover = Callable[["Partition", str], object]
@@ -156,18 +122,15 @@ class Partition:
     """
 
     __slots__ = (
-        "_after_max_ms",
-        "_before_max_ms",
         "_config",
         "_for_followers",
-        "_lease",
-        "_max_message_bytes",
         "_never_syncs",
-        "_stamps",
         "_syncs_each",
         "_watchers",
         "_why_gone",
         "acknowledgements",
+        "after_max_ms",
+        "before_max_ms",
         "cannot_load",
         "chain",
         "followers",
@@ -177,9 +140,12 @@ class Partition:
         "high_watermark",
         "index",
         "is_held",
+        "is_reserved",
         "leader_epoch",
+        "lease",
         "log",
         "log_start_offset",
+        "max_message_bytes",
         "may_have_moved",
         "next_producers",
         "on_full",
@@ -189,6 +155,7 @@ class Partition:
         "resources",
         "sealed",
         "share_groups",
+        "stamps",
         "state",
         "takes_directly",
         "thresholds",
@@ -278,7 +245,7 @@ class Partition:
         self._for_followers = Acknowledgements()
         """The callbacks that wait for the high watermark of a replicated segment."""
         self._syncs_each = False
-        self._lease = resources.lease
+        self.lease = resources.lease
         self.on_full = on_full
         """Called with the reason when a rollover can't wait for the periodic check.
 
@@ -322,10 +289,12 @@ class Partition:
     def config(self, config: LogConfig) -> None:
         self._config = config
         self.queue_appends()
-        self._max_message_bytes = config.max_message_bytes
-        self._stamps = config.timestamp_type is TimestampType.LOG_APPEND_TIME
-        self._before_max_ms = config.timestamp_before_max_ms
-        self._after_max_ms = config.timestamp_after_max_ms
+        # `validate` reads these for each batch. Fields are faster than this property.
+        self.max_message_bytes = config.max_message_bytes
+        self.is_reserved = config.is_reserved
+        self.stamps = config.timestamp_type is TimestampType.LOG_APPEND_TIME
+        self.before_max_ms = config.timestamp_before_max_ms
+        self.after_max_ms = config.timestamp_after_max_ms
         self._never_syncs = (
             config.durability is Durability.NEVER and config.flush_messages == FOREVER == config.flush_ms
         )
@@ -352,7 +321,7 @@ class Partition:
         self, batch: memoryview, now_ms: int, sender: int, origin: Origin | None
     ) -> tuple[int, int, int, bool]:
         """Like `append`, for the hot path. Returns a plain tuple. The caller must check `takes_directly` first."""
-        validated = self.validate(batch, now_ms, origin)
+        validated = validate(self, batch, now_ms, origin)
         if type(validated) is Appended:
             return validated
         started = perf_counter()
@@ -363,101 +332,6 @@ class Partition:
         if perf_counter() - started > SLOW_WRITE_S:
             self.resources.slow_writes.report_slow(self, perf_counter() - started)
         return self.finish_append(batch, validated, now_ms, sender)
-
-    def validate(
-        self, batch: memoryview, now_ms: int, origin: Origin | None, is_checked: bool = False
-    ) -> ValidatedBatch | Appended:
-        """Check a batch and patch its header for the end of the log. For a duplicate, return the original's offsets.
-
-        `is_checked` says that the batch has already passed `check_batch`. Don't validate another batch until
-        `finish_append` or `write_failed` is called, or both would get the same offsets. Raises as `append` does.
-        """
-        if self._lease.valid_until_s != ENDLESS and not self._lease.is_valid:
-            raise self._without_lease(batch, now_ms)
-        if origin is MARKER:
-            return self._validate_marker(batch, now_ms)
-        size = len(batch)
-        if size > self._max_message_bytes:
-            raise MessageTooLarge(f"a batch of {size} bytes: {self} accepts at most {self._max_message_bytes}")
-        _, length, _, _, _, attributes, last_delta, base_timestamp, max_timestamp, producer_id, epoch, sequence, _ = (
-            parse_header(batch) if is_checked else check_fields(batch)
-        )
-        append_time_ms = -1
-        if self._stamps:
-            set_log_append_time(batch, now_ms)
-            append_time_ms = max_timestamp = now_ms
-        elif (
-            max_timestamp > now_ms + self._after_max_ms
-            or (base_timestamp < now_ms - self._before_max_ms and base_timestamp != -1)
-        ) and time_to_check(batch, self._config, now_ms, self.resources.clients_now_ms) == now_ms:
-            raise InvalidTimestamp(
-                f"{self} refuses timestamps {base_timestamp} to {max_timestamp}: the time is {now_ms}"
-            )
-        elif attributes & LOG_APPEND_TIME:
-            set_create_time(batch)
-        if self.unloaded is not None:
-            self._load_for(producer_id, epoch, sequence, now_ms)
-        if producer_id >= 0 or attributes & TRANSACTIONAL:
-            last_sequence = (sequence + last_delta) & MAX_SEQUENCE
-            if attributes & TRANSACTIONAL:
-                original = self._check_transactional(producer_id, epoch, sequence, last_sequence, origin, now_ms)
-            else:
-                original = self.producers.check(producer_id, epoch, sequence, last_sequence, now_ms)
-                if original is None and producer_id in self.log.transactions.open:
-                    raise InvalidTxnState(f"producer {producer_id} sent a plain batch inside its open transaction")
-            if original is not None:
-                is_acknowledged = original.end_offset <= self.high_watermark
-                return Appended(original.base_offset, original.end_offset, original.max_timestamp, is_acknowledged)
-        pack_place(batch, 0, self.log.end_offset, length, self.leader_epoch)
-        return size, last_delta + 1, max_timestamp, append_time_ms, producer_id, epoch, sequence
-
-    def _check_transactional(
-        self, producer_id: int, epoch: int, sequence: int, last_sequence: int, origin: Origin | None, now_ms: int
-    ) -> ProducerBatch | None:
-        """Like `Producers.check`, but also require the coordinator's permission (a ticket) to open a transaction.
-
-        The ticket is checked first. The producer's earlier batches may still be waiting for a ticket, and this batch
-        must then join them instead of failing as out of order.
-        """
-        if origin is None:
-            raise TransactionalIdAuthorizationFailed("a transactional batch needs a request with a transactional id")
-        if producer_id < 0 or epoch < 0:
-            raise InvalidRecord(f"a transactional batch of producer {producer_id}, epoch {epoch}")
-        producers, has_sequence = self.producers, not self._config.is_reserved
-        is_open = producer_id in self.log.transactions.open
-        if has_sequence:
-            producers.check_after_marker(producer_id, epoch, sequence)
-        if not (is_open and has_sequence and epoch == producers.epoch_of(producer_id)):
-            check_ticket(producers, producer_id, epoch, origin.ticket, now_ms)
-            if not is_open and len(self.log.transactions.open) >= MAX_OPEN_TRANSACTIONS:
-                error = NotEnoughReplicas(f"{self} has {MAX_OPEN_TRANSACTIONS} open transactions: nothing was written")
-                producers.refuse(producer_id, epoch, sequence, error, now_ms)
-                raise error
-            if is_open and self.log.transactions.open[producer_id].epoch not in (epoch, -1):
-                raise InvalidTxnState(f"producer {producer_id} has a hanging transaction of an older epoch in {self}")
-        if not has_sequence:
-            return None
-        original = producers.check(producer_id, epoch, sequence, last_sequence, now_ms)
-        if sequence and origin.adds_partition and not is_open and not producers.knows(producer_id, now_ms):
-            raise OutOfOrderSequenceNumber(f"producer {producer_id}: sequence number {sequence} where 0 is next")
-        return original
-
-    def _validate_marker(self, batch: memoryview, now_ms: int) -> ValidatedBatch | Appended:
-        """Like `validate`, for a commit or abort marker.
-
-        If the transaction has already ended here, nothing is written. The result then has base offset -1, and is
-        acknowledged together with the producer's last marker.
-        """
-        self.load()
-        marker, header = read_marker(batch), parse_header(batch)
-        if is_late(self.producers, marker):
-            end_offset = min(self.producers.marker_end_offset(marker.producer_id), self.log.end_offset)
-            return Appended(-1, end_offset, -1, acknowledged=False)
-        if self._stamps:
-            set_log_append_time(batch, now_ms)
-        pack_place(batch, 0, self.log.end_offset, header.batch_length, self.leader_epoch)
-        timestamp = now_ms if self._stamps else header.max_timestamp
-        return len(batch), 1, timestamp, -1, marker.producer_id, marker.epoch, -1
 
     def finish_append(
         self, batch: memoryview, validated: ValidatedBatch, now_ms: int, sender: int
@@ -603,20 +477,6 @@ class Partition:
 
     def _stopped(self) -> KafkaError:
         return self.gone() if self.is_gone else SegmentStopped(f"the open segment of {self} is being sealed")
-
-    def _without_lease(self, batch: memoryview, now_ms: int) -> KafkaError:
-        """The error for an expired lease: another node may lead the segment by now."""
-        error = NotLeaderOrFollower(f"this node can't append to {self} until a controller answers it")
-        self.refuse(batch, error, now_ms)
-        return error
-
-    def _load_for(self, producer_id: int, epoch: int, sequence: int, now_ms: int) -> None:
-        try:
-            self.load()
-        except KafkaStorageError as error:
-            if producer_id >= 0:
-                self.producers.refuse(producer_id, epoch, sequence, error, now_ms)
-            raise
 
     def mark_open_log_suspect(self) -> None:
         """Seal the open segment because it seems damaged. Only sealed segments can be repaired."""

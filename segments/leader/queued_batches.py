@@ -11,8 +11,9 @@ from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.tickets import Origin, Ticket
+from walrusmq.segments.leader.validation import Appended
 
 Done = Callable[["Appended | KafkaError"], None]
 """A callback that gets the outcome of a queued append: its offsets, or an error."""

@@ -1,7 +1,7 @@
 """Moves writes to a thread while the disk is slow, so that a stall doesn't block heartbeats and other clients.
 
 After a write that took longer than `SLOW_WRITE_S`, a thread writes the batches of all partitions for a while. The event
-loop still does the steps before and after the write (see `Partition.validate`). A partition has one write under way at
+loop still does the steps before and after the write (see `validate`). A partition has one write under way at
 a time.
 """
 
@@ -19,8 +19,9 @@ from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.counters import StoreCounters
-from walrusmq.segments.leader.partition import SLOW_WRITE_S, Appended, Partition, ValidatedBatch
+from walrusmq.segments.leader.partition import SLOW_WRITE_S, Partition
 from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.leader.validation import Appended, ValidatedBatch, validate
 from walrusmq.segments.log.handles import OpenFile
 
 logger = logging.getLogger("walrusmq.segments")
@@ -105,7 +106,7 @@ class SlowWrites:
 
         A duplicate returns its offsets at once, and an invalid batch raises, as in `Partition.append`.
         """
-        validated = partition.validate(batch, now_ms, origin, is_checked)
+        validated = validate(partition, batch, now_ms, origin, is_checked)
         if type(validated) is Appended:
             return validated
         try:

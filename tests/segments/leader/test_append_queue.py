@@ -41,9 +41,10 @@ from walrusmq.protocol.records.batch import Producer, Record, decode_batch, enco
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.runtime.time_slicer import SLICE_S
 from walrusmq.segments.leader import append_queue
-from walrusmq.segments.leader.partition import OPEN, STOPPED, Appended, Partition
+from walrusmq.segments.leader.partition import OPEN, STOPPED, Partition
 from walrusmq.segments.leader.preparation import RecordsOutOfTime
 from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES
+from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
 from walrusmq.segments.store import SegmentStore
 

@@ -37,7 +37,8 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.leader import slow_writes
-from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log_config import LogConfig, TimestampType
 
 

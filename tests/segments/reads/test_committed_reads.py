@@ -205,7 +205,7 @@ async def test_a_transaction_is_open_again_after_the_sync_of_its_marker_has_fail
 async def test_a_partition_has_a_limited_number_of_open_transactions(
     log: Log, is_reserved: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("walrusmq.segments.leader.partition.MAX_OPEN_TRANSACTIONS", 2)
+    monkeypatch.setattr("walrusmq.segments.leader.validation.MAX_OPEN_TRANSACTIONS", 2)
     partition = log.partition
     partition.config = LogConfig(is_reserved=is_reserved)
     for producer_id in 1, 2, 1:

@@ -12,7 +12,8 @@ from support.segments.segment_stores import batch, read_all
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.leader.append_queue import AppendQueue, QueuedBatch
-from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.validation import Appended
 
 NOT_WRITTEN = (3, 5, 6, 19, 56)
 SENDERS = 3

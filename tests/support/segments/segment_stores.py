@@ -11,9 +11,10 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, RecordBatch, decode_batches, encode_batch
 from walrusmq.runtime.files import Files, OsFiles
 from walrusmq.runtime.system import native
-from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.leader.sealing import seal
+from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log.checkpoint import MARKER_FILE
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.restarts.folder_use import is_new_boot, record_use
