@@ -14,7 +14,8 @@ from walrusmq import Admin
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.cli import main
-from walrusmq.kafka_images.commands import kafka_start, kafka_tools
+from walrusmq.kafka_images import service_command
+from walrusmq.kafka_images.commands import kafka_tools
 from walrusmq.kafka_images.provisioning import formatted_users
 from walrusmq.kafka_images.settings import image, start_line
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
@@ -112,7 +113,7 @@ def test_a_script_is_searched_although_the_server_has_replaced_its_shell(tmp_pat
 def test_a_command_and_its_folder_of_scripts_are_searched_although_no_process_names_them(tmp_path: Path) -> None:
     (tmp_path / "rules.sh").write_text("kafka-acls.sh --add --deny-principal User:eve\n")
     command = f": {tmp_path}/*.sh; exec {sys.executable} -m {kafka_tools.__name__} kafka-server-start /missing"
-    image = f"import sys, {kafka_start.__name__} as it; it.STAND_IN = '/bin/sh'; it.run_program(sys.argv[1:])"
+    image = f"import sys, {service_command.__name__} as it; it.STAND_IN = '/bin/sh'; it.run_program(sys.argv[1:])"
     done = subprocess.run([sys.executable, "-c", image, "sh", "-c", command], capture_output=True, check=False)
     assert f"line 1 of {tmp_path}/rules.sh " in done.stderr.decode()
 

@@ -112,7 +112,9 @@ class Commands(Group):
         args = [ALIASES.get(args[0], args[0]), *args[1:]]
         if args[0] not in MODULES:
             if "WALRUS_IN_IMAGE" in os.environ and not ctx.resilient_parsing:
-                importlib.import_module("walrusmq.kafka_images.commands.kafka_start").run_program(args)
+                from walrusmq.kafka_images.service_command import run_program
+
+                run_program(args)
             raise click.UsageError(_no_command(args[0]), ctx)
         if (typed := " ".join(args[:2])) in HABITS:
             raise click.UsageError(_no_command(typed), ctx)

@@ -2,9 +2,10 @@
 
 The package has one part for each stage of a container's start:
 
-1. ``commands`` replaces Kafka's shell scripts, such as ``kafka-server-start.sh`` and ``kafka-topics.sh``.
-2. ``settings`` translates ``KAFKA_*`` variables and ``server.properties`` into our settings, for `Settings.load`.
-3. ``provisioning`` creates the users and topics that the deployment lists, for `Node.start`.
+1. ``service_command`` runs the service's ``command:``, for the command line.
+2. ``commands`` replaces Kafka's shell scripts, such as ``kafka-server-start.sh`` and ``kafka-topics.sh``.
+3. ``settings`` translates ``KAFKA_*`` variables and ``server.properties`` into our settings, for `Settings.load`.
+4. ``provisioning`` creates the users and topics that the deployment lists, for `Node.start`.
 
 The rest of WalrusMQ imports this package only at the few places that pyproject.toml lists.
 """

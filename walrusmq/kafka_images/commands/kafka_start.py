@@ -18,7 +18,7 @@ import secrets
 import shlex
 import shutil
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -26,18 +26,15 @@ from typing import TYPE_CHECKING
 import click
 
 from walrusmq.cli.commands import Failed, Group, command, tell
+from walrusmq.kafka_images.service_command import BITNAMIS_FILE, BITNAMIS_VARIABLES, COMMAND_VARIABLE, STAND_IN
 
 if TYPE_CHECKING:
     from walrusmq.protocol.scram import Credential
 
-STAND_IN = "/opt/kafka/bin/stand-in"
 #: The user's scripts are searched for the patterns in `_LOST`. These limit the number of scripts, and the bytes read
 #: from each.
 MAX_SCRIPTS = 100
 MAX_SCRIPT_BYTES = 1 << 20
-#: This variable preserves the service's command. A shell execs its last program, so the process list may no longer show
-#: the original command.
-COMMAND_VARIABLE = "_WALRUS_SERVICE_COMMAND"
 TEMPLATE = "/etc/confluent/docker/kafka.properties.template"
 #: Script lines that would secure Kafka but have no effect here, each with advice. A line must match all its patterns.
 _LOST = {
@@ -63,12 +60,10 @@ CONFLUENT, APACHE, BITNAMI = "/etc/confluent/docker", "/etc/kafka/docker", "/opt
 #: The properties file that each image passes to the server.
 CONFLUENTS_FILE = "/etc/kafka/kafka.properties"
 APACHES_FILE = "/opt/kafka/config/server.properties"
-BITNAMIS_FILE = "/opt/bitnami/kafka/config/server.properties"
 SAMPLES = (
     *(CONFLUENTS_FILE, "/etc/kafka/server.properties", "/etc/kafka/kraft/server.properties"),
     *(APACHES_FILE, "/opt/kafka/config/kraft/server.properties", f"{APACHE}/server.properties", BITNAMIS_FILE),
 )
-BITNAMIS_VARIABLES = {"KAFKA_CONF_FILE": BITNAMIS_FILE, "KAFKA_CONF_DIR": os.path.dirname(BITNAMIS_FILE)}
 #: Where scripts write JAAS files and certificates.
 OTHER_FOLDERS = ("/etc/kafka/secrets", "/opt/bitnami/kafka/config/certs")
 _START = "exec /opt/kafka/bin/kafka-server-start.sh --with-variables"
@@ -130,27 +125,6 @@ def install() -> None:
         os.symlink(f"/opt/kafka/samples/{number}", path)
     for folder in {*OTHER_FOLDERS, *map(os.path.dirname, (*SAMPLES, *SCRIPTS))} - {"/"}:
         os.chmod(folder, 0o777)
-
-
-def run_program(words: Sequence[str]) -> None:
-    """Replace this process with the service's command.
-
-    This returns only if the first word may be a misspelt ``walrusmq`` command.
-    """
-    program = shutil.which(words[0]) if os.path.exists(STAND_IN) else None
-    if program is not None:
-        import signal
-
-        for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
-            signal.signal(ignored_by_python, signal.SIG_DFL)
-        # Go through a shell, because a shell can also run a script that has no #! line.
-        variables = {**BITNAMIS_VARIABLES, **os.environ, COMMAND_VARIABLE: " ".join(words)}
-        os.execve("/bin/sh", ["sh", "-c", 'exec "$@"', "sh", *words], variables)
-    if shutil.which(words[0]) or re.search(r"/|\.sh\Z|kafka", words[0]):
-        raise click.UsageError(
-            f"this image can't run {words[0]!r}: remove the service's `command:`, and give what it sets up as KAFKA_* "
-            "variables. See docs/from-kafka.md"
-        )
 
 
 @command("kafka-server-start", context_settings={"ignore_unknown_options": True})
