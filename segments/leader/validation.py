@@ -36,7 +36,7 @@ from walrusmq.segments.leader.tickets import MARKER, Origin, check_ticket, is_la
 from walrusmq.segments.lease import ENDLESS, Lease
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
-from walrusmq.segments.log.producers import ProducerBatch
+from walrusmq.segments.log.producers import ProducerBatch, Producers
 from walrusmq.segments.log.transactions import MAX_OPEN_TRANSACTIONS
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.resources import StoreResources
