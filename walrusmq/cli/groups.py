@@ -328,8 +328,10 @@ async def _next_records(
 
     Aborted records count, because some groups read them.
     """
-    stored = await admin._find_next(spans, "read_uncommitted")
-    for where, offset in sorted((await admin._find_next(spans, "read_committed")).items()):
+    from walrusmq.client.admin_offsets import find_next
+
+    stored = await find_next(admin, spans, "read_uncommitted")
+    for where, offset in sorted((await find_next(admin, spans, "read_committed")).items()):
         if where in stored and stored[where] + by <= offset:
             advice = f"If the group reads only committed records, its next is at {offset}: --to {offset + 1} skips it"
             tell(f"Offset {stored[where]} of {where} is an aborted record. {advice}.", err=True)

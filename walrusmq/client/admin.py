@@ -9,7 +9,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Literal
 
-from walrusmq.client import access, admin_clients, admin_shares, admin_transactions, counting, users
+from walrusmq.client import access, admin_clients, admin_shares, admin_transactions, users
 from walrusmq.client.cluster import Cluster, bounded
 from walrusmq.client.committed import commit, fetch_committed, reset_live
 from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
@@ -32,11 +32,10 @@ from walrusmq.client.descriptions import (
     described_topic,
 )
 from walrusmq.client.errors import AsyncioOnly, BrokerError, check, counted, the_one
-from walrusmq.client.gaps import Gaps
 from walrusmq.client.isolation import IsolationLevel, isolation_of
 from walrusmq.client.login import TokenProvider
 from walrusmq.client.metadata import TopicPartition, can_name_a_topic
-from walrusmq.client.offsets import Moment, find_gaps, find_offsets, find_segments, timestamp_of
+from walrusmq.client.offsets import Moment, find_offsets, find_segments, timestamp_of
 from walrusmq.client.offsets import Segment as Segment
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
@@ -320,17 +319,6 @@ class Admin(AsyncioOnly):
         if not (segments := await find_segments(self._cluster, topic)):
             await self.describe_topics(topic)  # raises if the topic doesn't exist
         return segments
-
-    @bounded
-    async def _find_gaps(self, topics: Iterable[str]) -> dict[TopicPartition, Gaps]:
-        """For our own commands and the test kit: the offsets of each partition that lie in no segment."""
-        return await find_gaps(self._cluster, topics)
-
-    @bounded
-    async def _find_next(self, spans: counting.Spans, isolation_level: IsolationLevel) -> dict[TopicPartition, int]:
-        """For our own commands: the offset of each span's first record, if it has one that can be read."""
-        firsts = await counting.find_firsts(self._cluster, spans, isolation_of(isolation_level))
-        return {where: offset for where, (offset, _) in firsts.items()}
 
     @bounded
     async def list_groups(self) -> dict[str, str]:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from walrusmq.client import Admin, ConnectError, Consumer
+from walrusmq.client.admin_offsets import find_gaps
 from walrusmq.client.isolation import IsolationLevel
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
@@ -86,7 +87,7 @@ class OverTheWire(Contents):
                 starts, ends, gaps = await asyncio.gather(
                     admin.find_offsets(topic, "earliest"),
                     admin.find_offsets(topic, "latest"),
-                    admin._find_gaps([topic]),
+                    find_gaps(admin, [topic]),
                 )
                 spans |= {where: Span(start, ends[where], gaps.get(where, ())) for where, start in starts.items()}
             return spans

@@ -21,6 +21,7 @@ from walrusmq.cli.transfer.keys import deleted_keys
 from walrusmq.cli.transfer.marks import Key, Mark
 from walrusmq.cli.transfer.progress import CopyProgress
 from walrusmq.cli.transfer.sides import Side, SideFailed
+from walrusmq.client.admin_offsets import find_gaps
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, RECORD_OVERHEAD_BYTES, Unsent, encode_batch, pack_headers
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.isolation import READ_COMMITTED, READ_UNCOMMITTED
@@ -332,7 +333,7 @@ class PartitionCopy:
 
         ``index`` is the next record's position in the current mark's plan, or None if that is unknown.
         """
-        gaps = (await self._target.call(self._target._find_gaps([self.where.topic]))).get(self.where)
+        gaps = (await self._target.call(find_gaps(self._target, [self.where.topic]))).get(self.where)
         gap_start = next((first for first, after in gaps or () if first < offset <= after), None)
         if gap_start is None or gap_start - self._mark.target_offset > self._mark.room:
             raise Failed(f"{self.where} on the target has had records that this copy didn't write: {START_AGAIN}")

@@ -15,6 +15,7 @@ from walrusmq.cli.transfer.partitions import SPOILT, START_AGAIN, PartitionCopy,
 from walrusmq.cli.transfer.progress import CopyProgress
 from walrusmq.cli.transfer.sides import Side, SideFailed, for_each
 from walrusmq.cli.transfer.topics import Keeping, TopicPair, check_partitions, copy_settings, make_room
+from walrusmq.client.admin_offsets import find_gaps
 from walrusmq.client.descriptions import TopicDescription
 from walrusmq.client.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.metadata import TopicPartition
@@ -185,7 +186,7 @@ class Transfer:
             if end < position:
                 raise Failed(f"{where} on the source has lost the records from offset {end} on: {START_AGAIN}")
         far = [where.topic for where, (position, end) in ranges.items() if end - position > FAR_BEHIND]
-        gaps = await self._source.call(self._source._find_gaps(far))
+        gaps = await self._source.call(find_gaps(self._source, far))
         self._progress.begin({where: (*each, gaps.get(where, ())) for where, each in ranges.items()})
         try:
             await for_each(ends, lambda where: copies[where].copy_to(ends[where]))
