@@ -39,7 +39,7 @@ from walrusmq.broker.metadata.refusals import (
     StaleMove,
     StaleRollover,
 )
-from walrusmq.broker.metadata.snapshot import capture_image, decode_image
+from walrusmq.broker.metadata.snapshot import capture_image, decode_image, encode_image
 from walrusmq.protocol.errors import (
     KafkaError,
 )
@@ -168,7 +168,7 @@ class ClusterImage(ImageState):
 
     def snapshot_in_steps(self) -> Steps[bytes]:
         """Like `snapshot`, in steps. No command may be applied meanwhile."""
-        return (yield from (yield from self.capture()))
+        return encode_image(self)
 
     def capture(self) -> Steps[Steps[bytes]]:
         """Begin a snapshot, and return the steps that finish it. Commands may be applied during those."""

@@ -238,19 +238,32 @@ class DecodedImage(NamedTuple):
     interned: dict[tuple[int, ...], tuple[int, ...]]
 
 
-def capture_image(image: ImageState) -> Steps[Steps[bytes]]:
-    """Copy an image's lists, and return the steps that write it. Only those steps allow the image to change.
+def encode_image(image: ImageState) -> Steps[bytes]:
+    """Write an image that doesn't change meanwhile, in a version that every node of its feature level can read."""
+    return (yield from _encode((yield from _saved_image(image)), _version_for(image)))
 
-    They write a version that every node of the image's feature level can read.
-    """
+
+def capture_image(image: ImageState) -> Steps[Steps[bytes]]:
+    """Copy an image's lists, and return the steps that write it. Only those steps allow the image to change."""
+    saved = yield from _saved_image(image)
+    for topic in saved.topics:
+        for index, partition in enumerate(topic.partitions):
+            topic.partitions[index] = replace(partition, sealed=partition.sealed[:])
+            yield
+    return _encode(saved, _version_for(image))
+
+
+def _saved_image(image: ImageState) -> Steps[SavedImage]:
+    """The result shares its partitions with the image."""
     topics = []
     for topic in image.topics.values():
-        topics.append((yield from _saved_topic(topic)))
+        topics.append(_saved_topic(topic))
+        yield
     group_configs = []
     for group_id, configs in image.group_configs.items():
         group_configs.append(SavedConfigs(name=group_id, configs=_saved_configs(configs)))
         yield
-    saved = SavedImage(
+    return SavedImage(
         applied_index=image.applied_index,
         feature_level=image.feature_level,
         next_producer_id=image.next_producer_id,
@@ -281,7 +294,6 @@ def capture_image(image: ImageState) -> Steps[Steps[bytes]]:
         first_epoch_floor=image.first_epochs.floor,
         first_epochs=[SavedFirstEpoch(name=name, leader_epoch=at) for name, at in image.first_epochs.by_name.items()],
     )
-    return _encode(saved, _version_for(image))
 
 
 def _encode(saved: SavedImage, version: int) -> Steps[bytes]:
@@ -412,12 +424,9 @@ def _node(saved: SavedNode) -> NodeImage:
     )
 
 
-def _saved_topic(topic: TopicImage) -> Steps[SavedTopic]:
+def _saved_topic(topic: TopicImage) -> SavedTopic:
     # No conversion is needed: a PartitionImage has all attributes of a SavedPartition.
-    partitions: list[Any] = []
-    for partition in topic.partitions:
-        partitions.append(replace(partition, sealed=partition.sealed[:]))
-        yield
+    partitions: list[Any] = list(topic.partitions)
     return SavedTopic(
         id=topic.id,
         name=topic.name,
