@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from enum import Enum
 
+from walrusmq.broker.metadata.chain_summary import Tally
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.metadata.members import is_draining, min_insync, possible_copies, ring_after, with_racks_apart
 from walrusmq.segments.log_config import LogConfig
@@ -30,19 +31,21 @@ def live_holders(image: ClusterImage, segment: SealedSegment) -> list[int]:
 
 def shortage(image: ClusterImage, partition: PartitionImage, segment: SealedSegment) -> Shortage | None:
     """What the segment lacks now. A stored or empty segment never lacks anything."""
-    if not segment.size_bytes or segment.stored_key:
-        return None
-    live = len(live_holders(image, segment))
-    if not live:
-        return Shortage.LIVE_HOLDER
-    return Shortage.COPIES if live < possible_copies(image, partition.copies) else None
+    return None if segment.stored_key else _shortage(image, partition, segment)
 
 
 def short_segments(image: ClusterImage, partition: PartitionImage) -> int:
     """How many of the partition's sealed segments have a `shortage`."""
-    wanted = max(1, possible_copies(image, partition.copies))
-    unstored = (each for each in partition.summary.tallies if each.size_bytes and not each.is_stored)
-    return sum(each.segments for each in unstored if sum(map(image.is_live, each.holders)) < wanted)
+    unstored = (each for each in partition.summary.tallies if not each.is_stored)
+    return sum(each.segments for each in unstored if _shortage(image, partition, each) is not None)
+
+
+def _shortage(image: ClusterImage, partition: PartitionImage, unstored: SealedSegment | Tally) -> Shortage | None:
+    if not unstored.size_bytes:
+        return None
+    if not (live := sum(map(image.is_live, unstored.holders))):
+        return Shortage.LIVE_HOLDER
+    return Shortage.COPIES if live < possible_copies(image, partition.copies) else None
 
 
 def in_sync_nodes(image: ClusterImage, partition: PartitionImage) -> list[int]:

@@ -10,12 +10,10 @@ from walrusmq.broker.metadata.image_parts import PartitionImage
 from walrusmq.broker.overview.cluster_activity import ClusterActivity, RecordPlace
 from walrusmq.broker.overview.record_times import sealed_at
 from walrusmq.broker.overview.segment_map import is_lost, records_from
-from walrusmq.client.gaps import Gaps
+from walrusmq.client.gaps import BEHIND_S, Gaps
 
 logger = logging.getLogger("walrusmq.groups")
 
-BEHIND_S = 30
-"""A group counts as behind at this lag. Clients commit every 5 seconds by default."""
 CAUGHT_UP_S = 15
 """A group has caught up below this lag.
 

@@ -35,10 +35,11 @@ from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.lag import BEHIND_S, Lag, LagWatch, roughly
+from walrusmq.broker.overview.lag import Lag, LagWatch, roughly
 from walrusmq.broker.overview.problems import Health, lag_warnings, transaction_warnings, warnings
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, SegmentMap, compact_json
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
+from walrusmq.client.gaps import BEHIND_S
 from walrusmq.protocol.messages.internal.describe_activity import LongTransaction
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.tasks import end_task

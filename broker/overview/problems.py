@@ -9,7 +9,8 @@ from dataclasses import replace
 from walrusmq.broker.handlers.cluster_view.copy_counts import CopyCounts
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.lag import BEHIND_S, Lag, roughly
+from walrusmq.broker.overview.lag import Lag, roughly
+from walrusmq.client.gaps import BEHIND_S
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.messages.internal.describe_activity import LongTransaction
 from walrusmq.runtime.disk_space import DiskSpace

@@ -13,14 +13,13 @@ import click
 from walrusmq.cli.commands import tell
 from walrusmq.cli.moments import duration_text
 from walrusmq.cli.tables import show_table
+from walrusmq.client.gaps import BEHIND_S
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin, Rebalance
     from walrusmq.client.metadata import TopicPartition
 
 NO_END = 2**63 - 1
-NOTABLE_S = 30
-"""Clients commit every 5 seconds by default, so a lag of a few seconds is normal."""
 
 
 async def lag_seconds(
@@ -45,7 +44,7 @@ def oldest(ages: Mapping[TopicPartition, int], lags: Mapping[TopicPartition, int
 
 def _is_shown(seconds: int | None) -> bool:
     """A terminal shows any lag in seconds. Scripts get the usual columns, unless a group is really behind."""
-    return sys.stdout.isatty() or (seconds or 0) >= NOTABLE_S
+    return sys.stdout.isatty() or (seconds or 0) >= BEHIND_S
 
 
 def show_with_ages(

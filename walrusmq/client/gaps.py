@@ -11,6 +11,9 @@ from collections.abc import Iterable, Sequence
 Gaps = Sequence[tuple[int, int]]
 """The first offset and the end of each range that lies in no segment of a partition, in order."""
 
+BEHIND_S = 30
+"""A group counts as behind at this lag. Clients commit every 5 seconds by default, so a few seconds are normal."""
+
 
 def gaps_around(sealed: Iterable[tuple[int, int]], open_first_offset: int) -> Gaps:
     """The gaps before the open segment, given the first offset and the end of each sealed one."""
