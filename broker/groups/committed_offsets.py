@@ -16,7 +16,7 @@ from walrusmq.broker.groups.offsets import CommittedOffset, OffsetsByTopic, Topi
 from walrusmq.broker.groups.shard import GroupShard, Removal
 from walrusmq.protocol.errors import KafkaError, NotCoordinator
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.runtime.summed_log import SummedLog, shortened
+from walrusmq.runtime.log_budget import LogBudget, shortened
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
 from walrusmq.runtime.waits import Deferred
@@ -27,7 +27,7 @@ logger = logging.getLogger("walrusmq.groups")
 
 #: How many removals are stored together. They take a few milliseconds.
 REMOVALS_PER_BATCH = 200
-#: How many groups' expired offsets are logged one by one in a window of `SummedLog`.
+#: How many groups' expired offsets are logged one by one in a period of `LogBudget.summed`.
 EXPIRY_LINES = 20
 
 
@@ -41,7 +41,7 @@ class CommittedOffsets:
         self._to_sweep: dict[GroupShard, None] = {}
         self._is_sweeping = False
         self._one_ended = asyncio.Event()
-        self._expiries = SummedLog(logger, "expiries of groups' offsets", lines=EXPIRY_LINES, lines_per_source=1)
+        self._expiries = LogBudget.summed(logger, "expiries of groups' offsets", lines=EXPIRY_LINES, per_source=1)
 
     async def stop(self) -> None:
         """Cancel the background work."""
@@ -132,7 +132,8 @@ class CommittedOffsets:
             expired = (shard.expired(each, retention_ms, now_ms()) for each in group_ids)
             async for group_id, count in self._slicer.each((await self._remove_old(shard, expired)).items()):
                 name, cause = shortened(group_id), f"offsets.retention.minutes is {retention_ms // 60_000}"
-                self._expiries.log(name, f"unused offsets of group {name} have expired: {cause}", partitions=count)
+                if self._expiries.admits(name):
+                    logger.info("unused offsets of group %s have expired: %s", name, cause, extra={"partitions": count})
             await self._remove_old(shard, ([Removal(each, None)] for each in group_ids))
 
     def sweep(self, shards: Iterable[GroupShard]) -> None:

@@ -108,7 +108,7 @@ class GroupCoordinator:
         await self._tasks.end()
         await self.committed.stop()
         await self.shares.stop()
-        self.history.log.flush()
+        self.history.lines.flush()
 
     @property
     def is_loading(self) -> bool:

@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 
 from walrusmq.broker.groups.causes import Cause, Change
 from walrusmq.protocol.messages.describe_groups import Rebalance
-from walrusmq.runtime.summed_log import SummedLog, shortened
+from walrusmq.runtime.log_budget import LogBudget, shortened
 
 logger = logging.getLogger("walrusmq.groups")
 
-#: The limits on the log's lines in one window of `SummedLog`.
+#: The limits on the log's lines in one period of `LogBudget.summed`.
 LINES, LINES_PER_GROUP = 50, 10
 #: The limits on the history. Groups without members are forgotten first.
 MAX_GROUPS, KEPT_PER_GROUP = 2000, 10
@@ -86,7 +86,7 @@ class Rebalances:
     """The rebalances of the groups that this node coordinates."""
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
-        self.log = SummedLog(logger, "rebalances", lines=LINES, lines_per_source=LINES_PER_GROUP)
+        self.lines = LogBudget.summed(logger, "rebalances", lines=LINES, per_source=LINES_PER_GROUP)
         self._now_ms = now_ms
         self._living: dict[str, History] = {}
         self._empty: dict[str, History] = {}
@@ -129,9 +129,12 @@ class Rebalances:
         history = self._history_for(change, event.time_ms)
         history.last = [*history.last[1 - KEPT_PER_GROUP :], event]
         history.count(cause, event, note)
-        level = logging.WARNING if cause in _TIMEOUTS else logging.INFO
-        fields = {"member": event.member_id} if member is not None else {}
-        self.log.log(name, f"group {name} rebalances: {sentence(event)}", level, members=members, **fields)
+        if self.lines.admits(name):
+            level = logging.WARNING if cause in _TIMEOUTS else logging.INFO
+            fields: dict[str, object] = {"members": members} | (
+                {"member": event.member_id} if member is not None else {}
+            )
+            logger.log(level, "group %s rebalances: %s", name, sentence(event), extra=fields)
 
     def _history_for(self, change: Change, now_ms: int) -> History:
         history = self._living.pop(change.group_id, None)

@@ -28,7 +28,7 @@ from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, KafkaError, UnsupportedVersion
 from walrusmq.runtime.awake_clock import AwakeClock
 from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.summed_log import SummedLog
+from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deadlines
@@ -57,14 +57,14 @@ ProduceKind = tuple[str | bytes, int, int, str | None]
 """What the requests of one fast path have in common: the topic's name or id, acks, timeout and transactional id."""
 
 
-#: The limits on the lines about changes in one window of `SummedLog`: in all, and for one user's changes of one kind.
+#: The limits on the lines about changes in one period of their budget: in all, and for one user's changes of one kind.
 AUDIT_LINES, AUDIT_LINES_PER_SOURCE = 100, 20
+audit_logger = logging.getLogger("walrusmq.audit")
 
 
-def new_audit_log() -> SummedLog:
-    """The log of who has changed what."""
-    logger = logging.getLogger("walrusmq.audit")
-    return SummedLog(logger, "changes", lines=AUDIT_LINES, lines_per_source=AUDIT_LINES_PER_SOURCE)
+def new_audit_log() -> LogBudget:
+    """The budget of the lines that say who has changed what."""
+    return LogBudget.summed(audit_logger, "changes", lines=AUDIT_LINES, per_source=AUDIT_LINES_PER_SOURCE)
 
 
 def note_read(activity: ClientActivity, image: ClusterImage, topic: str | bytes) -> None:
@@ -157,7 +157,7 @@ class Services:
     """None unless some port needs a login."""
     slicer: TimeSlicer = field(default_factory=TimeSlicer)
     authorizer: Authorizer | None = None
-    audit_log: SummedLog = field(default_factory=new_audit_log)
+    audit_log: LogBudget = field(default_factory=new_audit_log)
     meters: Meters = field(default_factory=Meters)
     gateway_tokens: GatewayTokens = field(default_factory=GatewayTokens)
     shared_work: SharedWork = field(default_factory=SharedWork)

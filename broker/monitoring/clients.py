@@ -20,7 +20,7 @@ from walrusmq.protocol.messages.clients import (
     WrittenTopic,
 )
 from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest, DescribeClientsResponse
-from walrusmq.runtime.summed_log import shortened
+from walrusmq.runtime.log_budget import shortened
 from walrusmq.runtime.time_slicer import Steps, batches
 
 if TYPE_CHECKING:

@@ -50,7 +50,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicOrPartition,
 )
 from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.summed_log import SummedLog
+from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.leader.append_queue import AppendQueue
@@ -63,7 +63,7 @@ from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.partitions")
 
-#: How many created topics are logged one by one in a window of `SummedLog`, and how many deleted ones.
+#: How many created topics are logged one by one in a period of `LogBudget.summed`, and how many deleted ones.
 TOPIC_LINES = 50
 
 T = TypeVar("T")
@@ -98,7 +98,7 @@ class LedPartitions:
         "_slicer",
         "_store",
         "_tasks",
-        "_topics_log",
+        "_topic_lines",
         "by_id",
         "by_name",
         "hand_overs",
@@ -128,7 +128,7 @@ class LedPartitions:
         self.moves = Moves()
         self._slicer = slicer
         self._tasks = Tasks(logger)
-        self._topics_log = SummedLog(logger, "topics", lines=2 * TOPIC_LINES, lines_per_source=TOPIC_LINES)
+        self._topic_lines = LogBudget.summed(logger, "topics", lines=2 * TOPIC_LINES, per_source=TOPIC_LINES)
         self._has_registry = False
         self._configs: dict[tuple[bool, frozenset[tuple[str, str]]], LogConfig] = {}
         """Keyed by a topic's overrides, so that topics with the same overrides share one object."""
@@ -241,7 +241,7 @@ class LedPartitions:
     async def stop(self) -> None:
         """Abandon background work. The next start finishes it."""
         await self._tasks.end()
-        self._topics_log.flush()
+        self._topic_lines.flush()
 
     def __iter__(self) -> Any:
         for partitions in list(self.by_id.values()):
@@ -287,9 +287,9 @@ class LedPartitions:
             case RolloverSegment():
                 self._rolled_over(command, result)
             case CreateTopic():
-                self._topics_log.log("created", f"created topic {result.name} (partitions: {len(result.partitions)})")
+                self._log_topic("created", result)
             case DeleteTopic():
-                self._topics_log.log("deleted", f"deleted topic {result.name} (partitions: {len(result.partitions)})")
+                self._log_topic("deleted", result)
                 self._delete_topic(result)
             case MoveLogStart() if (partition := self._named_by(command)) is not None:
                 move_log_start(partition, command.log_start_offset)
@@ -310,6 +310,10 @@ class LedPartitions:
                 self._configure(command)
             case ImageReplaced() | RemoveNode():
                 self._catch_up()
+
+    def _log_topic(self, did: str, topic: TopicImage) -> None:
+        if self._topic_lines.admits(did):
+            logger.info("%s topic %s (partitions: %d)", did, topic.name, len(topic.partitions))
 
     def _open_with_files(self) -> None:
         for topic, index, image in self._image.partitions():

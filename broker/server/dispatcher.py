@@ -38,7 +38,7 @@ from walrusmq.protocol.frames import decode_request_header
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.runtime.background import import_missing
 from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.summed_log import shortened
+from walrusmq.runtime.log_budget import shortened
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deferred
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import threading
 import time
@@ -62,6 +63,19 @@ async def test_a_stop_waits_for_all_work_and_leaves_no_thread() -> None:
     await background.stop()
     assert done == list(range(50))
     assert set(threading.enumerate()) <= threads
+
+
+async def test_a_full_disk_does_not_flood_the_log(caplog) -> None:
+    def write(path):
+        raise OSError(errno.ENOSPC, "No space left on device", path)
+
+    caplog.set_level(logging.INFO)
+    background = Background("test-files")
+    for number in range(50):
+        background.start(f"writing {number}", partial(write, str(number)))
+    await background.stop()
+    assert [each.split(":")[0] for each in caplog.messages[:-1]] == ["writing 0 failed", "writing 1 failed"]
+    assert caplog.messages[-1] == "48 more failed jobs in the last 10 s: No space left on device (48)"
 
 
 async def test_removals_wait_for_their_delay_or_for_the_stop() -> None:

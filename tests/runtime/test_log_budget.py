@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import logging
+
+from support.waiting import until
+
+from walrusmq.runtime import log_budget
 from walrusmq.runtime.log_budget import LogBudget
 
 
@@ -17,3 +22,16 @@ def test_lines_beyond_the_limit_are_suppressed_and_counted() -> None:
 def test_occasional_lines_are_always_logged() -> None:
     budget = LogBudget(1)
     assert [budget.admit(float(second)) for second in range(5)] == [""] * 5
+
+
+async def test_a_storm_is_summed_up_without_waiting_for_another_line(caplog, monkeypatch) -> None:
+    monkeypatch.setattr(log_budget, "SUMMED_S", 0.001)
+    monkeypatch.setattr(log_budget, "MAX_SOURCES", 2)
+    caplog.set_level(logging.INFO, "storm")
+    budget = LogBudget.summed(logging.getLogger("storm"), "events", lines=3, per_source=2)
+    sources = ["busy"] * 1000 + ["quiet", "late", "later", "latest"]
+    assert [each for each in sources if budget.admit(0, each) == ""] == ["busy", "busy", "quiet"]
+    await until(lambda: caplog.messages)
+    assert budget.admits("busy")
+    budget.flush()
+    assert caplog.messages == ["1001 more events in the last 0 s: busy (998); late (1); others (2)"]

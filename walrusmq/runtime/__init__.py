@@ -18,5 +18,4 @@
   ``folder_lock``, and the ``user_folder`` where they find each other.
 - ``walrusmq run`` starts a ``guarded_command``.
 - Limits: those of the ``process``, a ``fair_share`` for each client, and the ``log_budget`` for floods of lines.
-  A ``summed_log`` says whose lines it has left out.
 """

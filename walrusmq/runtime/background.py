@@ -16,6 +16,7 @@ from threading import Event
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.log_budget import LogBudget
 
 if TYPE_CHECKING:
     from concurrent.futures import Future, ThreadPoolExecutor
@@ -31,7 +32,8 @@ BUSY_S = 0.001
 """How long a thread computes before it releases the GIL. The event loop waits at most this long."""
 PAUSE_S = 0.0002
 """How long it releases the GIL. Any shorter, and the waiting thread may not wake in time."""
-
+FAILURE_LINES, LINES_PER_CAUSE = 10, 2
+"""The limits on one thread's lines about failed jobs. On a full disk, a job may fail for each partition."""
 
 SHARE_S = 0.1
 """The granularity at which clients' thread time is compared."""
@@ -69,6 +71,7 @@ class Background:
     def __init__(self, name: str) -> None:
         self._name = name
         self._executor: ThreadPoolExecutor | None = None
+        self._lines = LogBudget.summed(logger, "failed jobs", lines=FAILURE_LINES, per_source=LINES_PER_CAUSE)
         self.queued = self.finished = 0
         """How many jobs were queued, and how many have ended. Only the background thread changes ``finished``."""
 
@@ -91,7 +94,9 @@ class Background:
         """Like `run`, for work that nobody waits for. Failures are logged."""
 
         def ended(future: asyncio.Future[None]) -> None:
-            if not future.cancelled() and (error := future.exception()) is not None:
+            if future.cancelled() or (error := future.exception()) is None:
+                return
+            if self._lines.admits(getattr(error, "strerror", None) or type(error).__name__):
                 logger.warning("%s failed: %s", what, error)
 
         self.run(work).add_done_callback(ended)
@@ -111,6 +116,7 @@ class Background:
             await self.drained()
             executor, self._executor = self._executor, None
             executor.shutdown(wait=True)
+        self._lines.flush()
 
 
 class BackgroundPool:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, audit_logger
 from walrusmq.protocol.acls import Acl
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
-from walrusmq.runtime.summed_log import shortened
+from walrusmq.runtime.log_budget import shortened
 
 
 def who(context: Context) -> str:
@@ -20,8 +20,9 @@ def audit(context: Context, did: str, name: str, details: str = "", *, outcome: 
     elif isinstance(outcome, KafkaError):
         return
     source = f"{who(context)} {did}"
-    message = f"{source} {shortened(name)}" + (f" ({shortened(details)})" if details else "")
-    context.node.audit_log.log(source, message, client_id=shortened(context.client_id or ""))
+    if context.node.audit_log.admits(source):
+        what = shortened(name) + (f" ({shortened(details)})" if details else "")
+        audit_logger.info("%s %s", source, what, extra={"client_id": shortened(context.client_id or "")})
 
 
 async def audit_rules(context: Context, did: str, rules: list[Acl]) -> None:

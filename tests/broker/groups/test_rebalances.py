@@ -112,7 +112,7 @@ async def test_only_members_that_come_and_go_again_and_again_make_a_group_restle
     for pause_s, cause, number in events:
         now_ms += 1000 * pause_s
         history.record(Change("g", cause, SimpleNamespace(member_id=str(number), client_id="c", client_host="/h"), 1))
-    history.log.flush()
+    history.lines.flush()
     assert history.of("g").is_restless(now_ms) == is_restless
     assert len(history.of("g").last) == min(len(events), rebalances.KEPT_PER_GROUP)
 
@@ -124,7 +124,7 @@ async def test_dead_groups_neither_flood_the_log_nor_push_out_the_history_of_a_l
     for number in range(2 * rebalances.MAX_GROUPS):
         history.record(Change(f"dead-{number}", JOINED, member, 1))
         history.record(Change(f"dead-{number}", LEFT, member, 0))
-    history.log.flush()
+    history.lines.flush()
     assert (history.of("living") is not None, len(history.histories())) == (True, rebalances.MAX_GROUPS)
     assert len(caplog.messages) == rebalances.LINES + 1
     assert max(map(len, caplog.messages)) < 400
