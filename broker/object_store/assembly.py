@@ -112,7 +112,7 @@ class ObjectStore:
         self._tasks.every(self._retention_check_s, self._retention.schedule_all, "applying local retention")
         self._tasks.every(self.sweeper.interval_s, self.sweeper.sweep, "sweeping the object store")
         self._tasks.every(self.snapshots.check_s, self.snapshots.store_if_due, "storing a snapshot of the metadata")
-        self._tasks.every(lambda: RETRY_S, self._repairs.retry, "repairing objects")
+        self._tasks.every(lambda: RETRY_S, self._repairs.forget_checks, "forgetting the checked objects")
         self._tasks.every(self._repairs.scrub_pause_s, self._repairs.scrub, "scrubbing the object store")
         self._tasks.every(self.backlog.check_s, self.backlog.check, "checking the backlog")
         self._scans.schedule()

@@ -27,7 +27,7 @@ from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.runtime.throttle import Throttle
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.work_queue import Pauses, WorkQueue
 from walrusmq.segments.log.abort_files import write_aborts
 from walrusmq.segments.log.partition_folder import ABORTS
 from walrusmq.segments.sealed.compacted_files import salvage
@@ -46,6 +46,7 @@ logger = logging.getLogger("walrusmq.store")
 
 AT_ONCE = 4
 RETRY_S = 5.0
+"""The pause after a failed repair. However often readers suspect an object, it is checked about this seldom."""
 LASTING_S = 2.0
 """Damage must last this long before records count as lost, because an operator may be replacing the object."""
 DELAYS_PER_SCRUB = 24
@@ -75,10 +76,9 @@ class Repairs:
         self._claim = claim
         self._downloads = downloads
         self._health = health
-        self._queue = WorkQueue(self.repair, AT_ONCE, logger, "repairing an object")
+        self._queue = WorkQueue(self.repair, AT_ONCE, logger, "repairing an object", Pauses(RETRY_S, RETRY_S))
         self._work = SharedWork()
-        self._tried: dict[str, bool] = {}
-        """The keys that were checked since the last `retry`, and whether each needs another attempt."""
+        self._checked: set[str] = set()
         self._throttle = Throttle(lambda: parts.settings.scrub_bytes_per_second)
         self._has_scrubbed = False
 
@@ -88,24 +88,20 @@ class Repairs:
 
     def suspect(self, key: str) -> None:
         """Queue an object to be checked and repaired."""
-        if key not in self._tried:
-            self._tried[key] = False
+        if key not in self._checked and key not in self._queue:
             self._queue.add(key)
 
-    async def retry(self) -> None:
+    async def forget_checks(self) -> None:
         """Call this every `RETRY_S`."""
-        if not len(self._queue):
-            tried, self._tried = self._tried, {}
-            async for key in self._parts.slicer.each(key for key, has_failed in tried.items() if has_failed):
-                self.suspect(key)
+        self._checked.clear()
 
     async def repair(self, key: str) -> None:
         """Check and repair an object now. A failure is reported, and retried later."""
-        self._tried[key] = False
+        self._checked.add(key)
         try:
             await self._work.outcome(key, partial(self._repair, key))
         except (KafkaError, OSError) as error:
-            self._tried[key] = True
+            self._queue.retry(key)
             if await self._object_at(key) is not None:
                 self._health.failed(WHAT, StoreError(f"{key}: {error}"))
         else:

@@ -32,8 +32,7 @@ from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import Background
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.work_queue import Pauses, WorkQueue
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
@@ -79,9 +78,9 @@ class Uploads:
         self._health = health
         self._thread = Background("walrus-uploads")
         self._queues = [
-            WorkQueue(self._store, at_once, logger, "storing a segment") for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
+            WorkQueue(self._store, at_once, logger, "storing a segment", Pauses(FIRST_RETRY_S, LAST_RETRY_S, at_once))
+            for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
         ]
-        self._backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
         self.stand_ins = StandIns()
 
     async def stop(self) -> None:
@@ -93,7 +92,7 @@ class Uploads:
     def follow(self, command: Any) -> None:
         """Check the segments that an applied command may have affected."""
         if isinstance(command, RolloverSegment | SetHolders | CompactSegment | MoveSegment):
-            self._consider(SegmentName(command.topic_id, command.partition, command.segment_id), NEW)
+            self._consider(SegmentName(command.topic_id, command.partition, command.segment_id))
 
     async def stand_in(self) -> None:
         """Upload the segments that other holders have failed to upload in time, if this node can reach the store."""
@@ -113,16 +112,19 @@ class Uploads:
         else:
             async for name in slicer.each(overdue):
                 stand_ins.take_over(name)
-                self._consider(name, NEW)
+                self._consider(name)
 
     def found(self, found: LocalSegment) -> None:
         """Check a segment that a scan has found."""
         if self._is_wanted(found):
-            self._consider(name_of(found), NEW)
+            self._consider(name_of(found))
 
-    def _consider(self, name: SegmentName, rank: int) -> None:
+    def _consider(self, name: SegmentName) -> None:
         if (current := self._mine(name)) is not None:
-            self._queues[current.segment.size_bytes > PART_BYTES].add(name, rank)
+            self._queue_of(current).add(name, NEW)
+
+    def _queue_of(self, current: LocalSegment) -> WorkQueue[SegmentName]:
+        return self._queues[current.segment.size_bytes > PART_BYTES]
 
     def _is_wanted(self, current: LocalSegment) -> bool:
         """Whether the segment needs an upload.
@@ -166,11 +168,9 @@ class Uploads:
                 self.stand_ins.taken.clear()  # this node can't upload either, so it stops standing in
             elif not isinstance(error, KafkaError) and find_sealed(self._image, name) == current:
                 await self._report_damage(current, error)
-            await self._backoff.sleep()
-            self._consider(name, FAILED)
+            self._queue_of(current).retry(name, FAILED)
         else:
             self.stand_ins.taken.discard(name)
-            self._backoff.reset()
             self._health.worked(WHAT)
 
     async def _report_damage(self, current: LocalSegment, error: Exception) -> None:

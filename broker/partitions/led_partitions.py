@@ -11,7 +11,7 @@ import logging
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Iterable
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
@@ -49,10 +49,10 @@ from walrusmq.protocol.errors import (
     UnknownTopicId,
     UnknownTopicOrPartition,
 )
-from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.work_queue import Pauses, WorkQueue
 from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.chain_changes import move_log_start, switch_generation, switch_holders
 from walrusmq.segments.leader.partition import Partition
@@ -73,11 +73,18 @@ NO_EPOCH = -1
 PARTITIONS_AT_ONCE = 200
 """Partitions that are closed or configured before other work gets its turn."""
 MAX_SHARED_CONFIGS = 1000
-FIRST_OPEN_RETRY_S = 1.0
-LONGEST_OPEN_RETRY_S = 30.0
+OPEN_PAUSES = Pauses(1.0, 30.0)
 """The pauses between attempts to open a partition. They don't grow while it only waits for disk space."""
 
 Topic = dict[int, "Partition"]
+
+
+class _Opening(NamedTuple):
+    """A partition that couldn't be opened. See `LedPartitions.open_later`."""
+
+    key: PartitionKey
+    lacks_space: bool
+    prepare: Callable[[], Awaitable[None]] | None
 
 
 class LedPartitions:
@@ -92,6 +99,7 @@ class LedPartitions:
         "_has_registry",
         "_image",
         "_me",
+        "_openings",
         "_replicate",
         "_rollovers",
         "_settings",
@@ -128,6 +136,7 @@ class LedPartitions:
         self.moves = Moves()
         self._slicer = slicer
         self._tasks = Tasks(logger)
+        self._openings = WorkQueue(self._try_opening, PARTITIONS_AT_ONCE, logger, "opening a partition", OPEN_PAUSES)
         self._topic_lines = LogBudget.summed(logger, "topics", lines=2 * TOPIC_LINES, per_source=TOPIC_LINES)
         self._has_registry = False
         self._configs: dict[tuple[bool, frozenset[tuple[str, str]]], LogConfig] = {}
@@ -240,6 +249,7 @@ class LedPartitions:
 
     async def stop(self) -> None:
         """Abandon background work. The next start finishes it."""
+        await self._openings.stop()
         await self._tasks.end()
         self._topic_lines.flush()
 
@@ -337,29 +347,34 @@ class LedPartitions:
         why = self.unopened[topic.id, index] = f"{topic.name}-{index} can't be opened from {folder}: {error}"
         logger.error("%s. The node continues without it, and keeps trying", why)
         lacks_space = isinstance(error, OSError) and error.errno == errno.ENOSPC
-        longest_s = FIRST_OPEN_RETRY_S if lacks_space else LONGEST_OPEN_RETRY_S
-        work = self._keep_opening(topic.id, index, Backoff(FIRST_OPEN_RETRY_S, longest_s), prepare)
-        self._tasks.run(work, f"opening {topic.name}/{index}")
+        self._open_again(_Opening((topic.id, index), lacks_space, prepare))
 
-    async def _keep_opening(
-        self, topic_id: bytes, index: int, backoff: Backoff, prepare: Callable[[], Awaitable[None]] | None
-    ) -> None:
-        while (topic_id, index) in self.unopened:
-            await backoff.sleep()
-            if self.is_starting:
-                continue
-            try:
-                if prepare is not None and self._led_topic(topic_id, index):
-                    await prepare()
-                scanned = await self._scan_ahead(topic_id, index)
-                if (topic := self._led_topic(topic_id, index)) is not None:
-                    self._seal_after_crash(self._open(topic, index, scanned))
-                    logger.info("%s-%d is open now", topic.name, index)
-            except (OSError, KafkaError) as error:
-                logger.debug("a partition still can't be opened: %s", error)
-            else:
-                del self.unopened[topic_id, index]
-                self._settle_losses()
+    def _open_again(self, opening: _Opening) -> None:
+        if opening.lacks_space:
+            self._openings.add_later(opening, OPEN_PAUSES.first_s)
+        else:
+            self._openings.retry(opening)
+
+    async def _try_opening(self, opening: _Opening) -> None:
+        if opening.key not in self.unopened:
+            return
+        if self.is_starting:
+            self._open_again(opening)
+            return
+        topic_id, index = opening.key
+        try:
+            if opening.prepare is not None and self._led_topic(topic_id, index):
+                await opening.prepare()
+            scanned = await self._scan_ahead(topic_id, index)
+            if (topic := self._led_topic(topic_id, index)) is not None:
+                self._seal_after_crash(self._open(topic, index, scanned))
+                logger.info("%s-%d is open now", topic.name, index)
+        except (OSError, KafkaError) as error:
+            logger.debug("a partition still can't be opened: %s", error)
+            self._open_again(opening)
+        else:
+            del self.unopened[opening.key]
+            self._settle_losses()
 
     async def _scan_ahead(self, topic_id: bytes, index: int) -> OpenedLog | None:
         if (topic := self._led_topic(topic_id, index)) is None:

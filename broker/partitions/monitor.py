@@ -114,7 +114,7 @@ class Monitor:
             self._last_retention_s, self._urgent_until_s = now_s, now_s + URGENT_FOR_S
         self._is_urgent = is_full and now_s < self._urgent_until_s
         if is_full:
-            self._store.resources.removals.start_delayed()
+            self._store.resources.removals.hurry()
         await self._proposer.log.refill_reserve()
         if is_due or self._is_urgent:
             await self._retention.apply()

@@ -27,9 +27,8 @@ from walrusmq.broker.metadata.holders import shortage
 from walrusmq.broker.repair.mending import Mending
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.work_queue import Pauses, WorkQueue
 from walrusmq.segments.log.partition_folder import LOG, OF_A_SEGMENT, PartitionFolder
 from walrusmq.segments.sealed.copied_files import cut, first_offsets_in, is_of_another_segment
 from walrusmq.segments.sealed.local_segments import LocalSegment
@@ -50,16 +49,15 @@ logger = logging.getLogger("walrusmq.repair")
 
 SEGMENTS_AT_ONCE = 50
 """How many segments are checked at once, so that their commands share entries of the metadata log."""
-FIRST_RETRY_S = 0.25
-LAST_RETRY_S = 30.0
-"""The first and the longest pause before an unfinished check of a segment is repeated. It doubles each time."""
+PAUSES = Pauses(0.25, 30.0)
+"""The pauses before an unfinished check of a segment, or a failed listing, is repeated."""
 URGENT, USUAL = 0, 1
 
 
 class _Findings:
     """The state of a segment whose files don't match the metadata yet."""
 
-    __slots__ = ("backoff", "damage", "may_be_put_back", "may_be_unknown", "timer", "unneeded_since_s")
+    __slots__ = ("damage", "may_be_put_back", "may_be_unknown", "unneeded_since_s")
 
     def __init__(self) -> None:
         self.unneeded_since_s: dict[int, float | None] = {}
@@ -72,8 +70,6 @@ class _Findings:
 
         The log is then set aside instead of deleted.
         """
-        self.timer: asyncio.TimerHandle | None = None
-        self.backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
 
 
 class Inventory:
@@ -93,24 +89,23 @@ class Inventory:
         self._log_config = log_config
         self._mending = Mending(parts, store, changes, copy_reads)
         self._tasks = Tasks(logger)
-        self._checks = WorkQueue(self._check_segment, SEGMENTS_AT_ONCE, logger, "checking a segment's files")
+        self._checks = WorkQueue(self._check_segment, SEGMENTS_AT_ONCE, logger, "checking a segment's files", PAUSES)
+        self._relistings = WorkQueue(self._list, 1, logger, "listing a partition's files", PAUSES)
         self._listings: WorkQueue[None] = WorkQueue(self._list_all, 1, logger, "listing the segments' files")
         self._findings: dict[SegmentName, _Findings] = {}
         self._mismatched: set[SegmentName] = set()
         """The segments whose files didn't match the metadata in a directory listing, until they are checked."""
         self._state: object = None
         self._is_first_listing = True
-        self._unlisted: dict[PartitionKey, bool] = {}
-        """The partitions whose listing has failed, and whether it was their first. `_list_again` repeats them."""
+        self._never_listed: set[PartitionKey] = set()
+        """The partitions whose first listing has failed."""
 
     async def stop(self) -> None:
         """Abandon the work. The next start finds what is left."""
         await self._listings.stop()
         await self._checks.stop()
+        await self._relistings.stop()
         await self._tasks.end()
-        for findings in self._findings.values():
-            if findings.timer is not None:
-                findings.timer.cancel()
 
     @property
     def is_checking(self) -> bool:
@@ -142,7 +137,7 @@ class Inventory:
             case MoveLogStart() if self._store.get(command.topic_id, command.partition) is None:
                 self._tasks.run(self._dropped(command, result), "removing old segments")
             case CompactSegment() if self._store.get(command.topic_id, command.partition) is None:
-                self._tasks.run(self._list(command.topic_id, command.partition), "listing a partition's files")
+                self._tasks.run(self._list((command.topic_id, command.partition)), "listing a partition's files")
             case DeleteTopic() | MoveLogStart():
                 self._tasks.run(self._check_kept(), "looking at the copies that were kept")
             case _ if self._state != self._relevant_state():
@@ -180,7 +175,6 @@ class Inventory:
 
     def _add(self, name: SegmentName, generations: Iterable[int], rank: int = USUAL) -> None:
         findings = self._findings.setdefault(name, _Findings())
-        findings.backoff.reset()
         for generation in generations:
             findings.unneeded_since_s.setdefault(generation, None)
         self._checks.add(name, rank)
@@ -195,14 +189,14 @@ class Inventory:
         for topic in list(self._image.topics.values()):
             async for index in self._parts.slicer.each(range(len(topic.partitions))):
                 if topic.partitions[index].sealed or names is None or (topic.id, index) in names:
-                    await self._list(topic.id, index)
+                    await self._list((topic.id, index))
         self._is_first_listing = False
 
-    async def _list(self, topic_id: bytes, index: int) -> None:
+    async def _list(self, key: PartitionKey) -> None:
         """List a partition's files, and queue a check for each segment whose files differ from the metadata."""
-        key, topic = (topic_id, index), self._image.topics.get(topic_id)
+        (topic_id, index), topic = key, self._image.topics.get(key[0])
         if topic is None or index >= len(topic.partitions):
-            self._unlisted.pop(key, None)
+            self._never_listed.discard(key)
             return
         sealed, open_id = list(topic.partitions[index].sealed), topic.partitions[index].open.id
         try:
@@ -210,13 +204,15 @@ class Inventory:
                 self._store.own_folder(topic.name, topic_id, index).log_sizes
             )
         except OSError as error:
-            if key not in self._unlisted:
+            if key not in self._relistings:
                 text = "the files of %s-%d can't be listed, which is tried again later: %s"
                 self._mending.log(logging.ERROR, text, topic.name, index, error)
-                self._unlisted[key] = self._is_first_listing
-                self._tasks.run(self._list_again(key), "listing a partition's files")
+            if self._is_first_listing:
+                self._never_listed.add(key)
+            self._relistings.retry(key)
             return
-        is_first = self._unlisted.pop(key, False) or self._is_first_listing
+        is_first = self._is_first_listing or key in self._never_listed
+        self._never_listed.discard(key)
         async for segment in self._parts.slicer.each(sealed):
             if self._store.holds(segment):
                 sizes = found.pop(segment.id, {})
@@ -235,31 +231,24 @@ class Inventory:
                 self._add(name, sizes)
                 self._findings[name].may_be_unknown |= is_doubted and place_of(sealed, segment_id) is None
 
-    async def _list_again(self, key: PartitionKey) -> None:
-        backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
-        while key in self._unlisted:
-            await backoff.sleep()
-            await self._list(*key)
-
     async def _check_segment(self, name: SegmentName) -> None:
         findings = self._findings.setdefault(name, _Findings())
-        if findings.timer is not None:
-            findings.timer.cancel()
         try:
             wait_s = await self._put_in_order(name, findings)
-            self._mismatched.discard(name)
         except (KafkaError, OSError) as error:
-            if findings.backoff.is_at_longest:
+            if self._checks.retry(name, USUAL) >= PAUSES.longest_s:
                 self._mending.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
             # The repair may be waiting for a dead node. That must not keep this node from becoming ready.
             if len(self._image.live_nodes) < len(self._image.nodes):
                 self._mismatched.discard(name)
-            wait_s = 0.0
-        if wait_s is None and not findings.unneeded_since_s and not findings.damage:
-            del self._findings[name]
             return
-        wait_s = min(wait_s or findings.backoff.advance_s(), LAST_RETRY_S)
-        findings.timer = asyncio.get_running_loop().call_later(wait_s, self._checks.add, name, USUAL)
+        self._mismatched.discard(name)
+        if wait_s:
+            self._checks.add_later(name, min(wait_s, PAUSES.longest_s), USUAL)
+        elif wait_s is not None or findings.unneeded_since_s or findings.damage:
+            self._checks.retry(name, USUAL)
+        else:
+            del self._findings[name]
 
     async def _put_in_order(self, name: SegmentName, findings: _Findings) -> float | None:
         """Truncate, repair or remove a segment's files as needed. Raises KafkaError, OSError.

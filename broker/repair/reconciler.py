@@ -28,10 +28,8 @@ from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
-from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.bursts import Bursts
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.work_queue import Pauses, WorkQueue
 from walrusmq.segments.sealed.copied_files import PART_BYTES
 
 if TYPE_CHECKING:
@@ -50,9 +48,8 @@ SCANS_AT_ONCE = 2
 SMALL_AT_ONCE = 32
 LARGE_AT_ONCE = 4
 """Small segments have their own queue, so that they share syncs and commands, and never wait for large ones."""
-FIRST_RETRY_S = 0.1
-LAST_RETRY_S = 30.0
-"""The pause before failed repairs are tried again. It doubles while they keep failing."""
+PAUSES = Pauses(0.1, 30.0, shared_by=1000)
+"""Failed repairs share their pauses, because they usually have one cause, such as a node's full disk."""
 MAX_TIMER_S = 86_400.0
 
 Scope = tuple[bytes, int] | bytes | None
@@ -67,10 +64,9 @@ class Reconciler:
         self._image = parts.image
         self._changes = changes
         self._log_config = log_config
-        self._tasks = Tasks(logger)
         self._scans: WorkQueue[Scope] = WorkQueue(self._scan, SCANS_AT_ONCE, logger, "looking for segments to repair")
         self._repairs = [
-            WorkQueue(self._repair, at_once, logger, "repairing a segment")
+            WorkQueue(self._repair, at_once, logger, "repairing a segment", PAUSES)
             for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
         ]
         self._bursts = Bursts(parts.metrics.produce_requests)
@@ -79,16 +75,13 @@ class Reconciler:
         self._dead_since_s: dict[int, float] = {}
         self._given_up: set[int] = set()
         self._give_up_timer: asyncio.TimerHandle | None = None
-        self._failed: set[SegmentName] = set()
-        self._backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
-        self._failed_s = 0.0
         self.problem: str | None = None
         """Why the last repair failed, until one succeeds."""
 
     @property
     def is_stuck(self) -> bool:
         """Whether repairs keep failing, and wait for their next try."""
-        return bool(self._failed) and self._backoff.next_s > 1
+        return any(queue.shared_backoff.next_s > 1 for queue in self._repairs)
 
     async def stop(self) -> None:
         """Abandon the repairs. The partitions' next leaders continue them."""
@@ -97,7 +90,6 @@ class Reconciler:
         await self._scans.stop()
         for queue in self._repairs:
             await queue.stop()
-        await self._tasks.end()
 
     def catch_up(self) -> None:
         """Check all segments, for example at startup, or after a snapshot has replaced the metadata."""
@@ -131,7 +123,8 @@ class Reconciler:
         )
         if nodes != self._nodes:
             self._nodes = nodes
-            self._backoff.reset()
+            for queue in self._repairs:
+                queue.hurry()
             self._give_up()
 
     def _give_up(self) -> None:
@@ -180,7 +173,11 @@ class Reconciler:
             self._queue(name, current.segment)
 
     def _queue(self, name: SegmentName, segment: SealedSegment) -> None:
-        self._repairs[segment.size_bytes > PART_BYTES].add(name, len(live_holders(self._image, segment)))
+        queue, rank = self._place(segment)
+        queue.add(name, rank)
+
+    def _place(self, segment: SealedSegment) -> tuple[WorkQueue[SegmentName], int]:
+        return self._repairs[segment.size_bytes > PART_BYTES], len(live_holders(self._image, segment))
 
     def _needing_repair(self, name: SegmentName) -> LocalSegment | None:
         """Return the segment if this node leads its partition, and its holders should and can be changed."""
@@ -274,19 +271,8 @@ class Reconciler:
 
     def _retry_later(self, current: LocalSegment, error: KafkaError) -> None:
         self.problem = f"segment {current.segment.id} of {current.topic}-{current.index} can't be copied: {error}"
-        if not self._failed:
-            now_s = asyncio.get_running_loop().time()
-            if now_s > self._failed_s + 2 * self._backoff.next_s:
-                self._backoff.reset()
-            self._failed_s, pause_s = now_s, self._backoff.advance_s()
+        queue, rank = self._place(current.segment)
+        if pause_s := queue.retry(name_of(current), rank):
             # The first failures aren't worth a warning, because nodes refuse copies briefly while they start or stop.
             level = logging.WARNING if pause_s >= 1 else logging.DEBUG
             logger.log(level, "%s; retrying in %.0f s", self.problem, pause_s)
-            self._tasks.run(self._retry(pause_s), "retrying repairs")
-        self._failed.add(name_of(current))
-
-    async def _retry(self, pause_s: float) -> None:
-        await asyncio.sleep(pause_s)
-        failed, self._failed = self._failed, set()
-        async for name in self._parts.slicer.each(failed):
-            self._consider(name)

@@ -6,7 +6,6 @@ next one opens with the new members.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Set
 
@@ -18,7 +17,7 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.work_queue import Pauses, WorkQueue
 from walrusmq.segments.log_config import Durability, LogConfig
 
 logger = logging.getLogger("walrusmq.rollovers")
@@ -75,9 +74,10 @@ class MemberChanges:
         self._led = led
         self._rollovers = rollovers
         self._rejoins = rejoins
-        self._checks: WorkQueue[None] = WorkQueue(self._check_or_retry, 1, logger, "checking the members of segments")
+        self._checks: WorkQueue[None] = WorkQueue(
+            self._check_all, 1, logger, "checking the members of segments", Pauses(CHECK_AGAIN_S, CHECK_AGAIN_S)
+        )
         self._has_started = False
-        self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
         """Check now, and whenever `check_soon` is called."""
@@ -86,8 +86,6 @@ class MemberChanges:
 
     async def stop(self) -> None:
         """Stop checking."""
-        if self._timer is not None:
-            self._timer.cancel()
         await self._checks.stop()
 
     def check_soon(self) -> None:
@@ -97,12 +95,8 @@ class MemberChanges:
 
     def check_later(self) -> None:
         """Check all partitions within `CHECK_AGAIN_S`."""
-        if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(CHECK_AGAIN_S, self._time_is_up)
-
-    def _time_is_up(self) -> None:
-        self._timer = None
-        self.check_soon()
+        if self._has_started:
+            self._checks.add_later(None, CHECK_AGAIN_S)
 
     def opened(self, topic_id: bytes, index: int) -> None:
         """Schedule a check if a segment that has just opened here lacks some of its wanted members."""
@@ -110,14 +104,7 @@ class MemberChanges:
         if wanted_change(self._image, partition, self._led.log_config(self._image.topics[topic_id]), frozenset()):
             self.check_later()
 
-    async def _check_or_retry(self, _: None) -> None:
-        try:
-            await self._check_all()
-        except Exception:
-            logger.exception("the members of open segments couldn't be checked; retrying")
-            self.check_later()
-
-    async def _check_all(self) -> None:
+    async def _check_all(self, _: None) -> None:
         parts, image = self._parts, self._image
         known: dict[object, tuple[Change | None, bool]] = {}
         """The results of `_judge`, cached by members, assignment and settings. Many partitions have the same ones."""

@@ -79,7 +79,7 @@ async def test_a_full_disk_does_not_flood_the_log(caplog) -> None:
 
 
 async def test_removals_wait_for_their_delay_or_for_the_stop() -> None:
-    background = Background("test-files")
+    background = BackgroundPool("test-files", 1)
     removals = Removals(background)
     done: list[str] = []
     removals.add("later", partial(done.append, "later"), 3_600_000)
@@ -87,7 +87,6 @@ async def test_removals_wait_for_their_delay_or_for_the_stop() -> None:
     removals.add("at once", partial(done.append, "at once"), 0)
     await until(lambda: len(done) == 2)
     assert done == ["at once", "soon"]
-    removals.hurry()
     await background.stop()
     await removals.stop()
     assert done == ["at once", "soon", "later"]

@@ -7,6 +7,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from support.waiting import until
+
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, RecordBatch, decode_batches, encode_batch
 from walrusmq.runtime.files import Files, OsFiles
@@ -140,7 +142,7 @@ async def roll(partition: Partition, image: Image, *, leader_epoch: int | None =
 async def removals_done(store: SegmentStore) -> None:
     """Wait until the files that are due for immediate removal are gone."""
     await store.background.run(lambda: None)
-    await store.resources.removals._background.run(lambda: None)
+    await until(lambda: not store.resources.removals._queue)
 
 
 def read_bytes(partition: Partition, offset: int, max_bytes: int = 1 << 20, *, minimum_one: bool = True) -> bytes:
