@@ -17,6 +17,7 @@ from support.nodes.embedded_clusters import put, roll, three_nodes
 from support.nodes.tls import issue, tls_wire, trusting
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
+from support.wire.producing import put_batch
 from support.wire.reading import found_in, only_partition
 
 from walrusmq import Admin
@@ -201,7 +202,7 @@ async def test_a_cluster_without_any_plaintext_port_copies_forwards_and_reports(
             await admin.create_topic("t", partitions=2)
         async with await tls_wire(one.gateway_address, alice) as wire:
             for index in range(2):
-                assert only_partition(await wire.ask(produce("t", batch_of(value), partition=index), 9)).error_code == 0
+                await put_batch(wire, batch_of(value), partition=index)
                 assert found_in(only_partition(await wire.ask(fetch("t", 0, partition=index), 12))) == [(0, value)]
         assert set(one.gateway.upstreams.by_id) == {1, 2}
         assert two.cluster.counters.bytes_received > len(value)
@@ -284,7 +285,7 @@ async def test_nor_can_a_link_of_the_gateway(tmp_path, made, caplog):
     async with running_node(tmp_path / "1", **given) as node, decrypting_relay(made, node.addresses["SSL"]) as address:
         async with await tls_wire(node.gateway_address, trusting(made)) as wire:
             await create_topic(wire, "t")
-            assert only_partition(await wire.ask(produce("t", batch_of(b"x")), 9)).error_code == 0
+            await put_batch(wire, batch_of(b"x"))
             assert found_in(only_partition(await wire.ask(fetch("t", 0), 11))) == [(0, b"x")]
         node.gateway.upstreams._own_addresses["SSL:SSL"] = address
         async with await tls_wire(node.gateway_address, trusting(made)) as wire:

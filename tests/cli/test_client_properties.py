@@ -36,7 +36,7 @@ ssl.ca.location=ca.pem
 """
 
 
-def read(tmp_path, text, encoding="utf-8", newline="\n"):
+def read_as_file(tmp_path, text, encoding="utf-8", newline="\n"):
     (tmp_path / "file").write_text(text, encoding, newline=newline)
     return read_client_properties(str(tmp_path / "file"))
 
@@ -44,7 +44,7 @@ def read(tmp_path, text, encoding="utf-8", newline="\n"):
 @pytest.mark.parametrize("text", [JAVA, LIBRDKAFKA], ids=["java", "librdkafka"])
 @pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\n"), ("utf-8-sig", " \r\n"), ("utf-16", "\r\n")])
 def test_both_forms_mean_the_same(tmp_path, text, encoding, newline):
-    assert read(tmp_path, text.replace("\n", newline), encoding) == MEANT
+    assert read_as_file(tmp_path, text.replace("\n", newline), encoding) == MEANT
 
 
 @pytest.mark.parametrize(
@@ -62,11 +62,11 @@ def test_both_forms_mean_the_same(tmp_path, text, encoding, newline):
 )
 def test_a_mistake_is_named_and_no_value_is_repeated(tmp_path, text, complaint):
     with pytest.raises(UnreadableText, match=complaint) as raised:
-        read(tmp_path, text)
+        read_as_file(tmp_path, text)
     assert "secret" not in str(raised.value)
 
 
 @pytest.mark.parametrize(("user", "password"), [('"ada"', "secret"), ("ada", '"secret"')])
 def test_quotes_belong_to_a_password_unless_the_name_has_them_too(tmp_path, user, password):
-    found = read(tmp_path, f'sasl.username={user}\nsasl.password="secret"')
+    found = read_as_file(tmp_path, f'sasl.username={user}\nsasl.password="secret"')
     assert found == {"sasl.username": "ada", "sasl.password": password}

@@ -98,12 +98,14 @@ class History:
             theirs = [each for each in theirs if table(theirs).get(each.key) == each.value]
         else:
             assert contents(ours[len(ours) - len(theirs) :]) == contents(theirs)
-            all_values, copied = sorted(self.offsets, key=self.offsets.__getitem__), values(ours)
+            all_values, copied = sorted(self.offsets, key=self.offsets.__getitem__), values_without_filler(ours)
             assert copied == all_values[len(all_values) - len(copied) :], "a hole, or a record twice"
         for group, offset in self.commits.items():
             position = committed(self.here, group)
-            unread = values([each for each in ours if each.offset >= position])
-            assert set(unread) >= set(values([each for each in theirs if each.offset >= offset])), "it skips"
+            unread = values_without_filler([each for each in ours if each.offset >= position])
+            assert set(unread) >= set(values_without_filler([each for each in theirs if each.offset >= offset])), (
+                "it skips"
+            )
             assert all(self.offsets[each] >= offset for each in unread), "it reads again"
 
 
@@ -111,7 +113,7 @@ def contents(records: list[Any]) -> list[Any]:
     return [each._replace(offset=0) for each in records]
 
 
-def values(records: list[Any]) -> list[bytes]:
+def values_without_filler(records: list[Any]) -> list[bytes]:
     return [each.value for each in records if each.value and each.key != b"filler"]
 
 

@@ -63,7 +63,7 @@ def state(broker):
     )
 
 
-def fill(broker):
+def register_odd_schemas(broker):
     """With a gap in the ids, a reference to a later subject, deleted versions, a level and a context."""
     register(broker, "gone", "message Gone {}")
     ask(broker, "DELETE", "/subjects/gone")
@@ -81,7 +81,7 @@ def fill(broker):
 
 
 def test_a_registry_arrives_with_its_ids_and_a_second_run_brings_what_is_new(source, target, copy):
-    fill(source)
+    register_odd_schemas(source)
     source.send("a", "x")
     code, said = copy("--all", "--json")
     assert code == 0, said
@@ -165,7 +165,7 @@ def test_it_leaves_a_readonly_target_alone(source, target, copy):
 
 
 def test_a_registry_that_starts_on_the_copied_topic_has_the_same_ids(source, target, copy):
-    fill(source)
+    register_odd_schemas(source)
     highest = register(source, "last", "message Last {}")
     ask(source, "DELETE", "/subjects/last")
     ask(source, "DELETE", "/subjects/last?permanent=true")

@@ -24,7 +24,7 @@ KCAT = b'{"topic":"t","partition":2,"offset":0,"tstype":"create","ts":1700000000
 RPK = b'{\n  "topic": "t",\n  %s,\n  "timestamp": 1700000000000,\n  "partition": 2,\n  "offset": 0\n}\n'
 
 
-def read(data: bytes, syntax: Syntax = JSON, size: int = CHUNK_BYTES) -> list[Sent]:
+def parse_lines(data: bytes, syntax: Syntax = JSON, size: int = CHUNK_BYTES) -> list[Sent]:
     reader = LineReader(syntax)
     chunks = [data[at : at + size] for at in range(0, len(data), size)]
     return [sent for chunk in (*chunks, b"") for _, sent in reader.feed(chunk)]
@@ -42,15 +42,15 @@ def read(data: bytes, syntax: Syntax = JSON, size: int = CHUNK_BYTES) -> list[Se
 )
 def test_saved_files_give_the_same_records(syntax: Syntax, text: str, key: bytes, newline: str, encoding: str) -> None:
     for size in (1, 7, CHUNK_BYTES):
-        found = read(text.replace("\n", newline).encode(encoding), syntax, size)
+        found = parse_lines(text.replace("\n", newline).encode(encoding), syntax, size)
         assert found == [Sent(key, "très".encode()), Sent(key, b"figs")]
 
 
 @pytest.mark.parametrize("syntax", [PLAIN, PAIRS, JSON])
 def test_lines_that_end_in_cr_alone_do_not_become_one_record(syntax: Syntax) -> None:
     with pytest.raises(BadInput, match="CR alone"):
-        read(b'{"value": 1}\r{"value": 2}\r', syntax)
-    assert read(b"\xff\r\x01", PLAIN) == [Sent(None, b"\xff\r\x01")]
+        parse_lines(b'{"value": 1}\r{"value": 2}\r', syntax)
+    assert parse_lines(b"\xff\r\x01", PLAIN) == [Sent(None, b"\xff\r\x01")]
 
 
 bytes_or_none = st.none() | st.binary() | st.text().map(str.encode)
@@ -61,14 +61,14 @@ names = st.binary().map(lambda name: name.decode("utf-8", "surrogateescape"))
 def test_a_record_survives_a_json_round_trip(key, value, headers, timestamp) -> None:
     line = json_line(Record("t", 3, 0, timestamp, key, value, tuple(headers)))
     pretty = json.dumps(json.loads(line), indent=2).encode()
-    assert read(line + b"\n" + pretty) == [Sent(key, value, tuple(headers), 3, timestamp)] * 2
+    assert parse_lines(line + b"\n" + pretty) == [Sent(key, value, tuple(headers), 3, timestamp)] * 2
 
 
 @pytest.mark.parametrize("value", [b'{"a":1.10,  "a":[1e400]}', b"0.1234567890123456789012", b"9" * 5000, b"false"])
 def test_a_value_that_is_json_is_stored_as_written(value: bytes) -> None:
     for headers in (b'[{"name": "h", "value": %s}]', b'{"h": [%s]}'):
         line = b'{"key": %s, "value": %s , "partition": 1, "headers": %s}' % (value, value, headers % value)
-        assert read(line) == [Sent(value, value, (("h", value),), 1)]
+        assert parse_lines(line) == [Sent(value, value, (("h", value),), 1)]
 
 
 @pytest.mark.parametrize(
@@ -84,15 +84,15 @@ def test_a_value_that_is_json_is_stored_as_written(value: bytes) -> None:
     ],
 )
 def test_dumps_by_kcat_and_rpk_are_understood(dump: bytes, key, value, headers) -> None:
-    assert read(dump * 2) == [Sent(key, value, headers, 2, 1_700_000_000_000)] * 2
+    assert parse_lines(dump * 2) == [Sent(key, value, headers, 2, 1_700_000_000_000)] * 2
 
 
 @pytest.mark.parametrize(("word", "value"), [("tombstone", None), ("empty", b"")])
 def test_the_user_says_what_a_missing_value_of_rpks_is(word: str, value: bytes | None) -> None:
     syntax = JSON._replace(missing_value=word)
-    assert [sent.value for sent in read(RPK % b'"key": "k"', syntax)] == [value]
+    assert [sent.value for sent in parse_lines(RPK % b'"key": "k"', syntax)] == [value]
     with pytest.raises(BadInput):
-        read(b'{"key": "k"}', syntax)
+        parse_lines(b'{"key": "k"}', syntax)
 
 
 STORE = "use `walrusmq produce t` without --json"
@@ -137,7 +137,7 @@ STORE = "use `walrusmq produce t` without --json"
 )
 def test_other_json_is_refused_with_the_cause(text: bytes, cause: str) -> None:
     with pytest.raises(BadInput, match=r"^line 2 ") as raised:
-        read(b'{"value": null}\n%s\n{"value": null}\n' % text)
+        parse_lines(b'{"value": null}\n%s\n{"value": null}\n' % text)
     assert cause in str(raised.value)
 
 
@@ -155,7 +155,7 @@ PIECES = [
 def test_any_text_gives_records_or_a_named_error(pieces: list[bytes]) -> None:
     for start in (b"{", b'{"value":', b'{"value":1,"headers":'):
         try:
-            outcome = repr(read(start + b"".join(pieces) + b"}"))
+            outcome = repr(parse_lines(start + b"".join(pieces) + b"}"))
         except BadInput as error:
             outcome = str(error)
         assert outcome.startswith(("[Sent(", "line "))
@@ -178,7 +178,7 @@ def test_the_work_grows_no_faster_than_the_input(make: Callable[[int], bytes]) -
         began = time.thread_time()
         for _ in range(times):
             with contextlib.suppress(BadInput):
-                read(data, size=4096)
+                parse_lines(data, size=4096)
         return time.thread_time() - began
 
     assert cpu_s(make(640_000), 1) < 8 * cpu_s(make(10_000), 64) + 0.02
@@ -187,7 +187,7 @@ def test_the_work_grows_no_faster_than_the_input(make: Callable[[int], bytes]) -
 def test_an_object_that_never_ends_is_not_kept_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("walrusmq.cli.record_dumps.MAX_RECORD_BYTES", 1 << 20)
     with pytest.raises(BadInput, match="more than 1 MiB"):
-        read(b'{"value": [\n' + b'"%s",\n' % (b"x" * 1000) * 2000)
+        parse_lines(b'{"value": [\n' + b'"%s",\n' % (b"x" * 1000) * 2000)
 
 
 async def test_files_and_the_null_device_are_read_without_the_event_loop(tmp_path: Path, monkeypatch) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import json
 
 import pytest
+from support.clients.kit import values_in
 from support.waiting import PATIENCE_S, eventually
 
 from walrusmq.blocking import Admin, Producer, ShareConsumer
@@ -38,10 +39,6 @@ def write_letters(broker: Broker, topic: str, /, *values: str, **origin: str) ->
     with Producer(broker.bootstrap_servers) as producer:
         for value in values:
             producer.send(f"dlq.{topic}", value, headers=headers)
-
-
-def values(broker: Broker, topic: str) -> list[bytes]:
-    return [each.value for each in broker.records(topic)]
 
 
 def test_the_letters_of_process_return_as_they_were_and_only_once(broker, run):
@@ -93,7 +90,7 @@ def test_the_letters_of_a_share_group_return_with_their_records_headers(broker, 
         admin.delete_topic(topic)
         admin.create_topic(topic)
         said = run(topic, code=0 if has_copy else 1)
-        assert values(broker, topic) == ([b"a", b"c"] if has_copy else [])
+        assert values_in(broker, topic) == ([b"a", b"c"] if has_copy else [])
         assert has_copy or f"it has no copy of its record, and offset 0 of {topic}-0 is gone" in said.err
 
 
@@ -114,7 +111,7 @@ def test_an_interrupted_run_resumes_and_no_run_passes_its_first_end(broker, run,
     monkeypatch.setattr(redrive, "_commit", fail_once)
     run("busy", code=130)
     run("busy")
-    assert b"".join(values(broker, "busy")) == b"abbcde"
+    assert b"".join(values_in(broker, "busy")) == b"abbcde"
 
 
 @pytest.mark.parametrize(
@@ -145,16 +142,16 @@ def test_a_letter_that_cannot_be_sent_is_passed_only_with_skip(broker, run, requ
         assert json.loads(said.out)["stopped_at"] == [{"partition": 0, "offset": 1}]
     write_letters(broker, topic, "b")
     assert run(topic, "--skip").out == f"sent 1 letter to {topic}, passing over 1\n"
-    assert values(broker, topic) == [b"a", b"b"]
+    assert values_in(broker, topic) == [b"a", b"b"]
 
 
 def test_a_refused_letter_is_tried_alone_so_that_the_later_ones_are_not_sent_at_each_run(broker, run):
     broker.create_topic("small", max_message_bytes=1000)
     write_letters(broker, "small", "a", "".join(map(str, range(2000))), "b")
     run("small", code=1)
-    sent = values(broker, "small")
+    sent = values_in(broker, "small")
     run("small", code=1)
-    assert values(broker, "small") == sent
+    assert values_in(broker, "small") == sent
 
 
 def test_a_cursor_beyond_an_open_transaction_does_not_start_over(broker, run):
@@ -176,7 +173,7 @@ def test_a_record_behind_an_open_transaction_is_not_passed_over_as_gone(broker, 
         with Producer(broker.bootstrap_servers) as plain:
             plain.send("dlq.held", None, headers={f"__dlq.errors.{name}": text for name, text in origin.items()})
         assert "open transaction" in run("held", "--skip", code=1).err
-    eventually(lambda: values(broker, "held") == [b"job"], PATIENCE_S)
+    eventually(lambda: values_in(broker, "held") == [b"job"], PATIENCE_S)
     assert run("held").out == "sent 1 letter to held\n"
 
 
@@ -192,14 +189,14 @@ def test_missing_rights_stop_a_run_without_passing_or_repeating_a_letter(capsys)
         with Admin(broker.bootstrap_servers) as admin:
             admin.create_acls([Acl.allow("ANONYMOUS", "describe", group=redrive.CURSOR)])
             assert "GROUP_AUTHORIZATION_FAILED" in run(1)
-            assert values(broker, "t") == []
+            assert values_in(broker, "t") == []
             admin.create_acls([Acl.allow("ANONYMOUS", "read", group=redrive.CURSOR)])
             for user in ("somebody", "ANONYMOUS"):  # first it may not even describe the topic
                 admin.create_acls([Acl.allow(user, "read", topic="other")])
                 assert "offset 2 of dlq.t-0 can't be sent back" in run(1)
             admin.create_acls([Acl.allow("ANONYMOUS", "write", topic="other")])
         run(0)
-        assert (values(broker, "t"), values(broker, "other")) == ([b"a", b"b"], [b"c"])
+        assert (values_in(broker, "t"), values_in(broker, "other")) == ([b"a", b"b"], [b"c"])
 
 
 def test_a_topic_without_letters_gets_no_cursor(broker, run):

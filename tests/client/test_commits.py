@@ -26,7 +26,7 @@ from walrusmq.client import (
 from walrusmq.protocol.error_codes import ErrorCode
 
 
-async def fill(bootstrap, topic, records=5, partitions=1, mark=b""):
+async def fill_one_by_one(bootstrap, topic, records=5, partitions=1, mark=b""):
     async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
         await admin.create_topic(topic, partitions=partitions)
         for number in range(records):
@@ -72,7 +72,7 @@ READS = {
 @pytest.mark.parametrize("ending", ["cancelled", "timed out", "raises", "closed"])
 async def test_the_record_in_progress_is_never_committed(bootstrap, topic, read, ending):
     """The ending is caught inside the block, and ``on_revoked`` commits too."""
-    await fill(bootstrap, topic)
+    await fill_one_by_one(bootstrap, topic)
     is_stuck, limit = asyncio.Event(), None
 
     async def handle(record):
@@ -102,7 +102,7 @@ async def test_the_record_in_progress_is_never_committed(bootstrap, topic, read,
 
 
 async def test_break_counts_as_handled_only_when_the_block_ends_well(bootstrap, topic, caplog):
-    await fill(bootstrap, topic)
+    await fill_one_by_one(bootstrap, topic)
     async with member(bootstrap, topic) as consumer:
         async for _ in consumer:
             break
@@ -120,7 +120,7 @@ async def test_break_counts_as_handled_only_when_the_block_ends_well(bootstrap, 
 
 @pytest.mark.parametrize("read", ["loop", "getone"])
 async def test_tasks_that_share_a_consumer_do_not_finish_each_others_records(bootstrap, topic, read):
-    await fill(bootstrap, topic)
+    await fill_one_by_one(bootstrap, topic)
     seen = []
 
     async def handle(record):
@@ -143,7 +143,7 @@ async def test_tasks_that_share_a_consumer_do_not_finish_each_others_records(boo
 
 
 async def test_a_cancelled_read_skips_nothing(bootstrap, topic):
-    await fill(bootstrap, topic, 20)
+    await fill_one_by_one(bootstrap, topic, 20)
     seen = []
     async with member(bootstrap, topic) as consumer:
         for step in range(1000):
@@ -158,7 +158,7 @@ async def test_a_cancelled_read_skips_nothing(bootstrap, topic):
 
 @pytest.mark.parametrize("offsets", [None, 4])
 async def test_a_commit_goes_back_only_after_a_seek(bootstrap, topic, offsets):
-    await fill(bootstrap, topic)
+    await fill_one_by_one(bootstrap, topic)
     where = TopicPartition(topic, 0)
     async with member(bootstrap, topic) as consumer:
         await consumer.getone()
@@ -173,7 +173,7 @@ async def test_a_commit_goes_back_only_after_a_seek(bootstrap, topic, offsets):
 
 @pytest.mark.parametrize("read", READS)
 async def test_a_listener_that_commits_leaves_out_the_record_in_progress(bootstrap, topic, read):
-    await fill(bootstrap, topic, 1)
+    await fill_one_by_one(bootstrap, topic, 1)
     has_begun = asyncio.Event()
 
     async def handle(_):
@@ -192,7 +192,7 @@ async def test_a_listener_that_commits_leaves_out_the_record_in_progress(bootstr
 
 
 async def test_a_handler_may_close_its_consumer(bootstrap, topic):
-    await fill(bootstrap, topic)
+    await fill_one_by_one(bootstrap, topic)
     async with Consumer(bootstrap, topic, group=topic) as consumer:
         with pytest.raises(Closed):
             await consumer.process(lambda record: consumer.close() if record.offset == 2 else asyncio.sleep(0))
@@ -217,7 +217,7 @@ async def test_a_loop_that_never_awaits_still_commits(bootstrap, topic, read):
 
 
 async def test_a_passing_error_in_a_listener_stops_nothing(bootstrap, topic):
-    await fill(bootstrap, topic)
+    await fill_one_by_one(bootstrap, topic)
     errors = [BrokerError(ErrorCode.UNKNOWN_MEMBER_ID, "a commit"), None, Timeout("a send")]
 
     def listen(_):
@@ -230,7 +230,7 @@ async def test_a_passing_error_in_a_listener_stops_nothing(bootstrap, topic):
 
 
 async def test_a_listener_cannot_read_or_close(bootstrap, topic):
-    await fill(bootstrap, topic)
+    await fill_one_by_one(bootstrap, topic)
     refused = []
 
     async def listen(_):
@@ -249,12 +249,12 @@ async def test_a_listener_cannot_read_or_close(bootstrap, topic):
 @pytest.mark.parametrize("explicit", [False, True, "late"])
 async def test_offsets_of_a_deleted_topic_never_reach_the_new_one(bootstrap, topic, monkeypatch, version, explicit):
     monkeypatch.setattr(committer, "FIRST_VERSION_WITH_IDS", version)  # no broker has version 11
-    await fill(bootstrap, topic)
+    await fill_one_by_one(bootstrap, topic)
     async with member(bootstrap, topic) as consumer, Admin(bootstrap) as admin:
         await consumer.getone()
         record = await consumer.getone()
         await admin.delete_topic(topic)
-        await fill(bootstrap, topic, mark=b"new")
+        await fill_one_by_one(bootstrap, topic, mark=b"new")
         if explicit == "late":
             record = [await consumer.getone() for _ in range(3)][-1]
             while (await consumer.getone()).value != b"new0":
@@ -351,7 +351,7 @@ with blocking.Consumer(sys.argv[1], sys.argv[2], group=sys.argv[2], value_deseri
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", ENDINGS)
 async def test_a_blocking_program_commits_only_what_it_has_handled(bootstrap, topic, ending):
-    await fill(bootstrap, topic)
+    await fill_one_by_one(bootstrap, topic)
     words = [sys.executable, "-c", PROGRAM.format(ENDINGS[ending]), bootstrap, topic]
     done = await asyncio.to_thread(subprocess.run, words, capture_output=True, text=True, timeout=60)
     assert (done.returncode, "Traceback" in done.stderr) == (0, False), done.stderr
@@ -363,7 +363,7 @@ async def test_a_commit_that_a_slow_record_holds_up_stays_due(bootstrap, topic, 
     monkeypatch.setattr(
         committer.Committer, "commit_automatically", lambda *given, **how: tries.append(1) or commit(*given, **how)
     )
-    await fill(bootstrap, topic, records=1)
+    await fill_one_by_one(bootstrap, topic, records=1)
     quick = {"heartbeat_interval_ms": 10, "auto_commit_interval_ms": 1000}
     async with Consumer(bootstrap, topic, group=topic, **quick) as consumer:
         await consumer.getone()

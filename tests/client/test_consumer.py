@@ -6,23 +6,20 @@ from pathlib import Path
 
 import confluent_kafka
 import pytest
+from support.clients.own import fill
 from support.processes.broker_process import BrokerProcess
 
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition, Unreadable
 from walrusmq.protocol.records.compression import CodecMissing
 
 
-async def fill(bootstrap: str, topic: str, records: int, partitions: int = 1) -> None:
+async def fill_dated(bootstrap: str, topic: str, records: int, partitions: int = 1) -> None:
     """Produce the numbers from 0, round-robin across the partitions, with timestamps from 1000 ms."""
-    async with Admin(bootstrap) as admin:
-        await admin.create_topic(topic, partitions=partitions)
-    async with Producer(bootstrap, batch_bytes=1000) as producer:
-        for number in range(records):
-            await producer.enqueue(topic, b"%d" % number, partition=number % partitions, timestamp_ms=1000 + number)
+    await fill(bootstrap, topic, records, partitions, lambda n: {"timestamp_ms": 1000 + n}, batch_bytes=1000)
 
 
 async def test_reading_until_the_end_stops_there(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 1000, partitions=3)
+    await fill_dated(bootstrap, topic, 1000, partitions=3)
     async with Consumer(bootstrap, topic) as consumer, Producer(bootstrap) as producer:
         seen = []
         async for record in consumer.read(until="end"):
@@ -33,13 +30,13 @@ async def test_reading_until_the_end_stops_there(bootstrap: str, topic: str) -> 
 
 
 async def test_an_empty_topic_has_nothing_to_read(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 0)
+    await fill_dated(bootstrap, topic, 0)
     async with Consumer(bootstrap, topic) as consumer:
         assert [record async for record in consumer.read(until="end")] == []
 
 
 async def test_reading_starts_at_the_requested_position(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 100)
+    await fill_dated(bootstrap, topic, 100)
     async with Consumer(bootstrap, topic, auto_offset_reset=1042) as consumer:
         assert (await consumer.getone()).offset == 42
         await consumer.seek_to("earliest")
@@ -52,7 +49,7 @@ async def test_reading_starts_at_the_requested_position(bootstrap: str, topic: s
 
 
 async def test_reading_resumes_with_the_next_record_after_a_break(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 500)
+    await fill_dated(bootstrap, topic, 500)
     async with Consumer(bootstrap, topic) as consumer:
         async for record in consumer:
             if record.offset == 7:
@@ -65,7 +62,7 @@ async def test_reading_resumes_with_the_next_record_after_a_break(bootstrap: str
 
 
 async def test_seeking_in_the_loop_takes_effect_at_once(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 100)
+    await fill_dated(bootstrap, topic, 100)
     seen = []
     async with Consumer(bootstrap, topic) as consumer:
         async for record in consumer:
@@ -78,7 +75,7 @@ async def test_seeking_in_the_loop_takes_effect_at_once(bootstrap: str, topic: s
 
 
 async def test_a_paused_partition_returns_no_records(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 100, partitions=2)
+    await fill_dated(bootstrap, topic, 100, partitions=2)
     async with Consumer(bootstrap, topic) as consumer:
         await consumer.getone()
         consumer.pause(TopicPartition(topic, 0))
@@ -88,7 +85,7 @@ async def test_a_paused_partition_returns_no_records(bootstrap: str, topic: str)
 
 
 async def test_an_out_of_range_offset_resets_to_the_earliest_or_raises(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 10)
+    await fill_dated(bootstrap, topic, 10)
     async with Consumer(bootstrap, topic) as consumer:
         consumer.seek(TopicPartition(topic, 0), 5000)
         assert (await consumer.getone()).offset == 0
@@ -101,7 +98,7 @@ async def test_an_out_of_range_offset_resets_to_the_earliest_or_raises(bootstrap
 
 
 async def test_a_consumer_waits_for_new_records_without_missing_any(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 0, partitions=3)
+    await fill_dated(bootstrap, topic, 0, partitions=3)
 
     async def read() -> list[int]:
         async with Consumer(bootstrap, topic) as consumer:
@@ -149,12 +146,12 @@ async def test_concurrent_requests_all_succeed_while_the_connection_opens(bootst
 
 
 async def test_a_recreated_topic_is_read_from_the_start(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 5)
+    await fill_dated(bootstrap, topic, 5)
     async with Consumer(bootstrap, topic) as consumer, Admin(bootstrap) as admin:
         assert [(await consumer.getone()).offset for _ in range(5)] == [0, 1, 2, 3, 4]
         consumer.pause()
         await admin.delete_topic(topic)
-        await fill(bootstrap, topic, 10)
+        await fill_dated(bootstrap, topic, 10)
         consumer.resume()
         assert (await consumer.getone()).offset == 0
 
@@ -166,7 +163,7 @@ async def test_a_broker_without_codecs_still_serves_compressed_batches(
     broker = BrokerProcess(tmp_path, environment={"PYTHONPATH": str(tmp_path)}).start()
     codecs = ["gzip", "snappy", "lz4", "zstd"]
     try:
-        await fill(broker.bootstrap, "t", 0)
+        await fill_dated(broker.bootstrap, "t", 0)
         for codec in codecs:
             producer = confluent_kafka.Producer({"bootstrap.servers": broker.bootstrap, "compression.type": codec})
             producer.list_topics("t", 30)
@@ -200,7 +197,7 @@ async def test_a_record_that_cannot_be_deserialized_is_never_skipped_automatical
 
 
 async def test_reading_until_the_end_stops_when_its_partitions_are_unassigned(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 10)
+    await fill_dated(bootstrap, topic, 10)
     async with Consumer(bootstrap, topic) as consumer:
         async for record in consumer.read(until="end"):
             assert record.offset == 0

@@ -7,8 +7,8 @@ from contextlib import closing, suppress
 import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
+from support.clients.own import fill
 from support.waiting import PROCESS_PATIENCE_S, until
-from support.wire.producing import fill
 
 from walrusmq import blocking
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition, group

@@ -11,18 +11,14 @@ import subprocess
 import sys
 
 import pytest
+from support.clients.own import read_values
 from support.nodes.embedded import running_node
 from support.timing.cancelling import cancelled_at
 
-from walrusmq.client import Admin, BrokerError, Closed, Consumer, Producer, batch
+from walrusmq.client import Admin, BrokerError, Closed, Producer, batch
 
 BAD_NAME = "no/slashes"
 YEAR_3000_MS = 32_503_680_000_000
-
-
-async def values(bootstrap, topic):
-    async with Consumer(bootstrap, topic) as consumer:
-        return [record.value async for record in consumer.read(until="end")]
 
 
 @pytest.mark.parametrize("bad", [{"topic": BAD_NAME}, {"partition": 9}, {"timestamp_ms": YEAR_3000_MS}])
@@ -64,7 +60,7 @@ async def test_a_bad_record_fails_alone(bootstrap, topic, bad):
         outcomes = await asyncio.gather(*deliveries, return_exceptions=True)
         assert [at for at, each in enumerate(outcomes) if isinstance(each, BrokerError | IndexError)] == [3, 10, 17]
         assert [each.offset for each in outcomes if isinstance(each, tuple)] == list(range(17))
-    assert await values(bootstrap, topic) == [each["value"] for at, each in enumerate(good) if at % 7 != 3]
+    assert await read_values(bootstrap, topic) == [each["value"] for at, each in enumerate(good) if at % 7 != 3]
 
 
 async def test_more_bad_records_than_a_response_names_all_fail(bootstrap, topic):
@@ -85,7 +81,7 @@ async def test_what_a_broker_hangs_up_on_is_split_or_refused_with_its_size(tmp_p
             deliveries = [producer.send_nowait("t", value, partition=0) for value in sent]
             with pytest.raises(BrokerError, match=r"200\d\d\d bytes.*socket.request.max.bytes is 100000"):
                 await deliveries[2]
-        assert await values(address, "t") == sent[:2] + sent[3:]
+        assert await read_values(address, "t") == sent[:2] + sent[3:]
 
 
 @pytest.mark.parametrize("call", ["send", "enqueue", "flush", "close"])
@@ -135,7 +131,7 @@ async def test_exceptions_in_user_code_cost_no_other_record(bootstrap, topic, ca
             await first
             await producer.enqueue(topic, 3, partition=0)
             raise KeyError
-    assert await values(bootstrap, topic) == [b"6", b"3", b"2"]
+    assert await read_values(bootstrap, topic) == [b"6", b"3", b"2"]
     assert "IndexError" in caplog.text
 
 

@@ -47,12 +47,12 @@ class Proxy:
                 writer.write(size + body)
 
 
-async def produce(address, name):
+async def produce_once(address, name):
     async with Producer(address, **PATIENT) as producer:
         assert (await producer.send(name, b"once")).offset == 0
 
 
-async def consume(address, name):
+async def consume_and_commit(address, name):
     async with Consumer(address, "jobs", group=name, **PATIENT) as consumer:
         assert (await consumer.getone()).value == b"job"
         await consumer.commit()
@@ -70,7 +70,7 @@ async def share(address, name):
         assert await consumer.getmany(timeout_ms=0) == {}
 
 
-@pytest.mark.parametrize("program", [produce, consume, match, share])
+@pytest.mark.parametrize("program", [produce_once, consume_and_commit, match, share])
 async def test_a_client_survives_the_loss_of_any_one_response(tmp_path, program):
     address = free_address()
     async with running_node(tmp_path, advertised_listener=address) as node:

@@ -4,23 +4,20 @@ import asyncio
 from collections import defaultdict
 
 import pytest
+from support.clients.own import fill
 from support.waiting import until
 
 from walrusmq import blocking
-from walrusmq.client import Admin, Consumer, Producer, Record
+from walrusmq.client import Admin, Consumer, Record
 from walrusmq.client.errors import WrongHandler
 
 
-async def fill(bootstrap: str, topic: str, records: int, keys: int) -> None:
-    async with Admin(bootstrap) as admin:
-        await admin.create_topic(topic, partitions=2)
-    async with Producer(bootstrap) as producer:
-        for number in range(records):
-            await producer.enqueue(topic, b"%d" % number, key=b"%d" % (number % keys))
+async def fill_keyed(bootstrap: str, topic: str, records: int, keys: int) -> None:
+    await fill(bootstrap, topic, records, 2, lambda number: {"key": b"%d" % (number % keys), "partition": None})
 
 
 async def test_records_are_handled_concurrently_but_in_order_per_key(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 300, keys=10)
+    await fill_keyed(bootstrap, topic, 300, keys=10)
     seen = defaultdict(list)
     busy: set[bytes | None] = set()
     most = 0
@@ -42,7 +39,7 @@ async def test_records_are_handled_concurrently_but_in_order_per_key(bootstrap: 
 
 
 async def test_a_poison_record_becomes_a_dead_letter_and_the_others_pass(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 20, keys=20)
+    await fill_keyed(bootstrap, topic, 20, keys=20)
     calls, failed = [], []
 
     async def handle(record: Record) -> None:
@@ -66,7 +63,7 @@ async def test_a_poison_record_becomes_a_dead_letter_and_the_others_pass(bootstr
 
 
 async def test_a_record_that_failed_is_not_skipped_by_later_successes(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 40, keys=40)
+    await fill_keyed(bootstrap, topic, 40, keys=40)
     handled = set()
     failing = True
 
@@ -91,7 +88,7 @@ async def test_a_record_that_failed_is_not_skipped_by_later_successes(bootstrap:
 
 
 async def test_a_handler_of_the_wrong_kind_makes_no_dead_letters(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 3, keys=3)
+    await fill_keyed(bootstrap, topic, 3, keys=3)
 
     async def handle(record: Record) -> None:
         pass

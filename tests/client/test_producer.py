@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 import uvloop
+from support.clients.own import read_records
 from support.processes.broker_process import BrokerProcess
 from support.seeds import soak_only
 
@@ -23,17 +24,12 @@ from walrusmq.client import (
 )
 
 
-async def stored(bootstrap: str, topic: str) -> list[Record]:
-    async with Consumer(bootstrap, topic) as consumer:
-        return [record async for record in consumer.read(until="end")]
-
-
 async def test_headers_and_nulls_survive_a_round_trip(bootstrap: str, topic: str) -> None:
     headers = [("a", b"1"), ("a", None), ("", b""), ("b", "ü")]
     async with Producer(bootstrap) as producer:
         await producer.send(topic, None, key=b"", headers=headers, timestamp_ms=1_700_000_000_000)
         await producer.send(topic, b"", key=None)
-    first, second = await stored(bootstrap, topic)
+    first, second = await read_records(bootstrap, topic)
     assert first[3:] == (1_700_000_000_000, b"", None, (("a", b"1"), ("a", None), ("", b""), ("b", "ü".encode())))
     assert second[4:] == (None, b"", ())
 
@@ -47,7 +43,7 @@ async def test_records_of_a_partition_keep_the_order_of_the_calls(bootstrap: str
         ]
         sent = await asyncio.gather(*deliveries)
     assert [each.offset for each in sent] == list(range(5000))
-    assert [int(record.value or b"") for record in await stored(bootstrap, topic)] == list(range(5000))
+    assert [int(record.value or b"") for record in await read_records(bootstrap, topic)] == list(range(5000))
 
 
 @pytest.mark.slow
@@ -93,7 +89,7 @@ async def test_records_after_a_refused_one_are_stored(bootstrap: str, topic: str
             assert (await producer.send(topic, b"%d" % number)).offset == number
             with pytest.raises(BrokerError, match="MESSAGE_TOO_LARGE"):
                 await producer.send(topic, random.randbytes(3000))
-    assert [record.value for record in await stored(bootstrap, topic)] == [b"0", b"1", b"2"]
+    assert [record.value for record in await read_records(bootstrap, topic)] == [b"0", b"1", b"2"]
 
 
 async def test_a_record_for_an_unknown_topic_fails_in_time_if_the_broker_is_gone(tmp_path: Path, topic: str) -> None:
@@ -205,7 +201,7 @@ def test_the_clients_work_with_uvloop(bootstrap: str, topic: str) -> None:
     async def send_and_read() -> list[Record]:
         async with Producer(bootstrap) as producer:
             await producer.send(topic, b"x")
-        return await stored(bootstrap, topic)
+        return await read_records(bootstrap, topic)
 
     assert [record.value for record in uvloop.run(send_and_read())] == [b"x"]
 
@@ -220,7 +216,7 @@ async def test_each_delivery_of_a_mixed_stream_names_its_own_record(bootstrap: s
         for number in range(5000):
             (how,) = chance.choices([{}, {"key": b"k"}, {"headers": {"h": "1"}}, {"partition": 1}], [100, 1, 1, 1])
             deliveries[b"%d" % number] = await producer.enqueue(topic, b"%d" % number, **how)
-    assert {record.value: record[:4] for record in await stored(bootstrap, topic)} == {
+    assert {record.value: record[:4] for record in await read_records(bootstrap, topic)} == {
         value: delivery.result() for value, delivery in deliveries.items()
     }
 

@@ -10,6 +10,7 @@ import threading
 from collections import Counter
 
 import pytest
+from support.clients.kit import send_each
 from support.waiting import PROCESS_PATIENCE_S, eventually, until
 
 from walrusmq import Admin, Producer, ShareConsumer, blocking
@@ -52,11 +53,6 @@ def worker(walrus, kind=ShareConsumer, **settings):
     return kind(walrus.bootstrap_servers, "jobs", group="g", auto_offset_reset="earliest", **settings)
 
 
-def fill(walrus, *values):
-    for value in values:
-        walrus.send("jobs", str(value))
-
-
 async def configure(walrus, name, value):
     async with Admin(walrus.bootstrap_servers) as admin:
         await admin.alter_group_configs("g", {name: value})
@@ -64,7 +60,7 @@ async def configure(walrus, name, value):
 
 @pytest.mark.parametrize("kind", [SystemExit, KeyboardInterrupt, GeneratorExit, Fatal])
 async def test_what_is_no_exception_ends_process_and_uses_up_no_delivery(walrus, kind):
-    fill(walrus, "fatal", "beside it", "later")
+    send_each(walrus, "jobs", "fatal", "beside it", "later")
     begun = []
 
     async def handle(job):
@@ -80,7 +76,7 @@ async def test_what_is_no_exception_ends_process_and_uses_up_no_delivery(walrus,
 
 @pytest.mark.parametrize("way", ["process", "loop"])
 def test_exiting_a_blocking_worker_uses_up_no_delivery(walrus, way):
-    fill(walrus, *range(3))
+    send_each(walrus, "jobs", *range(3))
     with pytest.raises(SystemExit), worker(walrus, blocking.ShareConsumer) as consumer:
         consumer.process(sys.exit) if way == "process" else sys.exit(consumer.getone())
     assert (walrus.lag("g"), walrus.delivery_counts("g", "jobs")) == (3, {})
@@ -89,7 +85,7 @@ def test_exiting_a_blocking_worker_uses_up_no_delivery(walrus, way):
 async def test_a_job_on_its_last_delivery_runs_alone(walrus, has_own_fields, monkeypatch, caplog):
     monkeypatch.setattr(share_processing, "SILENCE_S", 0)
     await configure(walrus, "share.delivery.count.limit", "3")
-    fill(walrus, "slow", "bad", "bad", *range(6))
+    send_each(walrus, "jobs", "slow", "bad", "bad", *range(6))
     running, alone = set(), []
 
     async def handle(job):
@@ -117,7 +113,7 @@ async def test_a_job_on_its_last_delivery_runs_alone(walrus, has_own_fields, mon
 async def test_a_hung_handler_holds_up_a_last_delivery_only_for_a_while(walrus, has_own_fields, monkeypatch, caplog):
     monkeypatch.setattr(share_processing, "HUNG_S", 0.05)
     await configure(walrus, "share.delivery.count.limit", "2")
-    fill(walrus, "hung", "bad", "bad")
+    send_each(walrus, "jobs", "hung", "bad", "bad")
     may_end = asyncio.Event()
 
     async def handle(job):
@@ -129,7 +125,7 @@ async def test_a_hung_handler_holds_up_a_last_delivery_only_for_a_while(walrus, 
     async with worker(walrus) as consumer:
         processing = asyncio.create_task(consumer.process(handle, concurrency=2, retry_delay_ms=0))
         await until(lambda: caplog.text.count("has given up") == 2)
-        fill(walrus, "later")
+        send_each(walrus, "jobs", "later")
         await until(lambda: walrus.lag("g") == 1)
         consumer.stop_processing()
         asyncio.get_running_loop().call_later(0.1, may_end.set)
@@ -162,7 +158,7 @@ async def test_a_last_delivery_stays_alone_however_long_it_takes(walrus, has_own
 @pytest.mark.parametrize("way", ["release", "reject", "close", "lose"])
 async def test_each_way_of_giving_a_job_up_is_logged(walrus, has_own_fields, way, caplog):
     await configure(walrus, "share.delivery.count.limit", "2")
-    fill(walrus, "a")
+    send_each(walrus, "jobs", "a")
     async with worker(walrus) as consumer:
         consumer.release(await consumer.getone())
         job = await consumer.getone()
@@ -187,7 +183,7 @@ def test_by_default_a_job_waits_for_a_minute_before_its_last_delivery(limit):
 @pytest.mark.slow
 @pytest.mark.parametrize("outage_ms", [1000, pytest.param(None, marks=[pytest.mark.soak, pytest.mark.timeout(300)])])
 async def test_an_outage_of_the_handler_loses_no_job_and_leaves_most_untouched(walrus, outage_ms):
-    fill(walrus, *range(200))
+    send_each(walrus, "jobs", *range(200))
     loop, done, tried, ends_at = asyncio.get_running_loop(), Counter(), set(), []
 
     async def handle(job):
@@ -206,7 +202,7 @@ async def test_an_outage_of_the_handler_loses_no_job_and_leaves_most_untouched(w
 
 async def test_a_job_that_waits_for_its_retry_holds_up_no_other(walrus, monkeypatch):
     monkeypatch.setattr(share_processing, "PROBE_S", 0.01)
-    fill(walrus, "bad", "good")
+    send_each(walrus, "jobs", "bad", "good")
 
     async def handle(job):
         if job.value == b"bad":
@@ -219,7 +215,7 @@ async def test_a_job_that_waits_for_its_retry_holds_up_no_other(walrus, monkeypa
 
 
 async def test_a_graceful_stop_lets_the_handlers_finish_and_takes_no_more(walrus):
-    fill(walrus, *range(5))
+    send_each(walrus, "jobs", *range(5))
     begun, may_end = [], asyncio.Event()
 
     async def handle(job):
@@ -240,7 +236,7 @@ async def test_a_graceful_stop_lets_the_handlers_finish_and_takes_no_more(walrus
 @pytest.mark.parametrize("stops", ["before the failure", "after it"])
 async def test_a_failure_counts_despite_a_stop_but_only_a_whole_wait_leads_to_the_last_delivery(walrus, stops):
     await configure(walrus, "share.delivery.count.limit", "4")
-    fill(walrus, "bad")
+    send_each(walrus, "jobs", "bad")
     counts = []
 
     async def handle(job):
@@ -258,7 +254,7 @@ async def test_a_failure_counts_despite_a_stop_but_only_a_whole_wait_leads_to_th
 
 
 async def test_a_job_that_arrives_after_the_stop_is_put_back(walrus, monkeypatch):
-    fill(walrus, "late")
+    send_each(walrus, "jobs", "late")
     begun, acquire = [], ShareSession.acquire
 
     def stop_and_acquire(*arguments):
@@ -275,7 +271,7 @@ async def test_a_job_that_arrives_after_the_stop_is_put_back(walrus, monkeypatch
 
 
 async def test_a_handler_that_closes_the_consumer_and_exits_ends_process_with_its_exit(walrus):
-    fill(walrus, "last")
+    send_each(walrus, "jobs", "last")
 
     async def handle(job):
         await consumer.close()
@@ -288,7 +284,7 @@ async def test_a_handler_that_closes_the_consumer_and_exits_ends_process_with_it
 
 async def test_a_handler_that_fails_as_it_is_cancelled_costs_its_job_no_delivery(walrus):
     await configure(walrus, "share.delivery.count.limit", 2)
-    fill(walrus, "innocent")
+    send_each(walrus, "jobs", "innocent")
     is_last = asyncio.Event()
 
     async def handle(job):
@@ -321,7 +317,7 @@ async def test_a_limit_that_cannot_be_asked_for_is_logged(caplog):
 async def test_stopping_waits_neither_forever_nor_in_silence(walrus, way, monkeypatch, caplog):
     monkeypatch.setattr(share_processing, "SILENCE_S", 0)
     monkeypatch.setattr(share_processing, "CANCEL_S", 0.05)
-    fill(walrus, "a")
+    send_each(walrus, "jobs", "a")
 
     async def handle(job):
         consumer.stop_processing() if way == "stop" else processing.cancel()
@@ -340,7 +336,7 @@ async def test_stopping_waits_neither_forever_nor_in_silence(walrus, way, monkey
 
 @pytest.mark.parametrize("call", ["close", "stop_processing"])
 def test_a_signal_handler_stops_a_blocking_worker_gracefully(walrus, call):
-    fill(walrus, *range(3))
+    send_each(walrus, "jobs", *range(3))
 
     def handle(job):
         signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
@@ -356,7 +352,7 @@ def test_a_signal_handler_stops_a_blocking_worker_gracefully(walrus, call):
 
 
 async def test_closing_does_not_raise_for_an_answer_of_process(walrus, caplog):
-    fill(walrus, "a")
+    send_each(walrus, "jobs", "a")
 
     async def handle(job):
         walrus.expire_locks("g")
@@ -369,7 +365,7 @@ async def test_closing_does_not_raise_for_an_answer_of_process(walrus, caplog):
 
 
 async def test_a_lock_is_renewed_by_the_duration_that_it_was_given_with(walrus):
-    fill(walrus, "a")
+    send_each(walrus, "jobs", "a")
     await configure(walrus, "share.record.lock.duration.ms", "15000")
     async with worker(walrus) as consumer:
         hold = (await consumer.getone())._hold
@@ -419,13 +415,13 @@ async def test_a_group_that_a_worker_creates_hides_aborted_jobs(walrus, before, 
 async def test_a_worker_sets_its_groups_configs_again_after_a_reset(walrus):
     async with worker(walrus) as consumer, Admin(walrus.bootstrap_servers) as admin:
         walrus.reset()
-        fill(walrus, "next test")
+        send_each(walrus, "jobs", "next test")
         assert (await consumer.getone()).value == b"next test"
         assert (await admin.describe_group_configs("g"))["share.isolation.level"].value == "read_committed"
 
 
 def test_a_blocking_worker_that_is_never_closed_still_sends_its_answers(walrus):
-    fill(walrus, "a")
+    send_each(walrus, "jobs", "a")
     program = f"""
 from walrusmq import blocking
 from walrusmq.client import share_fetcher

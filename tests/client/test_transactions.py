@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 import pytest
 from support.clients.lost_commits import commits_lost
+from support.clients.own import fill, read_values
 from support.waiting import PROCESS_PATIENCE_S, until
-from support.wire.producing import fill
 
 from walrusmq import blocking
 from walrusmq.client import (
@@ -40,14 +40,9 @@ class Mistake(Exception):
     """A failure in the user's own code."""
 
 
-async def values(bootstrap: str, topic: str, count: int = 0, **how: str) -> list[bytes]:
-    """What can be read, once there are this many records. Kafka writes the markers after it has answered."""
-    async with Consumer(bootstrap, topic, **how) as consumer, asyncio.timeout(PROCESS_PATIENCE_S):
-        found = [(await consumer.getone()).value for _ in range(count)]
-        return found + [record.value async for record in consumer.read(until="end")]
-
-
-async def write(producer: Producer, topic: str, *sent: bytes, then: Callable[[], object] = lambda: None) -> None:
+async def send_in_a_transaction(
+    producer: Producer, topic: str, *sent: bytes, then: Callable[[], object] = lambda: None
+) -> None:
     async with producer.transaction():
         for value in sent:
             await producer.send(topic, value)
@@ -74,25 +69,25 @@ async def copy_one(consumer: Consumer, producer: Producer, topic: str, then: Cal
 async def test_only_committed_records_are_read(bootstrap: str, topic: str, protocol: str) -> None:
     async with Producer(bootstrap, transactional_id=topic) as producer:
         assert producer._transactions.requests.names_partitions == (protocol == "first")
-        await write(producer, topic, b"a", b"b")
+        await send_in_a_transaction(producer, topic, b"a", b"b")
         with pytest.raises(Mistake):
-            await write(producer, topic, b"aborted", then=fail)
-        await write(producer, topic)
-        await write(producer, topic, b"c")
+            await send_in_a_transaction(producer, topic, b"aborted", then=fail)
+        await send_in_a_transaction(producer, topic)
+        await send_in_a_transaction(producer, topic, b"c")
         async with producer.transaction():
             await producer.send(topic, b"open")
-            assert await values(bootstrap, topic, 3) == [b"a", b"b", b"c"]
-            everything = await values(bootstrap, topic, isolation_level="read_uncommitted")
+            assert await read_values(bootstrap, topic, 3) == [b"a", b"b", b"c"]
+            everything = await read_values(bootstrap, topic, isolation_level="read_uncommitted")
             assert everything == [b"a", b"b", b"aborted", b"c", b"open"]
 
 
 async def test_lag_counts_neither_markers_nor_aborted_records(bootstrap: str, topic: str) -> None:
     where = TopicPartition(topic, 0)
     async with Producer(bootstrap, transactional_id=topic) as producer:
-        await write(producer, topic, b"a", b"b")
-        await write(producer, topic, b"c")
+        await send_in_a_transaction(producer, topic, b"a", b"b")
+        await send_in_a_transaction(producer, topic, b"c")
         with pytest.raises(Mistake):
-            await write(producer, topic, *[b"aborted"] * 5, then=fail)
+            await send_in_a_transaction(producer, topic, *[b"aborted"] * 5, then=fail)
     async with Consumer(bootstrap, topic) as consumer, Admin(bootstrap) as admin:
         while await consumer.end_offsets([where]) != {where: 11}:
             pass
@@ -110,15 +105,15 @@ async def test_a_newer_producer_fences_the_older(bootstrap: str, topic: str, pro
 
             async def take_over(then: Callable[[], object] = then) -> None:
                 newer = await stack.enter_async_context(Producer(bootstrap, transactional_id=topic))
-                await write(newer, topic, b"newer")
+                await send_in_a_transaction(newer, topic, b"newer")
                 if asyncio.iscoroutine(result := then()):
                     await result
 
             with pytest.raises(Fenced, match=topic):
-                await write(older, topic, b"older", then=take_over)
+                await send_in_a_transaction(older, topic, b"older", then=take_over)
             with pytest.raises(Fenced):
                 await older.begin_transaction()
-    assert await values(bootstrap, topic, 2) == [b"newer", b"newer"]
+    assert await read_values(bootstrap, topic, 2) == [b"newer", b"newer"]
 
 
 @pytest.mark.parametrize("sends_late", [False, True])
@@ -129,7 +124,7 @@ async def test_a_producer_goes_on_after_a_timeout(bootstrap: str, topic: str, pr
         has_dawdled.set()
         async with Producer(bootstrap) as plain:
             await plain.send(topic, b"held back")
-        await values(bootstrap, topic, 1)
+        await read_values(bootstrap, topic, 1)
         if sends_late:
             await producer.send(topic, b"late")
 
@@ -137,12 +132,12 @@ async def test_a_producer_goes_on_after_a_timeout(bootstrap: str, topic: str, pr
     async with Producer(bootstrap, transactional_id=topic, transaction_timeout_ms=400) as producer:
         while not has_dawdled.is_set():  # on a busy machine, the time can run out before the first record is stored
             with pytest.raises(TransactionTimedOut, match="transaction_timeout_ms"):
-                await write(producer, topic, b"slow", then=dawdle)
+                await send_in_a_transaction(producer, topic, b"slow", then=dawdle)
         while True:
             with contextlib.suppress(TransactionTimedOut):
-                await write(producer, topic, b"quick")
+                await send_in_a_transaction(producer, topic, b"quick")
                 break
-    assert await values(bootstrap, topic, 2) == [b"held back", b"quick"]
+    assert await read_values(bootstrap, topic, 2) == [b"held back", b"quick"]
 
 
 async def test_one_refused_record_aborts_the_transaction(bootstrap: str, topic: str, protocol: str) -> None:
@@ -152,9 +147,9 @@ async def test_one_refused_record_aborts_the_transaction(bootstrap: str, topic: 
 
     async with Producer(bootstrap, transactional_id=topic) as producer:
         with pytest.raises(BrokerError, match="MESSAGE_TOO_LARGE"):
-            await write(producer, topic, b"stored", then=ignore_a_failure)
-        await write(producer, topic, b"next")
-    assert await values(bootstrap, topic, 1) == [b"next"]
+            await send_in_a_transaction(producer, topic, b"stored", then=ignore_a_failure)
+        await send_in_a_transaction(producer, topic, b"next")
+    assert await read_values(bootstrap, topic, 1) == [b"next"]
 
 
 async def test_an_abort_drops_unsent_records_quietly(
@@ -168,7 +163,7 @@ async def test_an_abort_drops_unsent_records_quietly(
         await producer.begin_transaction()
         await producer.enqueue(topic, b"sent")
         await producer.commit_transaction()
-    assert await values(bootstrap, topic, 1, isolation_level="read_uncommitted") == [b"sent"]
+    assert await read_values(bootstrap, topic, 1, isolation_level="read_uncommitted") == [b"sent"]
     assert "delivered" not in caplog.text
 
 
@@ -178,7 +173,7 @@ async def test_closing_aborts_an_open_transaction(bootstrap: str, topic: str) ->
         await producer.send(topic, b"open")
     async with Producer(bootstrap) as producer:
         await producer.send(topic, b"after")
-    assert await values(bootstrap, topic, 1) == [b"after"]
+    assert await read_values(bootstrap, topic, 1) == [b"after"]
 
 
 async def test_wrong_use_is_refused(bootstrap: str, topic: str) -> None:
@@ -206,7 +201,7 @@ async def test_wrong_use_is_refused(bootstrap: str, topic: str) -> None:
             consumer.seek(TopicPartition(topic, 0), 0)
             with pytest.raises(ValueError, match="process"):
                 await consumer.process(lambda _: producer.begin_transaction(consumer))
-    assert await values(bootstrap, topic, 2) == [b"inside", b"inside"]
+    assert await read_values(bootstrap, topic, 2) == [b"inside", b"inside"]
 
 
 async def test_an_abort_takes_the_consumer_back_to_its_last_commit(bootstrap: str, topic: str, protocol: str) -> None:
@@ -219,16 +214,16 @@ async def test_an_abort_takes_the_consumer_back_to_its_last_commit(bootstrap: st
             assert consumer.position(where) == offset
             await copy_one(consumer, producer, topic)
             assert await consumer.committed(where) == offset + 1
-    assert await values(bootstrap, f"{topic}-out", 3) == [b"0", b"1", b"2"]
+    assert await read_values(bootstrap, f"{topic}-out", 3) == [b"0", b"1", b"2"]
 
 
 @pytest.mark.parametrize("are_executed", [False, True])
 async def test_a_lost_commit_is_repeated(bootstrap: str, topic: str, protocol: str, are_executed: bool) -> None:
     async with Producer(bootstrap, transactional_id=topic) as producer:
         with commits_lost(are_executed=are_executed, when=lambda: not lost) as lost:
-            await write(producer, topic, b"once")
-        await write(producer, topic, b"next")
-    assert (len(lost), await values(bootstrap, topic, 2)) == (1, [b"once", b"next"])
+            await send_in_a_transaction(producer, topic, b"once")
+        await send_in_a_transaction(producer, topic, b"next")
+    assert (len(lost), await read_values(bootstrap, topic, 2)) == (1, [b"once", b"next"])
 
 
 @pytest.mark.parametrize("are_executed", [False, True])
@@ -248,7 +243,7 @@ async def test_after_an_unknown_outcome_the_consumer_goes_on_in_the_right_place(
         async with newer:
             for _ in range(1 if are_executed else 2):
                 await copy_one(consumer, newer, topic)
-    assert await values(bootstrap, f"{topic}-out", 2) == [b"0", b"1"]
+    assert await read_values(bootstrap, f"{topic}-out", 2) == [b"0", b"1"]
 
 
 async def leave_in_doubt(producer: Producer, topic: str, *, is_executed: bool) -> None:
@@ -269,10 +264,10 @@ async def test_no_transaction_begins_until_a_commit_in_doubt_is_repeated(
         await leave_in_doubt(producer, topic, is_executed=is_executed)
         for _ in range(2):
             with pytest.raises(OutcomeUnknown, match="no transaction can begin"):
-                await write(producer, topic, b"refused")
+                await send_in_a_transaction(producer, topic, b"refused")
         await producer.commit_transaction()
-        await write(producer, topic, b"next")
-    assert await values(bootstrap, topic, 2) == [b"in doubt", b"next"]
+        await send_in_a_transaction(producer, topic, b"next")
+    assert await read_values(bootstrap, topic, 2) == [b"in doubt", b"next"]
 
 
 @pytest.mark.parametrize("is_executed", [False, True])
@@ -283,8 +278,8 @@ async def test_a_commit_in_doubt_is_aborted_unless_that_is_too_late(
         await leave_in_doubt(producer, topic, is_executed=is_executed)
         with pytest.raises(ClientError, match="it has committed") if is_executed else contextlib.nullcontext():
             await producer.abort_transaction()
-        await write(producer, topic, b"next")
-    assert await values(bootstrap, topic, 1 + is_executed) == [b"in doubt"] * is_executed + [b"next"]
+        await send_in_a_transaction(producer, topic, b"next")
+    assert await read_values(bootstrap, topic, 1 + is_executed) == [b"in doubt"] * is_executed + [b"next"]
 
 
 @pytest.mark.parametrize("is_executed", [False, True])
@@ -293,8 +288,8 @@ async def test_on_request_the_next_transaction_finishes_a_commit_in_doubt(
 ) -> None:
     async with Producer(bootstrap, transactional_id=topic, finish_unknown_commits=True) as producer:
         await leave_in_doubt(producer, topic, is_executed=is_executed)
-        await write(producer, topic, b"next")
-    assert await values(bootstrap, topic, 2) == [b"in doubt", b"next"]
+        await send_in_a_transaction(producer, topic, b"next")
+    assert await read_values(bootstrap, topic, 2) == [b"in doubt", b"next"]
 
 
 async def test_closing_does_not_commit_what_is_in_doubt(bootstrap: str, topic: str, protocol: str) -> None:
@@ -302,16 +297,16 @@ async def test_closing_does_not_commit_what_is_in_doubt(bootstrap: str, topic: s
         await leave_in_doubt(producer, topic, is_executed=False)
     async with Producer(bootstrap) as producer:
         await producer.send(topic, b"after")
-    assert await values(bootstrap, topic, 1) == [b"after"]
+    assert await read_values(bootstrap, topic, 1) == [b"after"]
 
 
 async def test_a_cancelled_commit_that_went_unanswered_must_be_repeated_too(bootstrap: str, topic: str) -> None:
     async with Producer(bootstrap, transactional_id=topic) as producer:
         with commits_lost(are_executed=False) as lost:
-            writing = asyncio.create_task(write(producer, topic, b"in doubt"))
+            writing = asyncio.create_task(send_in_a_transaction(producer, topic, b"in doubt"))
             await until(lambda: lost)
             writing.cancel()
-        assert await values(bootstrap, topic, 1) == [b"in doubt"]
+        assert await read_values(bootstrap, topic, 1) == [b"in doubt"]
         with pytest.raises(OutcomeUnknown, match="no transaction can begin"):
             await producer.begin_transaction()
         await producer.commit_transaction()
@@ -396,7 +391,7 @@ async def test_cancellations_at_any_moment_lose_and_repeat_nothing(
             cancelled += copying.cancelled()
             patience_s *= 1.2 if copying.cancelled() or copying.result() else 0.5
     assert cancelled
-    assert await values(bootstrap, f"{topic}-out", count) == [b"%d" % number for number in range(count)]
+    assert await read_values(bootstrap, f"{topic}-out", count) == [b"%d" % number for number in range(count)]
 
 
 @pytest.mark.slow
@@ -423,7 +418,7 @@ async def test_members_come_and_go_and_each_record_is_copied_once(
                 share -= len(read)
 
     await asyncio.gather(copy(0, 60), copy(1, count), copy(2, 30))
-    assert sorted(map(int, await values(bootstrap, f"{topic}-out", count))) == list(range(count))
+    assert sorted(map(int, await read_values(bootstrap, f"{topic}-out", count))) == list(range(count))
 
 
 async def test_a_transaction_cannot_commit_records_of_a_partition_that_has_moved(bootstrap: str, topic: str) -> None:
@@ -439,7 +434,7 @@ async def test_a_transaction_cannot_commit_records_of_a_partition_that_has_moved
             with pytest.raises(TransactionAborted, match="has lost"):
                 await producer.commit_transaction()
             await copy_one(consumer, producer, topic)
-    assert len(await values(bootstrap, f"{topic}-out", 1)) == 1
+    assert len(await read_values(bootstrap, f"{topic}-out", 1)) == 1
 
 
 async def test_an_admin_sees_and_aborts_a_transaction(bootstrap: str, topic: str) -> None:
@@ -473,7 +468,7 @@ def test_blocking_clients_copy_exactly_once(bootstrap: str, topic: str, failure:
                     failing.clear()
                     raise failure
         assert consumer.committed(TopicPartition(topic, 0)) == 3
-    assert asyncio.run(values(bootstrap, f"{topic}-out", 3)) == [b"0", b"1", b"2"]
+    assert asyncio.run(read_values(bootstrap, f"{topic}-out", 3)) == [b"0", b"1", b"2"]
 
 
 def test_a_consumer_goes_back_if_its_transaction_finds_the_producer_closed(bootstrap: str, topic: str) -> None:

@@ -8,7 +8,8 @@ import threading
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
+from confluent_kafka import KafkaError, Message, Producer
+from support.clients.confluent import consume_to_end
 from support.clients.topics import make_topic
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S, eventually
@@ -69,21 +70,6 @@ class Writing:
                 self.has_begun.set()
 
 
-def read(broker: BrokerProcess, topic: str) -> list[tuple[bytes | None, int]]:
-    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "none", "enable.partition.eof": True,
-                         "enable.auto.commit": False, "check.crcs": True})  # fmt: skip
-    consumer.assign([TopicPartition(topic, 0, 0)])
-    found = []
-    while True:
-        message = consumer.poll(PROCESS_PATIENCE_S)
-        assert message is not None, "no end"
-        if message.error() is not None:
-            assert message.error().code() == KafkaError._PARTITION_EOF, message.error()
-            consumer.close()
-            return found
-        found.append((message.key(), int(message.value() or b"-1")))
-
-
 def copy_to(target: Path, *sources: Path) -> None:
     told = subprocess.run(["cp", "-r", *sources, target], capture_output=True, text=True, check=False).stderr
     assert re.sub(r".*(\.new|-\d+\.log).*\n", "", told) == "", "only files that nobody needs may vanish"
@@ -107,9 +93,9 @@ def test_a_copy_of_a_running_nodes_folder_has_every_record_acknowledged_before_i
     broker.stop()
     restored = BrokerProcess(copy).start()
     try:
-        found = dict(read(restored, keyed))
+        found = {each.key(): int(each.value() or b"-1") for each in consume_to_end(restored.bootstrap, keyed)}
         assert [key for key, number in last.items() if found.get(key, -1) < number] == []
-        assert [number for _, number in read(restored, plain)][:count] == list(range(count))
+        assert [int(each.value()) for each in consume_to_end(restored.bootstrap, plain)][:count] == list(range(count))
         errors = [line for line in restored.log_text().splitlines() if "level=error" in line]
         assert [line for line in errors if "the metadata doesn't know" not in line] == []
     finally:

@@ -120,7 +120,7 @@ class Stage:
             self._workers.pop().leave()
 
 
-def values_of(bootstrap: str, topic: str, expected: set[bytes]) -> set[bytes]:
+def wait_for_values(bootstrap: str, topic: str, expected: set[bytes]) -> set[bytes]:
     """Read the topic until all expected values have arrived or the time is up."""
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "reader", "enable.auto.commit": False})
     consumer.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
@@ -176,7 +176,7 @@ def test_a_pipeline_loses_nothing_while_group_members_come_and_go(broker: Broker
         assert producer.flush(PROCESS_PATIENCE_S) == 0
         chance.choice(stages).changes(chance)
         time.sleep(chance.random() / CHANGES_PER_S)
-    assert values_of(broker.bootstrap, topics[-1], sent) == sent
+    assert wait_for_values(broker.bootstrap, topics[-1], sent) == sent
     for stage in stages:
         # records whose commit failed in a rebalance are redelivered
         catch_up(broker.bootstrap, stage)

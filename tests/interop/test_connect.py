@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
 from interop.compat.programs import Client, NotHere, Workshop
-from support.clients.confluent import consume, end_offset
+from support.clients.confluent import consume_values, end_offset
 from support.processes.broker_process import BrokerProcess, StartBroker, free_address
 
 #: A worker takes a few seconds to start, then waits for the killed worker's session to expire.
@@ -100,10 +100,6 @@ def a_worker(command: Sequence[str], broker: BrokerProcess, folder: Path, more: 
         process.wait(WORKER_START_S)
 
 
-def values(broker: BrokerProcess, count: int) -> list[bytes | None]:
-    return [received.record.value for received in consume(broker.bootstrap, "lines", count)]
-
-
 def wait_for(is_so: Callable[[], object], folder: Path) -> None:
     deadline = time.monotonic() + WORKER_START_S
     while not is_so():
@@ -128,7 +124,7 @@ def test_a_killed_worker_resumes_where_it_left_off(
     with a_worker(command, broker, tmp_path, more) as worker:
         wait_for(lambda: worker.ask(f"{CONNECTOR}/config", config), tmp_path)
         wait_for(lambda: worker.position() == file.stat().st_size, tmp_path)
-        assert values(broker, 3) == [b"one", b"two", b"three"]
+        assert consume_values(broker.bootstrap, "lines", 3) == [b"one", b"two", b"three"]
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
     for resource, described in admin.describe_configs(
         [ConfigResource(ResourceType.TOPIC, topic) for topic in INTERNAL]
@@ -142,4 +138,4 @@ def test_a_killed_worker_resumes_where_it_left_off(
         wait_for(lambda: worker.position() == file.stat().st_size, tmp_path)
         wait_for(lambda: worker.states() == {"RUNNING"}, tmp_path)
     assert exactly_once == "enabled" or end_offset(broker.bootstrap, "lines") == 4, "none twice"
-    assert values(broker, 4) == [b"one", b"two", b"three", b"four"]
+    assert consume_values(broker.bootstrap, "lines", 4) == [b"one", b"two", b"three", b"four"]

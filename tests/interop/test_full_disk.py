@@ -50,16 +50,16 @@ def broker(small_disk: Path, tmp_path: Path) -> Iterator[BrokerProcess]:
     assert "Traceback" not in broker.log_text()
 
 
-def send(client: RawClient, topic: str) -> tuple[int, int]:
+def try_one_more_batch(client: RawClient, topic: str) -> tuple[int, int]:
     """Error code and base offset of one more batch."""
     result = client.ask(produce_request(topic, BATCH), 9).responses[0].partition_responses[0]
     return result.error_code, result.base_offset
 
 
-def fill(client: RawClient, topic: str) -> tuple[int, int]:
+def fill_the_disk(client: RawClient, topic: str) -> tuple[int, int]:
     """Produce until an error: how many batches were acknowledged, and the error's code."""
     for count in range(MAX_BATCHES):
-        error, offset = send(client, topic)
+        error, offset = try_one_more_batch(client, topic)
         if error:
             return count, error
         assert offset == count
@@ -92,8 +92,8 @@ def test_a_full_disk_refuses_writes_stays_readable_and_resumes_by_itself(broker:
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
     with RawClient(broker.bootstrap) as client:
         for _ in range(20):
-            assert send(client, filler)[0] == 0
-        count, error = fill(client, topic)
+            assert try_one_more_batch(client, filler)[0] == 0
+        count, error = fill_the_disk(client, topic)
         assert error == ErrorCode.KAFKA_STORAGE_ERROR
         status, reasons = readiness(broker)
         assert status == 503
@@ -101,7 +101,7 @@ def test_a_full_disk_refuses_writes_stays_readable_and_resumes_by_itself(broker:
         assert readable(client, topic, count)
         admin.delete_topics([filler], request_timeout=PROCESS_PATIENCE_S)[filler].result(PROCESS_PATIENCE_S)
         deadline = time.monotonic() + PROCESS_PATIENCE_S
-        while (answer := send(client, topic))[0]:
+        while (answer := try_one_more_batch(client, topic))[0]:
             assert answer[0] == ErrorCode.KAFKA_STORAGE_ERROR
             assert time.monotonic() < deadline, "writes didn't resume"
             time.sleep(0.05)

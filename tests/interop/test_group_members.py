@@ -8,7 +8,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 from aiokafka import AIOKafkaConsumer, TopicPartition
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer
+from support.clients.confluent import produce_values
 from support.clients.topics import make_topic
 from support.processes.broker_process import BrokerProcess
 from support.waiting import PROCESS_PATIENCE_S
@@ -24,15 +25,6 @@ POLL_MS = 100
 RECORDS = 100
 PARTITIONS = 4
 DESCRIBE_VERSION, FIND_VERSION, JOIN_VERSION, SYNC_VERSION = 6, 6, 9, 5
-
-
-def produce(broker: BrokerProcess, topic: str) -> list[bytes]:
-    values = [b"%d" % number for number in range(RECORDS)]
-    producer = Producer({"bootstrap.servers": broker.bootstrap})
-    for value in values:
-        producer.produce(topic, value)
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
-    return values
 
 
 @asynccontextmanager
@@ -87,7 +79,7 @@ async def read_all_asynchronously(broker: BrokerProcess, topic: str) -> list[byt
     return values
 
 
-def read_all(broker: BrokerProcess, topic: str) -> list[bytes]:
+def read_in_a_group(broker: BrokerProcess, topic: str) -> list[bytes]:
     consumer = Consumer(
         {"bootstrap.servers": broker.bootstrap, "group.id": "confluent", "auto.offset.reset": "earliest"}
     )
@@ -98,12 +90,15 @@ def read_all(broker: BrokerProcess, topic: str) -> list[bytes]:
 
 
 async def read_twice(broker: BrokerProcess, topic: str) -> list[list[bytes]]:
-    return await asyncio.gather(read_all_asynchronously(broker, topic), asyncio.to_thread(read_all, broker, topic))
+    return await asyncio.gather(
+        read_all_asynchronously(broker, topic), asyncio.to_thread(read_in_a_group, broker, topic)
+    )
 
 
 async def test_two_groups_each_read_all_of_a_topic(broker: BrokerProcess, topic: str) -> None:
     """Some fake brokers deliver the records to the first group only."""
-    values = produce(broker, topic)
+    values = [b"%d" % number for number in range(RECORDS)]
+    produce_values(broker.bootstrap, topic, values)
     assert await read_twice(broker, topic) == [values, values]
 
 

@@ -7,8 +7,9 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions
 from confluent_kafka.admin import AdminClient
+from support.clients.confluent import produce_values
 from support.clients.topics import make_topic
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S
@@ -26,14 +27,6 @@ def consumer(bootstrap: str, group: str, **config: Any) -> Consumer:
             **config,
         }
     )
-
-
-def produce(bootstrap: str, topic: str, values: list[bytes], partitions: int = 1) -> None:
-    """Send the values to the partitions round-robin."""
-    producer = Producer({"bootstrap.servers": bootstrap})
-    for index, value in enumerate(values):
-        producer.produce(topic, value, partition=index % partitions)
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 def poll_until(consumers: list[Consumer], done: Callable[[], bool], seen: list[bytes]) -> None:
@@ -55,14 +48,14 @@ def test_members_share_partitions_and_take_over_from_those_that_leave(broker: Br
     seen: list[bytes] = []
     poll_until(members, lambda: [len(member.assignment()) for member in members] == [2, 2], seen)
     values = [str(i).encode() for i in range(200)]
-    produce(broker.bootstrap, topic, values, partitions=4)  # each member has something to commit
+    produce_values(broker.bootstrap, topic, values, range(4))  # each member has something to commit
     poll_until(members, lambda: len(seen) >= len(values), seen)
     assert sorted(seen) == sorted(values)
     for member in members:
         member.commit(asynchronous=False)
     members.pop().close()
     poll_until(members, lambda: len(members[0].assignment()) == 4, seen)
-    produce(broker.bootstrap, topic, [b"last"])
+    produce_values(broker.bootstrap, topic, [b"last"], [0])
     poll_until(members, lambda: b"last" in seen, seen)
     assert sorted(seen) == sorted([*values, b"last"])
     members[0].close()
@@ -71,7 +64,7 @@ def test_members_share_partitions_and_take_over_from_those_that_leave(broker: Br
 def test_committed_offsets_survive_a_kill(start_broker: StartBroker) -> None:
     broker = start_broker()
     topic = make_topic(broker)
-    produce(broker.bootstrap, topic, [str(i).encode() for i in range(20)])
+    produce_values(broker.bootstrap, topic, [str(i).encode() for i in range(20)], [0])
     member = consumer(broker.bootstrap, "kept", **{"session.timeout.ms": 6000})
     member.subscribe([topic])
     seen: list[bytes] = []
@@ -91,7 +84,7 @@ def test_committed_offsets_survive_a_kill(start_broker: StartBroker) -> None:
 
 def test_admin_calls_list_describe_and_delete_a_group(broker: BrokerProcess) -> None:
     topic = make_topic(broker)
-    produce(broker.bootstrap, topic, [b"one"])
+    produce_values(broker.bootstrap, topic, [b"one"], [0])
     member = consumer(broker.bootstrap, "managed")
     member.subscribe([topic])
     poll_until([member], lambda: bool(seen), seen := [])

@@ -22,7 +22,7 @@ def new_producer_id(client: RawClient) -> int:
     return int(answer.producer_id)
 
 
-def send(client: RawClient, topic: str, producer_id: int, sequence: int) -> PartitionProduceResponse:
+def put_sequence(client: RawClient, topic: str, producer_id: int, sequence: int) -> PartitionProduceResponse:
     """Produce one batch of three records from ``sequence`` on."""
     records = [Record(offset, 1_700_000_000_000, None, b"%d" % (sequence + offset)) for offset in range(3)]
     batch = encode_batch(records, producer=Producer(producer_id, 0, sequence))
@@ -38,13 +38,13 @@ def test_sequences_and_producer_ids_survive_a_restart(start_broker: StartBroker,
     topic = make_topic(broker)
     with RawClient(broker.bootstrap) as client:
         producer_id = new_producer_id(client)
-        first = send(client, topic, producer_id, 0)
+        first = put_sequence(client, topic, producer_id, 0)
     getattr(broker, way_down)()
     broker.start()
     with RawClient(broker.bootstrap) as client:
-        again = send(client, topic, producer_id, 0)
+        again = put_sequence(client, topic, producer_id, 0)
         assert (again.error_code, again.base_offset) == (0, first.base_offset)
-        assert send(client, topic, producer_id, 9).error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-        assert send(client, topic, producer_id, 3).error_code == 0
+        assert put_sequence(client, topic, producer_id, 9).error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        assert put_sequence(client, topic, producer_id, 3).error_code == 0
         assert new_producer_id(client) > producer_id
     assert end_offset(broker.bootstrap, topic) == 6

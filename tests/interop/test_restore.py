@@ -6,8 +6,9 @@ import shutil
 import time
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer
 from confluent_kafka.admin import AdminClient, NewTopic
+from support.clients.confluent import produce_numbers
 from support.external.buckets import SECRET_KEY, moto_server, s3_settings
 from support.processes.broker_process import BrokerProcess, free_port
 from support.waiting import PROCESS_PATIENCE_S, eventually
@@ -31,13 +32,6 @@ def store(request, tmp_path):
             yield s3_settings(port)
 
 
-def send(broker, numbers):
-    producer = Producer({"bootstrap.servers": broker.bootstrap})
-    for number in numbers:
-        producer.produce("t", b"%d" % number)
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
-
-
 def member(broker, protocol):
     config = {"group.id": protocol, "group.protocol": protocol, "enable.auto.commit": False}
     consumer = Consumer({"bootstrap.servers": broker.bootstrap, "auto.offset.reset": "earliest", **config})
@@ -59,9 +53,9 @@ def test_groups_go_on_where_they_were_and_skip_no_new_record(tmp_path, store):
     try:
         admin = AdminClient({"bootstrap.servers": old.bootstrap})
         admin.create_topics([NewTopic("t", 1, config={"walrus.segment.entries": "100"})])["t"].result()
-        send(old, range(100))
+        produce_numbers(old.bootstrap, "t", range(100))
         eventually(lambda: old.metric("walrus_store_uploads_total") == 1)
-        send(old, range(100, 120))  # these stay in the open segment
+        produce_numbers(old.bootstrap, "t", range(100, 120))  # these stay in the open segment
         consumers += [member(old, "classic"), member(old, "consumer")]
         assert [take(consumers[0], 40)[-1], take(consumers[1], 120)[-1]] == [39, 119]
         since_s = time.monotonic()
@@ -70,7 +64,7 @@ def test_groups_go_on_where_they_were_and_skip_no_new_record(tmp_path, store):
         shutil.rmtree(old.folder)
 
         new.start()
-        send(new, range(200, 250))
+        produce_numbers(new.bootstrap, "t", range(200, 250))
         consumers += [member(new, "classic"), member(new, "consumer")]
         assert take(consumers[2], 110) == [*range(40, 100), *range(200, 250)]
         assert take(consumers[3], 50) == list(range(200, 250))

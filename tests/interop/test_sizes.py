@@ -6,8 +6,8 @@ import time
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Producer
 from kafka import KafkaAdminClient
+from support.clients.confluent import produce_values
 from support.clients.topics import make_topic
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S
@@ -20,13 +20,10 @@ BATCH_BYTES = 100_000
 CHECK_S = 1.0
 
 
-def fill(broker: BrokerProcess, topic: str, size_bytes: int) -> None:
+def produce_bytes(broker: BrokerProcess, topic: str, size_bytes: int) -> None:
     """Produce ``size_bytes`` to partition 0, in batches of at most BATCH_BYTES."""
-    producer = Producer({"bootstrap.servers": broker.bootstrap, "batch.size": BATCH_BYTES, "linger.ms": 5})
-    for _ in range(size_bytes // len(VALUE) + 1):
-        producer.produce(topic, VALUE, partition=0)
-        producer.poll(0)
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
+    values = [VALUE] * (size_bytes // len(VALUE) + 1)
+    produce_values(broker.bootstrap, topic, values, [0], batch_size=BATCH_BYTES, linger_ms=5)
 
 
 def on_disk(broker: BrokerProcess, topic: str) -> dict[int, list[int]]:
@@ -50,7 +47,7 @@ def size_of(file: Path) -> int:
 def test_reported_partition_sizes_match_the_files(broker: BrokerProcess) -> None:
     """They are accurate to one batch. The disk's total and free space are reported too."""
     topic = make_topic(broker, partitions=2)
-    fill(broker, topic, 3 * MIB)
+    produce_bytes(broker, topic, 3 * MIB)
     admin = KafkaAdminClient(bootstrap_servers=broker.bootstrap)
     (node,) = admin.describe_log_dirs()
     admin.close()
@@ -78,7 +75,7 @@ def test_retention_by_size_works_with_segments_of_any_size(
     broker = start_broker({"log.retention.check.interval.ms": int(CHECK_S * 1000)})
     configs = {"retention_bytes": str(MIB), "walrus_segment_entries": "1000000"}
     topic = make_topic(broker, **configs, **({"segment_bytes": segment_bytes} if segment_bytes else {}))
-    fill(broker, topic, 5 * MIB)
+    produce_bytes(broker, topic, 5 * MIB)
     deadline = time.monotonic() + CHECK_S + PROCESS_PATIENCE_S
     while sum(segments := on_disk(broker, topic)[0]) > MIB + max(segments):
         assert time.monotonic() < deadline, f"segments of {segments} bytes"

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from typing import NamedTuple
 
 import pytest
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
+from confluent_kafka import Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from support.clients.confluent import end_offset, produce
+from support.clients.confluent import consume_to_end, end_offset, produce
 from support.clients.samples import Sample
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S
@@ -44,26 +43,6 @@ def make(admin: AdminClient) -> None:
 
 def delete(admin: AdminClient) -> None:
     admin.delete_topics([TOPIC])[TOPIC].result(PROCESS_PATIENCE_S)
-
-
-def read(bootstrap: str) -> list[bytes | None]:
-    """Read all values with a new consumer, which knows nothing about earlier topics."""
-    consumer = Consumer(
-        {"bootstrap.servers": bootstrap, "group.id": "none", "enable.partition.eof": True, "fetch.wait.max.ms": 10}
-    )
-    consumer.assign([TopicPartition(TOPIC, 0, OFFSET_BEGINNING)])
-    found = []
-    deadline = time.monotonic() + PROCESS_PATIENCE_S
-    while time.monotonic() < deadline:
-        message = consumer.poll(1.0)
-        if message is None:
-            continue
-        if message.error() is None:
-            found.append(message.value())
-        elif message.error().code() == KafkaError._PARTITION_EOF:
-            consumer.close()
-            return found
-    raise AssertionError(f"no end after {len(found)} records")
 
 
 class Lasting:
@@ -106,13 +85,13 @@ def test_a_recreated_topic_never_shows_old_records(start_broker: StartBroker) ->
     for life, (count, kill_before_delete, kill_after_delete) in enumerate(LIVES):
         make(admin)
         assert end_offset(broker.bootstrap, TOPIC) == 0
-        assert read(broker.bootstrap) == []
+        assert consume_to_end(broker.bootstrap, TOPIC) == []
         produce(broker.bootstrap, TOPIC, [Sample(None, b"life %d" % life, ())] * count, enable_idempotence=True)
         lasting.sees_nothing_older_than(life)
         if kill_before_delete:
             broker.kill()
             broker.start()
-        assert read(broker.bootstrap) == [b"life %d" % life] * count
+        assert [each.value() for each in consume_to_end(broker.bootstrap, TOPIC)] == [b"life %d" % life] * count
         delete(admin)
         if kill_after_delete:
             broker.kill()

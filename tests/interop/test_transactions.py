@@ -31,11 +31,11 @@ OUTCOMES = (True, False, False, True)
 LAST = b"last"
 
 
-def values(number: int) -> list[bytes]:
+def values_of_transaction(number: int) -> list[bytes]:
     return [b"%d-%d" % (number, each) for each in range(RECORDS)]
 
 
-EXPECTED = [*values(0), *values(3)]
+EXPECTED = [*values_of_transaction(0), *values_of_transaction(3)]
 
 
 def confluent_producer(broker: BrokerProcess, name: str, **given: object) -> confluent_kafka.Producer:
@@ -85,7 +85,7 @@ def test_confluent_kafka_commits_and_aborts_records_with_offsets(broker: BrokerP
             producer.begin_transaction()
             if number == 3:
                 use_newer_connection(broker, topic)
-            for value in values(number):
+            for value in values_of_transaction(number):
                 producer.produce(topic, value)
             assert producer.flush(PROCESS_PATIENCE_S) == 0
             offsets = [confluent_kafka.TopicPartition(topic, 0, number)]
@@ -132,7 +132,7 @@ async def test_aiokafka_commits_and_aborts_records_with_offsets(broker: BrokerPr
             await producer.begin_transaction()
             if number == 3:
                 use_newer_connection(broker, topic)
-            for value in values(number):
+            for value in values_of_transaction(number):
                 await producer.send(topic, value)
             await producer.send_offsets_to_transaction({place: number}, topic)
             await (producer.commit_transaction() if is_commit else producer.abort_transaction())
@@ -150,7 +150,7 @@ def test_kafka_python_commits_and_aborts_records_with_offsets(broker: BrokerProc
             producer.begin_transaction()
             if number == 3:
                 use_newer_connection(broker, topic)
-            for value in values(number):
+            for value in values_of_transaction(number):
                 producer.send(topic, value)
             producer.flush()
             producer.send_offsets_to_transaction({place: kafka.OffsetAndMetadata(number, "", -1)}, topic)

@@ -34,7 +34,7 @@ def state(nodes: ClusterOfProcesses) -> dict[str, Any]:
     return printed
 
 
-def fill(nodes: ClusterOfProcesses, start: int, segments: int) -> int:
+def fill_segments(nodes: ClusterOfProcesses, start: int, segments: int) -> int:
     """Send numbers from ``start`` until ``segments`` more segments are sealed. Return the next number."""
     before, number = state(nodes)["current_segment"], start
     producer = Producer({"bootstrap.servers": nodes.bootstrap, "enable.idempotence": True, "linger.ms": 5})
@@ -59,12 +59,12 @@ def test_a_fourth_node_leads_every_fourth_segment_and_all_clients_read_the_whole
         admin = nodes.admin(1)  # the client must outlive the request
         topic = NewTopic("logs", 1, config={"walrus.segment.entries": str(ENTRIES)})
         admin.create_topics([topic])["logs"].result(PROCESS_PATIENCE_S)
-        count = fill(nodes, 0, 4)
+        count = fill_segments(nodes, 0, 4)
         three = state(nodes)["segment_leaders"]
         assert all(RING_OF_3[last] == following for last, following in pairwise(three.values()))
         nodes.add()
         eventually(lambda: all(len(nodes.metadata(node_id).brokers) == 4 for node_id in nodes.nodes))
-        count = fill(nodes, count, 8)
+        count = fill_segments(nodes, count, 8)
         four = state(nodes)["segment_leaders"]
         assert four.items() >= three.items(), "old segments stay where they are"
         since = [leader for segment, leader in four.items() if int(segment) >= len(three)]

@@ -88,7 +88,7 @@ class Reader(threading.Thread):
         self._consumer.close()
 
 
-def read_back(bootstrap: str, partition: int, count: int) -> list[tuple[int, int]]:
+def read_exactly(bootstrap: str, partition: int, count: int) -> list[tuple[int, int]]:
     """(offset, number) of each record of a partition."""
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "none", "enable.auto.commit": False})
     consumer.assign([TopicPartition(TOPIC, partition, 0)])
@@ -147,7 +147,7 @@ def run(tmp_path: Path, rounds: int, copies: int, seed: int) -> None:
                 count = len(offsets)
                 assert offsets == {number: number for number in range(count)}, "once, in order, without a gap"
                 through = nodes.nodes[1 + partition % 3].bootstrap
-                assert read_back(through, partition, count) == [(number, number) for number in range(count)]
+                assert read_exactly(through, partition, count) == [(number, number) for number in range(count)]
             eventually(
                 lambda: all(set(reader.seen[each]) == set(offsets) for each, offsets in writer.offsets.items()),
                 DRAIN_S,

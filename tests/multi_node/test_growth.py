@@ -76,7 +76,7 @@ def make_steady_topic(nodes: ClusterOfProcesses, on: list[int]) -> None:
     assert made.error_code == 0, made.error_message
 
 
-def consumed(bootstrap: str, partition: int, count: int) -> list[bytes]:
+def values_with_any_surplus(bootstrap: str, partition: int, count: int) -> list[bytes]:
     """The first values of a partition."""
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "none", "enable.auto.commit": False})
     consumer.assign([TopicPartition(TOPIC, partition, 0)])
@@ -150,7 +150,7 @@ def grow_and_shrink(nodes: ClusterOfProcesses, controller: int) -> float:
     assert not load.failures
     for partition, acknowledged in load.acknowledged.items():
         assert len(acknowledged) > 100
-        assert consumed(addresses[0], partition, len(acknowledged)) == acknowledged
+        assert values_with_any_surplus(addresses[0], partition, len(acknowledged)) == acknowledged
     return max(gaps_s.values())
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import NewTopic
-from support.clients.confluent import first_messages
+from support.clients.confluent import consume_values, produce_numbers
 from support.processes.clusters import ClusterOfProcesses, cluster
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
@@ -35,17 +35,6 @@ def state(nodes: ClusterOfProcesses, topic: str) -> dict[str, Any]:
     return printed
 
 
-def produce(nodes: ClusterOfProcesses, topic: str, numbers: range) -> None:
-    producer = Producer({"bootstrap.servers": nodes.bootstrap, "enable.idempotence": True, "batch.num.messages": 10})
-    for number in numbers:
-        producer.produce(topic, b"%d" % number)
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
-
-
-def consumed(nodes: ClusterOfProcesses, topic: str, count: int) -> list[int]:
-    return [int(message.value() or b"") for message in first_messages(nodes.bootstrap, topic, count)]
-
-
 def commit(nodes: ClusterOfProcesses, group_id: str, offset: int) -> None:
     consumer = Consumer({"bootstrap.servers": nodes.bootstrap, "group.id": group_id})
     consumer.commit(offsets=[TopicPartition("logs", 0, offset)], asynchronous=False)
@@ -65,7 +54,7 @@ def test_a_leaving_node_hands_over_its_data(tmp_path: Path) -> None:
         config = {"walrus.segment.entries": str(ENTRIES)}
         admin = nodes.admin(1)
         admin.create_topics([NewTopic("logs", 1, 1, config=config)])["logs"].result(PROCESS_PATIENCE_S)
-        produce(nodes, "logs", range(12 * ENTRIES))
+        produce_numbers(nodes.bootstrap, "logs", range(12 * ENTRIES), enable_idempotence=True, batch_num_messages=10)
         assert 3 in state(nodes, "logs")["segment_leaders"].values()
         groups = {f"group-{number}": number for number in range(9)}  # so that each node coordinates some
         for group_id, offset in groups.items():
@@ -77,8 +66,10 @@ def test_a_leaving_node_hands_over_its_data(tmp_path: Path) -> None:
         left = [path for path in (tmp_path / "node3").glob("**/topics/*/*.log") if path.stat().st_size]
         assert not left
         del nodes.nodes[3]
-        produce(nodes, "logs", range(12 * ENTRIES, 13 * ENTRIES))
-        assert consumed(nodes, "logs", 13 * ENTRIES) == list(range(13 * ENTRIES))
+        produce_numbers(
+            nodes.bootstrap, "logs", range(12 * ENTRIES, 13 * ENTRIES), enable_idempotence=True, batch_num_messages=10
+        )
+        assert list(map(int, consume_values(nodes.bootstrap, "logs", 13 * ENTRIES))) == list(range(13 * ENTRIES))
         assert {group_id: committed(nodes, group_id) for group_id in groups} == groups
         eventually(lambda: set(nodes.metadata(2).brokers) == {1, 2})
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())

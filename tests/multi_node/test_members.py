@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import time
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
+from support.clients.confluent import consume_values, produce_values
 from support.processes.broker_process import BrokerProcess
 from support.processes.clusters import ClusterOfProcesses, cluster
 from support.processes.patient_nodes import patient_cluster
-from support.waiting import PROCESS_PATIENCE_S, eventually
+from support.waiting import eventually
 from support.wire.raw_client import RawClient
 
 from walrusmq.protocol.messages.describe_quorum import DescribeQuorumRequest, RequestedPartition, RequestedTopic
@@ -39,31 +39,6 @@ def topics(nodes: ClusterOfProcesses, through: int) -> dict[str, list[int]]:
     }
 
 
-def produce(nodes: ClusterOfProcesses, through: int, topic: str, partition: int, values: list[bytes]) -> None:
-    producer = Producer({"bootstrap.servers": nodes.nodes[through].bootstrap, "message.timeout.ms": 20_000})
-    failures: list[KafkaError] = []
-    for value in values:
-        producer.produce(
-            topic, value, partition=partition, on_delivery=lambda error, _: failures.append(error) if error else None
-        )
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
-    assert not failures
-
-
-def consume(nodes: ClusterOfProcesses, through: int, topic: str, partition: int, count: int) -> list[bytes]:
-    settings = {"bootstrap.servers": nodes.nodes[through].bootstrap, "group.id": "none", "enable.auto.commit": False}
-    consumer = Consumer({**settings, "auto.offset.reset": "earliest"})
-    consumer.assign([TopicPartition(topic, partition, 0)])
-    values: list[bytes] = []
-    until = time.monotonic() + PROCESS_PATIENCE_S
-    while len(values) < count and time.monotonic() < until:
-        message = consumer.poll(0.2)
-        if message is not None and message.error() is None:
-            values.append(message.value())
-    consumer.close()
-    return values
-
-
 def test_all_three_nodes_report_the_same_cluster(tmp_path: Path) -> None:
     with patient_cluster(tmp_path, 3) as nodes:
         addresses = {node_id: node.bootstrap for node_id, node in nodes.nodes.items()}
@@ -80,8 +55,8 @@ def test_all_three_nodes_report_the_same_cluster(tmp_path: Path) -> None:
         assert all(sorted(led) == [1, 2, 3] for led in leaders.values())
         for partition in range(3):
             values = [b"%d of %d" % (number, partition) for number in range(100)]
-            produce(nodes, 2, "through-1", partition, values)
-            assert consume(nodes, 3, "through-1", partition, 100) == values
+            produce_values(nodes.nodes[2].bootstrap, "through-1", values, [partition], message_timeout_ms=20_000)
+            assert consume_values(nodes.nodes[3].bootstrap, "through-1", 100, partition) == values
         eventually(lambda: "voters: 3" in nodes.nodes[1].log_text())
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
 
@@ -122,10 +97,10 @@ def test_a_cluster_keeps_its_records_when_all_nodes_are_killed(tmp_path: Path) -
     with cluster(tmp_path, 3) as nodes:
         create(nodes, 1, "t", partitions=3)
         for partition in range(3):
-            produce(nodes, 1, "t", partition, [b"kept"])
+            produce_values(nodes.nodes[1].bootstrap, "t", [b"kept"], [partition], message_timeout_ms=20_000)
         nodes.restart_killed()
         for partition in range(3):
-            assert consume(nodes, 1 + partition, "t", partition, 1) == [b"kept"]
+            assert consume_values(nodes.nodes[1 + partition].bootstrap, "t", 1, partition) == [b"kept"]
 
 
 def test_a_silent_node_is_declared_dead_and_is_live_again_after_a_restart(tmp_path: Path) -> None:

@@ -6,10 +6,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import NewTopic
+from support.clients.confluent import produce_values
 from support.processes.clusters import ClusterOfProcesses, cluster
-from support.waiting import PROCESS_PATIENCE_S, eventually
+from support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -22,15 +23,13 @@ def create(nodes: ClusterOfProcesses, through: int) -> None:
     admin.create_topics([topic], operation_timeout=15, request_timeout=15)[TOPIC].result(30)
 
 
-def produce(nodes: ClusterOfProcesses, text: str) -> None:
+def produce_to_each_partition(nodes: ClusterOfProcesses, text: str) -> None:
     """One record to each partition, acknowledged."""
-    producer = Producer({"bootstrap.servers": nodes.bootstrap, "message.timeout.ms": 20_000})
-    for partition in range(len(nodes.nodes)):
-        producer.produce(TOPIC, f"{text} {partition}", partition=partition)
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
+    partitions = range(len(nodes.nodes))
+    produce_values(nodes.bootstrap, TOPIC, [f"{text} {n}" for n in partitions], partitions, message_timeout_ms=20_000)
 
 
-def read(nodes: ClusterOfProcesses, count: int) -> dict[int, list[str]]:
+def values_by_partition(nodes: ClusterOfProcesses, count: int) -> dict[int, list[str]]:
     """All values, by partition."""
     consumer = Consumer({"bootstrap.servers": nodes.bootstrap, "group.id": "none", "enable.auto.commit": False})
     partitions = range(len(nodes.nodes))
@@ -65,9 +64,9 @@ def restart_elsewhere(nodes: ClusterOfProcesses, moved: Sequence[int], joins: in
 
 def serve_on(nodes: ClusterOfProcesses) -> None:
     """Check that old records survived, new ones are accepted, and the metadata log has the new addresses."""
-    produce(nodes, "after")
+    produce_to_each_partition(nodes, "after")
     partitions = range(len(nodes.nodes))
-    assert read(nodes, 2 * len(partitions)) == {n: [f"before {n}", f"after {n}"] for n in partitions}
+    assert values_by_partition(nodes, 2 * len(partitions)) == {n: [f"before {n}", f"after {n}"] for n in partitions}
     everyone = {node_id: node.internal for node_id, node in nodes.nodes.items()}
     eventually(lambda: all(nodes.internal_addresses(node_id) == everyone for node_id in everyone))
     assert len(nodes.voters(1)) in (1, 3)
@@ -81,7 +80,7 @@ def serve_on(nodes: ClusterOfProcesses) -> None:
 def test_moved_nodes_announce_their_new_addresses(tmp_path: Path, size: int, moved: list[int]) -> None:
     with cluster(tmp_path, size) as nodes:
         create(nodes, 1)
-        produce(nodes, "before")
+        produce_to_each_partition(nodes, "before")
         restart_elsewhere(nodes, moved)
         serve_on(nodes)
         nodes.restart_killed()
@@ -90,6 +89,6 @@ def test_moved_nodes_announce_their_new_addresses(tmp_path: Path, size: int, mov
 def test_one_join_address_reunites_a_cluster_whose_nodes_have_all_moved(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         create(nodes, 1)
-        produce(nodes, "before")
+        produce_to_each_partition(nodes, "before")
         restart_elsewhere(nodes, [1, 2, 3], joins=2)
         serve_on(nodes)

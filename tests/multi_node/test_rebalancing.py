@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
-from support.clients.confluent import first_messages
+from support.clients.confluent import consume_values
 from support.processes.clusters import ClusterOfProcesses, cluster
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
@@ -25,7 +25,7 @@ def leaders(nodes: ClusterOfProcesses) -> list[int]:
     return [partitions[index].leader for index in range(PARTITIONS)]
 
 
-def produce(bootstrap: str, is_over: threading.Event, failures: list[str]) -> int:
+def produce_until_over(bootstrap: str, is_over: threading.Event, failures: list[str]) -> int:
     """Write a number to each partition and wait until it is stored, in a loop. Return the number of rounds."""
     producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
     count = 0
@@ -42,10 +42,6 @@ def produce(bootstrap: str, is_over: threading.Event, failures: list[str]) -> in
     return count
 
 
-def consumed(bootstrap: str, partition: int, count: int) -> list[int]:
-    return [int(message.value() or b"") for message in first_messages(bootstrap, TOPIC, count, partition)]
-
-
 def test_new_nodes_get_their_share_under_load_and_have_it_again_after_a_rolling_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -54,7 +50,9 @@ def test_new_nodes_get_their_share_under_load_and_have_it_again_after_a_rolling_
         admin = nodes.admin(1)  # the client must outlive the request
         admin.create_topics([NewTopic(TOPIC, PARTITIONS, 1)])[TOPIC].result(PROCESS_PATIENCE_S)
         is_over, failures, counts = threading.Event(), list[str](), list[int]()
-        load = threading.Thread(target=lambda: counts.append(produce(nodes.nodes[1].bootstrap, is_over, failures)))
+        load = threading.Thread(
+            target=lambda: counts.append(produce_until_over(nodes.nodes[1].bootstrap, is_over, failures))
+        )
         load.start()
         try:
             nodes.add()
@@ -72,4 +70,6 @@ def test_new_nodes_get_their_share_under_load_and_have_it_again_after_a_rolling_
             load.join(PROCESS_PATIENCE_S)
         assert failures == []
         for partition in range(PARTITIONS):
-            assert consumed(nodes.bootstrap, partition, counts[0]) == list(range(counts[0]))
+            assert list(map(int, consume_values(nodes.bootstrap, TOPIC, counts[0], partition))) == list(
+                range(counts[0])
+            )

@@ -9,8 +9,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer
 from confluent_kafka.admin import NewTopic
+from support.clients.confluent import produce_values
 from support.processes.broker_process import BrokerProcess, installed_command
 from support.processes.clusters import ClusterOfProcesses, cluster
 from support.waiting import PROCESS_PATIENCE_S, eventually
@@ -29,12 +30,9 @@ def recover(node: BrokerProcess, *words: str, answer: str = "") -> subprocess.Co
     )
 
 
-def produce(nodes: ClusterOfProcesses, value: str) -> None:
+def produce_to_each_partition(nodes: ClusterOfProcesses, value: str) -> None:
     """One record to each partition, acknowledged."""
-    producer = Producer({"bootstrap.servers": nodes.bootstrap, "message.timeout.ms": 20_000})
-    for partition in range(PARTITIONS):
-        producer.produce(TOPIC, value, partition=partition)
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
+    produce_values(nodes.bootstrap, TOPIC, [value] * PARTITIONS, range(PARTITIONS), message_timeout_ms=20_000)
 
 
 @contextmanager
@@ -48,7 +46,7 @@ def member_of(nodes: ClusterOfProcesses, group: str) -> Iterator[Consumer]:
         consumer.close()
 
 
-def consumed(nodes: ClusterOfProcesses, group: str, count: int) -> list[str]:
+def read_in_a_group(nodes: ClusterOfProcesses, group: str, count: int) -> list[str]:
     """Read ``count`` values as a new member of a group."""
     values: list[str] = []
     with member_of(nodes, group) as consumer:
@@ -67,8 +65,8 @@ def test_the_surviving_node_continues_without_the_lost_ones(tmp_path: Path) -> N
         topic = NewTopic(TOPIC, num_partitions=PARTITIONS, replication_factor=1)
         admin = nodes.admin(1)
         admin.create_topics([topic], operation_timeout=15)[TOPIC].result(PROCESS_PATIENCE_S)
-        produce(nodes, "before")
-        assert consumed(nodes, "readers", 3) == ["before"] * 3
+        produce_to_each_partition(nodes, "before")
+        assert read_in_a_group(nodes, "readers", 3) == ["before"] * 3
         left = nodes.nodes[1]
         assert "is in use by process" in recover(left, "--lost", "2,3", "--yes").stderr
         for node_id, node in list(nodes.nodes.items()):
@@ -89,11 +87,11 @@ def test_the_surviving_node_continues_without_the_lost_ones(tmp_path: Path) -> N
         assert recover(left, "--lost", "2,3", answer="y\n").returncode == 0
 
         left.start()
-        assert consumed(nodes, "others", 1) == ["before"], "what this node had is there"
-        produce(nodes, "after")
-        assert consumed(nodes, "others", 3) == ["after"] * 3
+        assert read_in_a_group(nodes, "others", 1) == ["before"], "what this node had is there"
+        produce_to_each_partition(nodes, "after")
+        assert read_in_a_group(nodes, "others", 3) == ["after"] * 3
         for number in range(8):  # to cover several partitions of __consumer_offsets
-            assert consumed(nodes, f"group-{number}", 4) == ["after"] * 3 + ["before"]
+            assert read_in_a_group(nodes, f"group-{number}", 4) == ["after"] * 3 + ["before"]
         nodes.nodes[4] = BrokerProcess(tmp_path / "4", {"join": left.internal}).start()
         eventually(lambda: sorted(nodes.metadata(4).brokers) == [1, 4])
         assert "Traceback" not in left.log_text()
@@ -105,7 +103,7 @@ def test_replicated_records_survive_the_loss_of_two_disks_at_once(tmp_path: Path
         topic = NewTopic(TOPIC, num_partitions=PARTITIONS, replication_factor=3)
         admin = nodes.admin(1)
         admin.create_topics([topic], operation_timeout=15)[TOPIC].result(PROCESS_PATIENCE_S)
-        produce(nodes, "before")
+        produce_to_each_partition(nodes, "before")
         eventually(lambda: all(len(each.isrs) == 3 for each in nodes.metadata(1).topics[TOPIC].partitions.values()))
         for node in nodes.nodes.values():
             node.kill()
@@ -113,4 +111,4 @@ def test_replicated_records_survive_the_loss_of_two_disks_at_once(tmp_path: Path
             shutil.rmtree(nodes.nodes.pop(node_id).data)
         assert recover(nodes.nodes[1], "--lost", "2,3", "--yes").returncode == 0
         nodes.nodes[1].start()
-        assert consumed(nodes, "readers", PARTITIONS) == ["before"] * PARTITIONS
+        assert read_in_a_group(nodes, "readers", PARTITIONS) == ["before"] * PARTITIONS

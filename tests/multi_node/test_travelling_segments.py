@@ -55,7 +55,7 @@ def create(nodes: ClusterOfProcesses, topic: str, **configs: str) -> None:
     admin.create_topics([NewTopic(topic, 1, 1, config=config)])[topic].result(PROCESS_PATIENCE_S)
 
 
-def produced(nodes: ClusterOfProcesses, topic: str, count: int) -> dict[int, bytes]:
+def produce_one_by_one(nodes: ClusterOfProcesses, topic: str, count: int) -> dict[int, bytes]:
     """Produce records one at a time, and return the acknowledged values by offset."""
     acknowledged: dict[int, bytes] = {}
     producer = Producer({"bootstrap.servers": nodes.bootstrap, "enable.idempotence": True})
@@ -71,7 +71,7 @@ def produced(nodes: ClusterOfProcesses, topic: str, count: int) -> dict[int, byt
     return acknowledged
 
 
-def consumed(bootstrap: str, topic: str, count: int) -> dict[int, bytes]:
+def values_by_offset(bootstrap: str, topic: str, count: int) -> dict[int, bytes]:
     """What a consumer reads from the beginning, by offset; it must come in order."""
     read: dict[int, bytes] = {}
     for message in first_messages(bootstrap, topic, count):
@@ -90,7 +90,7 @@ def state(nodes: ClusterOfProcesses, topic: str, node_id: int = 1) -> dict[str, 
 
 def test_leadership_rotates_and_the_whole_log_is_readable_through_every_node(nodes: ClusterOfProcesses) -> None:
     create(nodes, "logs")
-    acknowledged = produced(nodes, "logs", 10 * ENTRIES)
+    acknowledged = produce_one_by_one(nodes, "logs", 10 * ENTRIES)
     shown = state(nodes, "logs")
     leaders = list(shown["segment_leaders"].values())
     ring = {1: 2, 2: 3, 3: 1}
@@ -99,7 +99,7 @@ def test_leadership_rotates_and_the_whole_log_is_readable_through_every_node(nod
     assert shown["leader_node"] == leaders[-1]
     assert sum(shown["sealed_segments"].values()) == shown["last_sealed_entry_offset"]
     for node in nodes.nodes.values():
-        assert consumed(node.bootstrap, "logs", len(acknowledged)) == acknowledged
+        assert values_by_offset(node.bootstrap, "logs", len(acknowledged)) == acknowledged
 
 
 def test_batches_in_flight_are_stored_once_and_in_order_when_the_leader_changes(nodes: ClusterOfProcesses) -> None:
@@ -111,12 +111,14 @@ def test_batches_in_flight_are_stored_once_and_in_order_when_the_leader_changes(
     assert producer.flush(PROCESS_PATIENCE_S) == 0
     assert not errors
     assert len(set(state(nodes, "flying")["segment_leaders"].values())) == 3
-    assert list(consumed(nodes.bootstrap, "flying", count).values()) == [b"%d" % number for number in range(count)]
+    assert list(values_by_offset(nodes.bootstrap, "flying", count).values()) == [
+        b"%d" % number for number in range(count)
+    ]
 
 
 def test_the_sizes_reported_by_all_nodes_add_up_to_the_log_size(nodes: ClusterOfProcesses) -> None:
     create(nodes, "sized")
-    produced(nodes, "sized", 5 * ENTRIES)
+    produce_one_by_one(nodes, "sized", 5 * ENTRIES)
     admin = KafkaAdminClient(bootstrap_servers=nodes.bootstrap)
     told = admin.describe_log_dirs(["sized"])
     admin.close()
@@ -133,7 +135,7 @@ def test_the_sizes_reported_by_all_nodes_add_up_to_the_log_size(nodes: ClusterOf
 
 def test_a_pinned_topic_stays_where_it_is(nodes: ClusterOfProcesses) -> None:
     create(nodes, "pinned", walrus_rotation="off")
-    produced(nodes, "pinned", 5 * ENTRIES)
+    produce_one_by_one(nodes, "pinned", 5 * ENTRIES)
     shown = state(nodes, "pinned")
     assert shown["current_segment"] > 1
     assert len(set(shown["segment_leaders"].values())) == 1
@@ -144,21 +146,21 @@ def test_a_partition_accepts_records_while_a_holder_is_down_and_is_complete_afte
 ) -> None:
     nodes = watchful_nodes
     create(nodes, "held")
-    acknowledged = produced(nodes, "held", 6 * ENTRIES)
+    acknowledged = produce_one_by_one(nodes, "held", 6 * ENTRIES)
     shown = state(nodes, "held")
     away = shown["segment_leaders"][str(shown["current_segment"] - 1)]
     staying = next(node_id for node_id in nodes.nodes if node_id != away)
     nodes.nodes[away].kill()
     eventually(lambda: away not in nodes.metadata(staying).brokers)
-    acknowledged |= produced(nodes, "held", 1)
+    acknowledged |= produce_one_by_one(nodes, "held", 1)
     nodes.nodes[away].start()
-    assert consumed(nodes.bootstrap, "held", len(acknowledged)) == acknowledged
+    assert values_by_offset(nodes.bootstrap, "held", len(acknowledged)) == acknowledged
 
 
 def test_a_node_frozen_for_longer_than_its_lease_rejects_appends(watchful_nodes: ClusterOfProcesses) -> None:
     nodes = watchful_nodes
     create(nodes, "frozen")
-    produced(nodes, "frozen", 1)
+    produce_one_by_one(nodes, "frozen", 1)
     leader = state(nodes, "frozen")["leader_node"]
     before = nodes.nodes[leader].metric("walrus_lease_transitions_total", kind="expired")
     with RawClient(nodes.nodes[leader].bootstrap) as client:
@@ -170,7 +172,7 @@ def test_a_node_frozen_for_longer_than_its_lease_rejects_appends(watchful_nodes:
         (topic,) = client.receive(produce_request("frozen", batch_of(b"late")), 9).responses
     assert topic.partition_responses[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
     eventually(lambda: nodes.nodes[leader].metric("walrus_lease_transitions_total", kind="expired") > before)
-    assert sorted(produced(nodes, "frozen", 1)) == [1]
+    assert sorted(produce_one_by_one(nodes, "frozen", 1)) == [1]
 
 
 def walrusmq(nodes: ClusterOfProcesses, *words: str) -> subprocess.CompletedProcess[str]:
@@ -181,14 +183,14 @@ def walrusmq(nodes: ClusterOfProcesses, *words: str) -> subprocess.CompletedProc
 
 def test_a_manual_rollover_goes_to_the_next_node_or_the_requested_one(nodes: ClusterOfProcesses) -> None:
     create(nodes, "by-hand", walrus_rotation="off")
-    acknowledged = produced(nodes, "by-hand", 1)
+    acknowledged = produce_one_by_one(nodes, "by-hand", 1)
     first = state(nodes, "by-hand")["leader_node"]
     assert walrusmq(nodes, "rollover", "by-hand").stdout == f"by-hand/0: node {first} leads segment 2\n"
     for segment, wanted in enumerate([first % 3 + 1, (first + 1) % 3 + 1, first], 3):
         done = walrusmq(nodes, "rollover", "by-hand", "--to", str(wanted))
         assert (done.stdout, done.stderr) == (f"by-hand/0: node {wanted} leads segment {segment}\n", "")
-        acknowledged |= produced(nodes, "by-hand", 1)
-    assert consumed(nodes.bootstrap, "by-hand", 4) == acknowledged
+        acknowledged |= produce_one_by_one(nodes, "by-hand", 1)
+    assert values_by_offset(nodes.bootstrap, "by-hand", 4) == acknowledged
     create(nodes, "turning")
     first = state(nodes, "turning")["leader_node"]
     assert walrusmq(nodes, "rollover", "turning").stdout == f"turning/0: node {first % 3 + 1} leads segment 2\n"

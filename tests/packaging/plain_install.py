@@ -28,7 +28,7 @@ def command(walrus, *arguments):
     return subprocess.run(line, capture_output=True, text=True, timeout=60, check=False)
 
 
-def produce(walrus, topic, codec, *keys):
+def errors_of_producing(walrus, topic, codec, *keys):
     """Send one batch with librdkafka, and return the names of its errors."""
     errors = []
     producer = confluent_kafka.Producer({"bootstrap.servers": walrus.bootstrap_servers, "compression.type": codec})
@@ -66,7 +66,11 @@ def test_no_codec_library_is_installed():
 
 def test_all_clients_read_what_the_kit_sends_and_the_broker_rewrites(walrus):
     walrus.create_topic("users", cleanup_policy="compact")
-    assert produce(walrus, "users", "none", b"a", b"b") == produce(walrus, "users", "gzip", b"c", b"d") == []
+    assert (
+        errors_of_producing(walrus, "users", "none", b"a", b"b")
+        == errors_of_producing(walrus, "users", "gzip", b"c", b"d")
+        == []
+    )
     walrus.send("users", b"1", key=b"a")
     walrus.send("users", LONG + b"2", key=b"c")
     walrus.compact()
@@ -92,10 +96,10 @@ def test_whatever_cannot_unpack_a_batch_names_the_extra(local_walrus, codec, cap
     walrus = local_walrus
     walrus.create_topic("users", cleanup_policy="compact")
     for _ in range(2):
-        assert produce(walrus, "users", codec, b"a") == ["UNSUPPORTED_COMPRESSION_TYPE"]
+        assert errors_of_producing(walrus, "users", codec, b"a") == ["UNSUPPORTED_COMPRESSION_TYPE"]
     assert sum(EXTRA in line for line in caplog.messages) == 1  # a busy machine may add warnings of its own
 
-    assert produce(walrus, "logs", codec, b"a") == []
+    assert errors_of_producing(walrus, "logs", codec, b"a") == []
     with pytest.raises(CodecMissing, match="codecs"):
         walrus.records("logs")
     with blocking.Consumer(walrus.bootstrap_servers, "logs", auto_offset_reset=1) as reader:

@@ -15,9 +15,11 @@ from typing import Any
 
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, TopicPartition
 from freezegun import freeze_time
 from kafka import KafkaProducer
+from support.clients.confluent import produce_values
+from support.clients.kit import values_in
 from support.nodes.leftovers import Belongings
 from support.processes.broker_process import free_port
 from support.processes.kit_process import keep_data_in, kit_process
@@ -31,14 +33,6 @@ from walrusmq.testing.host import Host
 from walrusmq.testing.local_broker import LocalBroker
 
 
-def produce(broker: Broker, topic: str, *values: str) -> None:
-    """Send with a client that blocks this thread."""
-    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
-    for value in values:
-        producer.produce(topic, value)
-    assert producer.flush(PATIENCE_S) == 0
-
-
 async def produce_and_consume(broker: Broker) -> None:
     """Send and read with a client that lives in the running loop."""
     async with AIOKafkaProducer(bootstrap_servers=broker.bootstrap_servers) as producer:
@@ -47,10 +41,6 @@ async def produce_and_consume(broker: Broker) -> None:
         "greetings", bootstrap_servers=broker.bootstrap_servers, auto_offset_reset="earliest"
     ) as consumer:
         assert (await asyncio.wait_for(consumer.getone(), PATIENCE_S)).value == b"hello"
-
-
-def values(broker: Broker, topic: str) -> list[bytes | None]:
-    return [record.value for record in broker.records(topic)]
 
 
 def test_records_keep_all_their_fields() -> None:
@@ -73,8 +63,8 @@ def test_records_are_read_across_segments_and_batches() -> None:
     with Broker(max_segment_entries=3, monitor_check_ms=10) as broker:
         sent = [str(number) for number in range(20)]
         for value in sent:
-            produce(broker, "numbers", value)
-        assert values(broker, "numbers") == [value.encode() for value in sent]
+            produce_values(broker.bootstrap_servers, "numbers", [value])
+        assert values_in(broker, "numbers") == [value.encode() for value in sent]
 
 
 def test_a_topic_that_does_not_exist_has_no_records() -> None:
@@ -96,8 +86,8 @@ def test_a_client_may_block_the_thread_of_a_running_loop() -> None:
 
     async def cell() -> None:
         with Broker() as broker:
-            produce(broker, "greetings", "hello")
-            assert values(broker, "greetings") == [b"hello"]
+            produce_values(broker.bootstrap_servers, "greetings", ["hello"])
+            assert values_in(broker, "greetings") == [b"hello"]
 
     asyncio.run(cell())
 
@@ -117,7 +107,7 @@ def test_it_serves_clients_in_the_running_loop(library: str) -> None:
 def test_long_polls_time_out_while_time_is_frozen() -> None:
     """The broker answers a consumer that is at the end after half a second, whatever the test's clock says."""
     with freeze_time("2020-01-01"), Broker() as broker:
-        produce(broker, "greetings", "hello")
+        produce_values(broker.bootstrap_servers, "greetings", ["hello"])
         consumer = Consumer(
             {"bootstrap.servers": broker.bootstrap_servers, "group.id": "none", "enable.partition.eof": True}
         )
@@ -138,13 +128,13 @@ def test_a_given_port_is_used_and_a_port_in_use_is_reported() -> None:
         Broker(port=port).start()
     with Broker(port=port) as second:
         assert second.bootstrap_servers == f"127.0.0.1:{port}"
-        produce(second, "greetings", "hello")
+        produce_values(second.bootstrap_servers, "greetings", ["hello"])
 
 
 def test_two_brokers_are_independent() -> None:
     with Broker() as one, Broker() as other:
-        produce(one, "greetings", "hello")
-        assert values(one, "greetings") == [b"hello"]
+        produce_values(one.bootstrap_servers, "greetings", ["hello"])
+        assert values_in(one, "greetings") == [b"hello"]
         assert other.records("greetings") == []
 
 
@@ -184,7 +174,7 @@ def test_it_leaves_nothing_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     with nothing_left_behind(tmp_path, monkeypatch), Broker() as broker:
         port = broker.port
         with socket.create_connection(("127.0.0.1", port)):
-            produce(broker, "greetings", "hello")
+            produce_values(broker.bootstrap_servers, "greetings", ["hello"])
             assert len(list(tmp_path.iterdir())) == 1
 
 
@@ -212,7 +202,7 @@ def test_a_broker_that_fails_to_start_is_not_running_and_leaves_nothing_behind(
 def test_a_stopped_broker_starts_again_empty() -> None:
     broker = Broker()
     with broker:
-        produce(broker, "greetings", "hello")
+        produce_values(broker.bootstrap_servers, "greetings", ["hello"])
         with pytest.raises(RuntimeError, match="already running"):
             broker.start()
     with broker:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer
+from support.clients.confluent import produce_values
 from support.processes.broker_process import free_port
 from support.waiting import PROCESS_PATIENCE_S
 
@@ -14,22 +15,17 @@ pytestmark = pytest.mark.slow
 PARTITIONS = 3
 
 
-def produce(cluster: Cluster, *values: str) -> None:
-    """Send each value to each partition."""
-    config = {"bootstrap.servers": cluster.bootstrap_servers, "reconnect.backoff.ms": 10}
-    producer = Producer({**config, "enable.idempotence": True})
-    for partition in range(PARTITIONS):
-        for value in values:
-            producer.produce("orders", value, partition=partition)
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
+def produce_to_each_partition(cluster: Cluster, value: str) -> None:
+    config = {"reconnect.backoff.ms": 10, "enable.idempotence": True}
+    produce_values(cluster.bootstrap_servers, "orders", [value] * PARTITIONS, range(PARTITIONS), **config)
 
 
 def test_records_are_found_whichever_node_leads_their_partition() -> None:
     with Cluster(nodes=3) as cluster:
         cluster.create_topic("orders", partitions=PARTITIONS)
-        produce(cluster, "1")
+        produce_to_each_partition(cluster, "1")
         cluster.brokers[0].roll_over("orders")
-        produce(cluster, "2")
+        produce_to_each_partition(cluster, "2")
         assert [(record.partition, record.value) for record in cluster.records("orders")] == [
             (0, b"1"), (0, b"2"), (1, b"1"), (1, b"2"), (2, b"1"), (2, b"2")
         ]  # fmt: skip
@@ -42,7 +38,7 @@ def test_a_group_survives_killing_and_restarting_each_node() -> None:
         consumer = Consumer({**config, "auto.offset.reset": "earliest"})
         consumer.subscribe(["orders"])
         for number, broker in enumerate(cluster.brokers):
-            produce(cluster, str(number))
+            produce_to_each_partition(cluster, str(number))
             found = [consumer.poll(PROCESS_PATIENCE_S) for _ in range(PARTITIONS)]
             assert [each and each.value() for each in found] == [str(number).encode()] * PARTITIONS
             broker.kill()
@@ -57,7 +53,7 @@ def test_a_group_survives_killing_and_restarting_each_node() -> None:
 def test_records_are_found_on_a_node_that_has_joined_from_outside() -> None:
     with Cluster(nodes=1) as cluster, Broker(join=cluster.brokers[0].internal_address) as guest:
         cluster.create_topic("orders", partitions=PARTITIONS, replication_factor=1)
-        produce(cluster, "1")
+        produce_to_each_partition(cluster, "1")
         cluster.send("orders", b"2")
         assert guest.records("orders")
         assert cluster.summary() == "topics and records: orders (4); groups: none"
@@ -83,7 +79,7 @@ def test_ports_are_honoured() -> None:
     with Cluster(nodes=3, ports=ports) as cluster:
         assert cluster.bootstrap_servers == ",".join(f"127.0.0.1:{port}" for port in ports)
         cluster.create_topic("orders", partitions=PARTITIONS)
-        produce(cluster, "1")
+        produce_to_each_partition(cluster, "1")
         with pytest.raises(OSError, match=f"can't listen on 127.0.0.1:{ports[1]} "):
             Cluster(nodes=2, ports=[0, ports[1]]).start()
     with pytest.raises(ValueError, match="3 nodes need 3 ports, not 2"):

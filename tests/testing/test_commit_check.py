@@ -7,6 +7,7 @@ from contextlib import ExitStack
 import pytest
 from confluent_kafka import Producer
 from kafka import KafkaProducer
+from support.clients.kit import values_in
 from support.clients.services import AUTO_COMMIT, Service, running_service
 from support.waiting import PATIENCE_S
 
@@ -44,10 +45,6 @@ def loss(broker, **arguments):
     return str(failure.value)
 
 
-def values(broker, topic="invoices"):
-    return [record.value for record in broker.records(topic)]
-
-
 def waits(service, record):
     service.wait_for(service.write(record))
 
@@ -80,7 +77,7 @@ def test_a_service_that_waits_passes_even_without_retries(broker, protocol):
     with running_service(broker, waits_and_commits, {"group.protocol": protocol}, {"retries": 0}):
         check(broker)
         check(broker)
-        assert values(broker) == [b"42", b"42"]
+        assert values_in(broker, "invoices") == [b"42", b"42"]
 
 
 def test_a_cluster_gives_both_verdicts(walrus_cluster):
@@ -131,7 +128,7 @@ def test_the_tests_own_producer_may_send_the_input(broker):
         for value in (b"1", b"2"):
             producer.produce("orders", value)
             assert producer.flush(PATIENCE_S) == 0
-    assert sorted(values(broker)) == [b"1", b"2"]
+    assert sorted(values_in(broker, "invoices")) == [b"1", b"2"]
 
 
 @pytest.mark.parametrize("is_safe", [True, False])
@@ -227,7 +224,7 @@ async def test_a_service_in_the_tests_event_loop_is_checked(broker):
         check(broker, timeout=SHORT_S)
     async with broker.assert_at_least_once("billing", hold_for=SHORT_S):
         broker.send("orders", b"42")
-    assert values(broker) == [b"42"]
+    assert values_in(broker, "invoices") == [b"42"]
 
     checking = asyncio.create_task(check_for_long())
     await broker.wait_for_records_async("orders", 2)
@@ -315,7 +312,7 @@ def test_a_check_inside_another_is_refused_and_the_outer_one_goes_on(broker):
         with pytest.raises(RuntimeError, match="one after the other"):
             check(broker, timeout=2)
         broker.send("orders", b"42")
-    assert values(broker) == [b"42"]
+    assert values_in(broker, "invoices") == [b"42"]
 
 
 def test_a_check_without_its_block_fails_the_test():

@@ -13,6 +13,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaProducer
+from support.clients.kit import values_in
 from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S
 
 from walrusmq.testing import Broker
@@ -30,14 +31,10 @@ def delivered(broker: Broker, value: str = "hello", **config: Any) -> KafkaError
     return error
 
 
-def values(broker: Broker) -> list[bytes | None]:
-    return [record.value for record in broker.records("orders")]
-
-
 def test_a_producer_recovers_from_a_retriable_error(walrus: Broker) -> None:
     fault = walrus.fail("Produce", error="NOT_LEADER_OR_FOLLOWER", times=2)
     assert delivered(walrus) is None
-    assert (fault.used, values(walrus)) == (2, [b"hello"])
+    assert (fault.used, values_in(walrus, "orders")) == (2, [b"hello"])
 
 
 def test_a_producer_reports_a_non_retriable_error(walrus: Broker) -> None:
@@ -45,13 +42,13 @@ def test_a_producer_reports_a_non_retriable_error(walrus: Broker) -> None:
     error = delivered(walrus)
     assert error is not None
     assert error.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
-    assert values(walrus) == []
+    assert values_in(walrus, "orders") == []
 
 
 def test_a_producer_waits_for_a_topic_that_has_no_leader_yet(walrus: Broker) -> None:
     fault = walrus.fail("Metadata", error="LEADER_NOT_AVAILABLE", times=2)
     assert delivered(walrus) is None
-    assert (fault.used, values(walrus)) == (2, [b"hello"])
+    assert (fault.used, values_in(walrus, "orders")) == (2, [b"hello"])
 
 
 def test_kafka_python_also_recovers_from_a_retriable_error(walrus: Broker) -> None:
@@ -66,14 +63,14 @@ def test_kafka_python_also_recovers_from_a_retriable_error(walrus: Broker) -> No
 def test_an_idempotent_producer_retries_without_a_duplicate(walrus: Broker, after: Any) -> None:
     fault = walrus.drop_connection(after=after)
     assert delivered(walrus, **{"enable.idempotence": True}) is None
-    assert (fault.used, values(walrus)) == (1, [b"hello"])
+    assert (fault.used, values_in(walrus, "orders")) == (1, [b"hello"])
 
 
 def test_a_lost_response_causes_a_duplicate_without_idempotence(walrus: Broker) -> None:
     """This shows that the record was stored before the connection was dropped."""
     walrus.drop_connection(after="append")
     assert delivered(walrus) is None
-    assert values(walrus) == [b"hello", b"hello"]
+    assert values_in(walrus, "orders") == [b"hello", b"hello"]
 
 
 def test_a_delayed_answer_comes_late(walrus: Broker) -> None:
@@ -179,7 +176,7 @@ def test_clients_wait_while_the_broker_is_paused(walrus: Broker) -> None:
         walrus.records("orders")
     walrus.resume()
     assert producer.flush(PATIENCE_S) == 0
-    assert values(walrus) == [b"hello"]
+    assert values_in(walrus, "orders") == [b"hello"]
 
 
 def test_a_client_keeps_working_after_a_restart(walrus: Broker) -> None:
@@ -189,7 +186,7 @@ def test_a_client_keeps_working_after_a_restart(walrus: Broker) -> None:
     walrus.restart()
     producer.produce("orders", "after")
     assert producer.flush(PATIENCE_S) == 0
-    assert values(walrus) == [b"before", b"after"]
+    assert values_in(walrus, "orders") == [b"before", b"after"]
 
 
 def test_a_killed_broker_keeps_its_acknowledged_records(walrus: Broker) -> None:
@@ -205,7 +202,7 @@ def test_a_killed_broker_keeps_its_acknowledged_records(walrus: Broker) -> None:
         walrus.records("orders")
     walrus.restart()
     assert producer.flush(PATIENCE_S) == 0
-    assert values(walrus) == [b"before", b"after"]
+    assert values_in(walrus, "orders") == [b"before", b"after"]
 
 
 def test_a_fault_can_last_until_it_is_cancelled(walrus: Broker) -> None:

@@ -12,6 +12,8 @@ from statistics import median
 import pytest
 from aiokafka import AIOKafkaConsumer
 from confluent_kafka import Consumer, Producer
+from support.clients.confluent import produce_values
+from support.clients.kit import values_in
 from support.waiting import PATIENCE_S
 
 from walrusmq import blocking
@@ -20,15 +22,11 @@ from walrusmq.testing import Broker, Record
 RESETS = 20
 
 
-def produce(broker: Broker, topic: str, *records: tuple[str | None, str]) -> None:
+def produce_keyed(broker: Broker, topic: str, *records: tuple[str | None, str]) -> None:
     producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
     for key, value in records:
         producer.produce(topic, value, key=key)
     assert producer.flush(PATIENCE_S) == 0
-
-
-def values(broker: Broker, topic: str) -> list[bytes | None]:
-    return [record.value for record in broker.records(topic)]
 
 
 @contextmanager
@@ -43,7 +41,7 @@ def consumer(broker: Broker, group: str = "billing") -> Iterator[Consumer]:
 
 
 def test_a_group_shows_its_members_offsets_and_lag(walrus: Broker) -> None:
-    produce(walrus, "orders", (None, "1"), (None, "2"), (None, "3"))
+    produce_values(walrus.bootstrap_servers, "orders", ["1", "2", "3"])
     with consumer(walrus) as member:
         assert walrus.lag("billing") == 3
         member.commit(asynchronous=False)
@@ -55,14 +53,14 @@ def test_a_group_shows_its_members_offsets_and_lag(walrus: Broker) -> None:
 
 
 def test_the_lag_of_an_unknown_group_is_an_error(walrus: Broker) -> None:
-    produce(walrus, "orders", (None, "1"))
+    produce_values(walrus.bootstrap_servers, "orders", ["1"])
     with consumer(walrus), pytest.raises(LookupError, match="no group 'biling'; there are: billing"):
         walrus.lag("biling")
 
 
 @pytest.mark.parametrize("disturb", ["expire_session", "rebalance"])
 def test_a_consumer_rejoins_after_an_expired_session_or_a_rebalance(walrus: Broker, disturb: str) -> None:
-    produce(walrus, "orders", (None, "1"), (None, "2"))
+    produce_values(walrus.bootstrap_servers, "orders", ["1", "2"])
     with consumer(walrus) as member:
         revoked = threading.Event()
         member.subscribe(["orders"], on_revoke=lambda *_: revoked.set(), on_lost=lambda *_: revoked.set())
@@ -90,15 +88,15 @@ def test_send_stores_a_record_despite_injected_faults(walrus: Broker) -> None:
 
 
 def test_wait_for_records_returns_when_they_arrive(walrus: Broker) -> None:
-    sender = threading.Timer(0.05, produce, (walrus, "orders", (None, "1"), (None, "2")))
+    sender = threading.Timer(0.05, produce_values, (walrus.bootstrap_servers, "orders", ["1", "2"]))
     sender.start()
     assert [record.value for record in walrus.wait_for_records("orders", 2)] == [b"1", b"2"]
     sender.join()
 
 
 def test_a_wait_that_times_out_shows_the_brokers_state(walrus: Broker) -> None:
-    produce(walrus, "order", (None, "1"))
-    produce(walrus, "orders", (None, "2"))
+    produce_values(walrus.bootstrap_servers, "order", ["1"])
+    produce_values(walrus.bootstrap_servers, "orders", ["2"])
     with pytest.raises(AssertionError) as records:
         walrus.wait_for_records("orders", 2, timeout=0.01)
     assert str(records.value) == (
@@ -110,7 +108,7 @@ def test_a_wait_that_times_out_shows_the_brokers_state(walrus: Broker) -> None:
 
 
 async def test_a_coroutine_waits_in_a_thread(walrus: Broker) -> None:
-    produce(walrus, "orders", (None, "1"))
+    produce_values(walrus.bootstrap_servers, "orders", ["1"])
     async with AIOKafkaConsumer(
         "orders", bootstrap_servers=walrus.bootstrap_servers, group_id="billing", auto_offset_reset="earliest"
     ) as member:
@@ -123,20 +121,20 @@ async def test_a_coroutine_waits_in_a_thread(walrus: Broker) -> None:
 
 def test_retention_deletes_records_after_the_clock_advances(walrus: Broker) -> None:
     walrus.create_topic("orders", retention_ms=7 * 24 * 3600 * 1000)
-    produce(walrus, "orders", (None, "old"))
+    produce_values(walrus.bootstrap_servers, "orders", ["old"])
     walrus.apply_retention()
-    assert values(walrus, "orders") == [b"old"]
+    assert values_in(walrus, "orders") == [b"old"]
     walrus.clock.advance(days=8)
     walrus.apply_retention()
-    assert values(walrus, "orders") == []
+    assert values_in(walrus, "orders") == []
     with pytest.raises(ValueError, match="only moves forward"):
         walrus.clock.advance(days=-1)
 
 
 def test_compaction_keeps_the_last_value_of_each_key(walrus: Broker) -> None:
     walrus.create_topic("prices", cleanup_policy="compact")
-    produce(walrus, "prices", ("a", "1"), ("b", "1"), ("a", "2"))
-    produce(walrus, "prices", ("a", "3"))
+    produce_keyed(walrus, "prices", ("a", "1"), ("b", "1"), ("a", "2"))
+    produce_keyed(walrus, "prices", ("a", "3"))
     walrus.compact()
     assert [(record.key, record.value, record.offset) for record in walrus.records("prices")] == [
         (b"b", b"1", 1), (b"a", b"3", 3)
@@ -144,10 +142,10 @@ def test_compaction_keeps_the_last_value_of_each_key(walrus: Broker) -> None:
 
 
 def test_records_are_readable_across_a_rollover(walrus: Broker) -> None:
-    produce(walrus, "orders", (None, "1"))
+    produce_values(walrus.bootstrap_servers, "orders", ["1"])
     walrus.roll_over("orders")
-    produce(walrus, "orders", (None, "2"))
-    assert values(walrus, "orders") == [b"1", b"2"]
+    produce_values(walrus.bootstrap_servers, "orders", ["2"])
+    assert values_in(walrus, "orders") == [b"1", b"2"]
     with blocking.Admin(walrus.bootstrap_servers) as admin:
         assert [segment.first_offset for segment in admin.describe_segments("orders")] == [0, 1]
 
@@ -159,11 +157,11 @@ def test_after_a_reset_a_shared_broker_is_as_good_as_new() -> None:
         for test in range(RESETS):
             producer.produce("orders", str(test))
             assert producer.flush(PATIENCE_S) == 0
-            assert values(shared, "orders") == [str(test).encode()]
+            assert values_in(shared, "orders") == [str(test).encode()]
             shared.fail("OffsetFetch", error="UNKNOWN_SERVER_ERROR")
             shared.reset()
             assert shared.records("orders") == []
-        produce(shared, "orders", (None, "1"))
+        produce_values(shared.bootstrap_servers, "orders", ["1"])
         with consumer(shared) as member:
             member.commit(asynchronous=False)
             shared.reset()
@@ -177,7 +175,7 @@ def test_no_record_leaks_between_two_hundred_tests_on_one_broker(walrus: Broker)
     for test in range(200):
         walrus.create_topic("orders")
         walrus.send("orders", str(test))
-        assert values(walrus, "orders") == [str(test).encode()]
+        assert values_in(walrus, "orders") == [str(test).encode()]
         began_s = time.process_time()
         walrus.reset()
         costs_s.append(time.process_time() - began_s)

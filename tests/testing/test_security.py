@@ -12,7 +12,7 @@ from walrusmq.testing import Broker, Cluster
 USERS = {"alice": "secret", "bob": "other"}
 
 
-def send(broker, topic, *user, **how):
+def send_as(broker, topic, *user, **how):
     with Producer(**broker.client_config("walrusmq", *user, **how)) as producer:
         producer.send(topic, b"x")
 
@@ -20,15 +20,15 @@ def send(broker, topic, *user, **how):
 @pytest.mark.walrus(users=USERS, tls=True, acls=[Acl.producer("alice", topic="orders")], super_users="User:root")
 def test_the_mark_gives_a_broker_users_tls_and_rules(walrus):
     walrus.create_topic("orders")
-    send(walrus, "orders")
+    send_as(walrus, "orders")
     with pytest.raises(BrokerError, match="AUTHORIZATION_FAILED"):
-        send(walrus, "orders", "bob")
+        send_as(walrus, "orders", "bob")
     with pytest.raises(ConnectError, match="Invalid username or password"):
-        send(walrus, "orders", "alice", password="wrong")
+        send_as(walrus, "orders", "alice", password="wrong")
     with pytest.raises(ConnectError):
         Admin(walrus.bootstrap_servers).start()
     walrus.set_user("root", "all")
-    send(walrus, "orders", "root")
+    send_as(walrus, "orders", "root")
     walrus.send("orders", b"the kit needs no rule")
     assert len(walrus.records("orders")) == 3
 

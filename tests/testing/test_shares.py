@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from freezegun import freeze_time
+from support.clients.kit import send_each
 from support.external.foreign_broker import foreign_broker
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
@@ -26,13 +27,8 @@ async def holding(consumer: ShareConsumer, count: int) -> list[ShareRecord]:
     return [await consumer.getone() for _ in range(count)]
 
 
-def fill(kit: Broker | Cluster, count: int) -> None:
-    for number in range(count):
-        kit.send("jobs", str(number))
-
-
 async def test_an_expired_lock_fails_only_its_own_answer(walrus: Broker, caplog: pytest.LogCaptureFixture) -> None:
-    fill(walrus, 7)
+    send_each(walrus, "jobs", *range(7))
     async with worker(walrus) as consumer:
         jobs = await holding(consumer, 7)
         assert walrus.expire_locks("g", jobs[4]) == 1
@@ -51,7 +47,7 @@ async def test_an_expired_lock_fails_only_its_own_answer(walrus: Broker, caplog:
 
 
 async def test_the_answer_for_an_earlier_delivery_does_not_count_for_the_next(walrus: Broker) -> None:
-    fill(walrus, 1)
+    send_each(walrus, "jobs", *range(1))
     consumer = worker(walrus)
     await consumer.start()
     first = await consumer.getone()
@@ -80,7 +76,7 @@ async def test_the_kit_says_why_it_cannot_help(walrus: Broker) -> None:
 
 
 async def test_a_member_that_was_dropped_joins_again_and_keeps_its_locks(walrus: Broker) -> None:
-    fill(walrus, 1)
+    send_each(walrus, "jobs", *range(1))
     async with worker(walrus) as consumer:
         job = await consumer.getone()
         walrus.expire_session(walrus.groups["g"].members[0])
@@ -91,7 +87,7 @@ async def test_a_member_that_was_dropped_joins_again_and_keeps_its_locks(walrus:
 
 @pytest.mark.parametrize("error", [None, "SHARE_SESSION_NOT_FOUND"])
 async def test_a_lost_session_is_reported_and_its_records_come_again(walrus: Broker, error: str | None) -> None:
-    fill(walrus, 2)
+    send_each(walrus, "jobs", *range(2))
     async with worker(walrus) as consumer:
         answered, other = await holding(consumer, 2)
         walrus.fail("ShareAcknowledge", error=error) if error else walrus.drop_connection("ShareAcknowledge")
@@ -130,13 +126,13 @@ async def test_a_worker_needs_only_a_consumers_rights_unless_it_sets_the_start(w
     with pytest.raises(BrokerError, match="or leave auto_offset_reset out"):
         await ShareConsumer(servers, "jobs", group="g", auto_offset_reset="earliest", **login).start()
     async with ShareConsumer(servers, "jobs", group="g", **login) as consumer:
-        fill(walrus, 1)
+        send_each(walrus, "jobs", *range(1))
         consumer.accept(await consumer.getone())
     assert walrus.lag("g") == 0
 
 
 async def test_a_worker_goes_on_with_a_topic_that_was_created_again(walrus: Broker) -> None:
-    fill(walrus, 1)
+    send_each(walrus, "jobs", *range(1))
     async with worker(walrus) as consumer, Admin(walrus.bootstrap_servers) as admin:
         consumer.accept(await consumer.getone())
         await consumer.commit()
@@ -150,7 +146,7 @@ async def test_process_renews_the_lock_of_slow_work(
     walrus: Broker, is_real: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Either the work really outlasts its lock, or a long lock is renewed early."""
-    fill(walrus, 1)
+    send_each(walrus, "jobs", *range(1))
     renewals = walrus.delay("ShareAcknowledge", 0, times=None)
     if is_real:
         async with Admin(walrus.bootstrap_servers) as admin:
@@ -192,7 +188,7 @@ def test_the_test_in_the_guide_passes(walrus: Broker) -> None:
 
 
 def test_a_worker_does_not_hang_while_the_clock_is_frozen(walrus: Broker) -> None:
-    fill(walrus, 1)
+    send_each(walrus, "jobs", *range(1))
     servers = walrus.bootstrap_servers
     with freeze_time(), blocking.ShareConsumer(servers, "jobs", group="g", auto_offset_reset="earliest") as consumer:
         consumer.accept(consumer.getone())
@@ -201,7 +197,7 @@ def test_a_worker_does_not_hang_while_the_clock_is_frozen(walrus: Broker) -> Non
 
 
 async def test_a_renewal_that_fails_is_tried_again(walrus: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    fill(walrus, 1)
+    send_each(walrus, "jobs", *range(1))
     monkeypatch.setattr(share_session, "RENEW_AT", 0)
     monkeypatch.setattr(share_session, "RETRY_RENEWAL_AT", 0)
 
@@ -221,7 +217,7 @@ async def test_a_renewal_that_fails_is_tried_again(walrus: Broker, monkeypatch: 
 async def test_a_handler_that_hangs_or_awaits_something_cancelled_is_logged(
     walrus: Broker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    fill(walrus, 1)
+    send_each(walrus, "jobs", *range(1))
     monkeypatch.setattr(share_session, "RENEW_AT", 0)
     monkeypatch.setattr(share_session, "LONG_HOLD_S", 0)
 
@@ -239,7 +235,7 @@ async def test_a_handler_that_hangs_or_awaits_something_cancelled_is_logged(
 
 
 async def test_a_plain_function_ends_process_before_it_uses_up_the_queue(walrus: Broker) -> None:
-    fill(walrus, 3)
+    send_each(walrus, "jobs", *range(3))
     async with worker(walrus) as consumer:
         with pytest.raises(TypeError, match="needs an async def"):
             await consumer.process(print, retry_delay_ms=0, idle_timeout_ms=1)
@@ -247,7 +243,7 @@ async def test_a_plain_function_ends_process_before_it_uses_up_the_queue(walrus:
 
 
 def test_a_blocking_client_takes_no_record_as_done_whose_handler_was_never_awaited(walrus: Broker) -> None:
-    fill(walrus, 3)
+    send_each(walrus, "jobs", *range(3))
     servers, settings = walrus.bootstrap_servers, {"auto_offset_reset": "earliest"}
 
     refused = partial(pytest.raises, TypeError, match="can't await")

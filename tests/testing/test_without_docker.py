@@ -8,11 +8,12 @@ from unittest.mock import patch
 
 import docker
 import pytest
-from confluent_kafka import Consumer, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaException
 from confluent_kafka.admin import AdminClient, ConfigResource
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from cryptography.hazmat.primitives import serialization
 from docker.errors import DockerException
+from support.clients.confluent import produce_values
 from support.processes.broker_process import free_port
 from testcontainers.community.kafka import KafkaContainer, RedpandaContainer
 from testcontainers.core.container import DockerContainer
@@ -47,14 +48,6 @@ class Scripted(KafkaContainer):
         self.boot_command += self.line
 
 
-def send(container, **config):
-    outcomes = []
-    producer = Producer({"bootstrap.servers": container.get_bootstrap_server(), **config})
-    producer.produce("orders", b"42", on_delivery=lambda error, _: outcomes.append(error))
-    producer.flush(LIMIT_S)
-    assert outcomes == [None]
-
-
 def first_value(container):
     servers = container.get_bootstrap_server()
     consumer = Consumer({"bootstrap.servers": servers, "group.id": "billing", "auto.offset.reset": "earliest"})
@@ -81,7 +74,7 @@ def admin_of(container):
 )
 def test_a_container_serves_a_group_until_it_stops(build, node_id):
     with build() as container:
-        send(container)
+        produce_values(container.get_bootstrap_server(), "orders", [b"42"])
         assert first_value(container) == b"42"
         (broker,) = admin_of(container).list_topics(timeout=LIMIT_S).brokers.values()
         assert (broker.id, f"{broker.host}:{broker.port}") == (node_id, container.get_bootstrap_server())
@@ -126,7 +119,7 @@ def test_logins_come_from_a_mounted_or_copied_file(tmp_path, is_mounted):
         container.with_copy_into_container(text, "/etc/kafka/jaas.conf")
     login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "ann"}
     with container:
-        send(container, **login, **{"sasl.password": "secret"})
+        produce_values(container.get_bootstrap_server(), "orders", [b"42"], **login, **{"sasl.password": "secret"})
 
 
 @pytest.mark.parametrize("password", ["", "secret"])
@@ -142,13 +135,18 @@ def test_tls_comes_from_pem_text_in_variables(tmp_path, password):
             text = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption).decode()
         container.with_env(f"KAFKA_SSL_KEYSTORE_{variable}", text.replace("\n", "\\n"))
     with container:
-        send(container, **{"security.protocol": "SSL", "ssl.ca.location": str(files.ca)})
+        produce_values(
+            container.get_bootstrap_server(),
+            "orders",
+            [b"42"],
+            **{"security.protocol": "SSL", "ssl.ca.location": str(files.ca)},
+        )
 
 
 @pytest.mark.parametrize(("down", "up"), [("pause", "unpause"), ("stop", "start"), ("kill", "restart")])
 def test_the_wrapped_container_goes_down_and_comes_back_with_its_records(down, up):
     with KafkaContainer() as container:
-        send(container)
+        produce_values(container.get_bootstrap_server(), "orders", [b"42"])
         getattr(container.get_wrapped_container(), down)()
         with pytest.raises(KafkaException):
             admin_of(container).list_topics(timeout=0.2)
@@ -160,7 +158,7 @@ def test_a_paused_or_ended_container_can_be_stopped():
     with KafkaContainer() as container:
         for call in ("pause", "stop", "stop", "start", "pause", "kill", "stop", "start"):
             getattr(container.get_wrapped_container(), call)()
-        send(container)
+        produce_values(container.get_bootstrap_server(), "orders", [b"42"])
 
 
 @pytest.mark.filterwarnings("error")
@@ -300,7 +298,7 @@ def test_a_plain_container_with_a_brokers_image_gets_a_broker(build):
     with build(port) as container:
         assert b"Kafka Server started" in container.get_logs()[0]
         container.get_bootstrap_server = lambda: f"localhost:{port}"
-        send(container)
+        produce_values(container.get_bootstrap_server(), "orders", [b"42"])
         assert first_value(container) == b"42"
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", port))

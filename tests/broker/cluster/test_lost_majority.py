@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 from support.metadata.image_check import check_image
 from support.nodes.copied_topic import copied_topic
-from support.nodes.embedded import Wire, batch_of, fetch, produce, running_node
+from support.nodes.embedded import Wire, fetch, running_node
 from support.nodes.embedded_clusters import three_nodes, voters
 from support.processes.broker_process import free_address
 from support.waiting import PATIENCE_S, until
+from support.wire.producing import put
 from support.wire.reading import only_partition
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
@@ -48,13 +49,13 @@ async def run_five(folder: Path) -> dict[int, str]:
         for node, value in zip(nodes, TRAVELLED, strict=False):
             await until(lambda node=node: node.led.get("of-1", 0) is not None)  # type: ignore[misc]
             async with await Wire.to(node) as wire:
-                assert only_partition(await wire.ask(produce("of-1", batch_of(value)), 9)).error_code == 0
+                await put(wire, value, topic="of-1")
             if value is not TRAVELLED[-1]:
                 await node.rollovers.begin(node.led.get("of-1", 0), "manual")
         return {node.me.node_id: "{}:{}".format(*(node.internal_address or ())) for node in nodes}
 
 
-async def values_of(wire: Wire, topic: str, count: int) -> list[bytes | None]:
+async def values_from_any_node(wire: Wire, topic: str, count: int) -> list[bytes | None]:
     """Read the first ``count`` values, including those stored on other nodes."""
     values: list[bytes | None] = []
     offset = 0
@@ -85,8 +86,8 @@ async def test_a_survivor_rejoins_with_its_partitions_but_a_lost_node_cannot(tmp
         assert led == {"of-2": 2, "of-3": 1, "of-4": 1, "of-5": 1}
         check_image(one.image)
         async with await Wire.to({1: one, 2: two}[last_leader]) as wire:
-            assert only_partition(await wire.ask(produce("of-1", batch_of(b"later")), 9)).error_code == 0
-            assert await values_of(wire, "of-1", 3) == [b"on 1", b"on 2", b"later"]
+            await put(wire, b"later", topic="of-1")
+            assert await values_from_any_node(wire, "of-1", 3) == [b"on 1", b"on 2", b"later"]
         with pytest.raises(RemovedFromCluster):
             async with running_node(tmp_path / "3", internal_listen=addresses[3]):
                 raise AssertionError("it serves")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import members, voters
 from support.waiting import until
-from support.wire.reading import only_partition
+from support.wire.producing import put
 
 from walrusmq.broker.metadata.commands import RegisterNode
 from walrusmq.broker.node import Node
@@ -22,7 +22,7 @@ async def creates_and_takes_records(node: Node, topic: str) -> None:
         await until(lambda: topic in node.image.topics_by_name)
         leader = node.image.topics_by_name[topic].partitions[0].open.leader
         assert leader == node.node_id, "nothing is placed on a dead node"
-        assert only_partition(await wire.ask(produce(topic, batch_of(b"x")), 9)).error_code == 0
+        await put(wire, b"x", topic=topic)
 
 
 async def test_the_first_node_keeps_working_after_the_second_vanishes(tmp_path: Path) -> None:

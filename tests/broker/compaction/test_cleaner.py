@@ -15,11 +15,12 @@ from typing import Any
 import pytest
 from support.metadata.image_check import check_image
 from support.nodes.chains import sealed_of
-from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.sealed_copies import flip, log_of
 from support.timing.clocks import MovedClock
 from support.timing.counted_work import CountedFiles, counted
 from support.waiting import until
+from support.wire.producing import put, put_batch
 from support.wire.reading import only_partition, read_compacted
 
 from walrusmq.broker.compaction import compaction_rounds
@@ -59,11 +60,8 @@ def keyed(*entries: Entry, timestamp: int = RECORDS_MS, **how: Any) -> bytes:
     return encode_batch(records, **how)
 
 
-async def put(wire: Wire, *entries: Entry, topic: str = "t", **how: Any) -> int:
-    part = only_partition(await wire.ask(produce(topic, keyed(*entries, **how)), 9))
-    assert part.error_code == 0
-    base_offset: int = part.base_offset
-    return base_offset
+async def put_keyed(wire: Wire, *entries: Entry, topic: str = "t", **how: Any) -> int:
+    return await put_batch(wire, keyed(*entries, **how), topic)
 
 
 async def seal(node: Node, topic: str = "t") -> None:
@@ -128,11 +126,11 @@ async def test_the_last_value_of_each_key_stays_and_counts_stay_exact(tmp_path: 
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
         for number in range(30):
-            await put(wire, (f"k{number % 3}", str(number)), (f"once-{number % 10}-{number // 10}", "x"))
+            await put_keyed(wire, (f"k{number % 3}", str(number)), (f"once-{number % 10}-{number // 10}", "x"))
             if number % 10 == 9:
                 before = sealed_of(node, "t")
                 await seal(node)
-        await put(wire, ("k0", "open"))
+        await put_keyed(wire, ("k0", "open"))
         last = [sealed_of(node, "t")[-1]]
         counts = [(facts.first_offset, facts.end_offset) for facts in [*before, *last]]
         await until(lambda: all(facts.generation for facts in sealed_of(node, "t")))
@@ -153,7 +151,7 @@ async def test_a_read_at_any_offset_finds_the_next_record(tmp_path: Path) -> Non
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
         for number in range(40):
-            await put(wire, (f"k{number % 4}", str(number)))
+            await put_keyed(wire, (f"k{number % 4}", str(number)))
             if number % 8 == 7:
                 await seal(node)
         await until(lambda: [facts.generation > 0 for facts in sealed_of(node, "t")] == [True])
@@ -166,13 +164,13 @@ async def test_an_emptied_segment_is_removed_from_the_chain(tmp_path: Path) -> N
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
         for value in range(5):
-            await put(wire, ("k", str(value)))
+            await put_keyed(wire, ("k", str(value)))
             await seal(node)
         await until(lambda: [facts.id for facts in sealed_of(node, "t")] == [5])
         assert node.image.sealed_segment_count == 1
         assert await contents(wire) == [(4, "k", "4")]
         assert await offset_at(wire, -2) == (0, -1), "the log start is unchanged"
-        await put(wire, ("k", "5"))
+        await put_keyed(wire, ("k", "5"))
         await until(lambda: logs_in(tmp_path) == ["0000000005.log", "0000000006.log"])
         check_image(node.image)
     async with a_node(tmp_path) as (node, wire):
@@ -187,7 +185,7 @@ async def test_a_deleted_key_stays_deleted_in_a_backup_taken_during_a_compaction
     async with a_node(data) as (node, wire):
         await create_topic(wire, "t", retention_ms="-1", delete_retention_ms="1000")
         for value in ("old", None):
-            await put(wire, ("deleted", value), (str(value), "x"))
+            await put_keyed(wire, ("deleted", value), (str(value), "x"))
             await seal(node)
         first = log_of(node)
         shutil.copy(first, backup)
@@ -206,7 +204,7 @@ async def test_a_tombstone_goes_on_time_in_a_quiet_topic_even_after_a_restart(tm
     clock = MovedClock(RECORDS_MS)
     async with a_node(tmp_path, clock=clock, log_cleaner_backoff_ms=600_000) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact", delete_retention_ms=str(retention_ms))
-        await put(wire, ("a", "1"), ("b", "1"), ("a", None))
+        await put_keyed(wire, ("a", "1"), ("b", "1"), ("a", None))
         await seal(node)
         await node.partitions.cleaner.compact_all()
     async with a_node(tmp_path, clock=clock, log_cleaner_backoff_ms=600_000) as (node, wire):
@@ -225,7 +223,7 @@ async def test_unchanged_segments_are_not_written_and_an_idle_check_does_not_loo
         await create_topic(wire, "t", cleanup_policy="compact,delete")
         for count in (1, 30):
             for number in range(count):
-                await put(wire, (f"{count}-{number}", "x"))
+                await put_keyed(wire, (f"{count}-{number}", "x"))
                 await seal(node)
             with counted(files) as work:
                 await node.partitions.cleaner.compact_all()
@@ -241,18 +239,18 @@ async def test_a_tombstone_is_removed_exactly_after_delete_retention(tmp_path: P
     clock = MovedClock(RECORDS_MS)
     async with a_node(tmp_path, clock=clock) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact", delete_retention_ms="1000")
-        await put(wire, ("a", "1"), ("b", "1"))
-        await put(wire, ("a", None))
+        await put_keyed(wire, ("a", "1"), ("b", "1"))
+        await put_keyed(wire, ("a", None))
         await seal(node)
         await compacted(node, 1)
         assert await contents(wire) == [(1, "b", "1"), (2, "a", None)]
         clock.ms += 999
-        await put(wire, ("c", "1"))
+        await put_keyed(wire, ("c", "1"))
         await seal(node)
         await compacted(node, 2)
         assert await contents(wire) == [(1, "b", "1"), (2, "a", None), (3, "c", "1")]
         clock.ms += 1
-        await put(wire, ("d", "1"))
+        await put_keyed(wire, ("d", "1"))
         await seal(node)
         await compacted(node, 3)
         assert await contents(wire) == [(1, "b", "1"), (3, "c", "1"), (4, "d", "1")]
@@ -262,9 +260,9 @@ async def test_a_tombstone_is_removed_exactly_after_delete_retention(tmp_path: P
 async def test_timestamp_lookups_work_after_compaction(tmp_path: Path, codec: Codec) -> None:
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
-        await put(wire, ("a", "1"), timestamp=RECORDS_MS + 50, codec=codec)
-        await put(wire, ("b", "1"), ("a", "2"), timestamp=RECORDS_MS + 10, codec=codec)
-        await put(wire, ("c", "1"), timestamp=RECORDS_MS + 20, codec=codec)
+        await put_keyed(wire, ("a", "1"), timestamp=RECORDS_MS + 50, codec=codec)
+        await put_keyed(wire, ("b", "1"), ("a", "2"), timestamp=RECORDS_MS + 10, codec=codec)
+        await put_keyed(wire, ("c", "1"), timestamp=RECORDS_MS + 20, codec=codec)
         await seal(node)
         await compacted(node)
         assert [offset for offset, _, _ in await contents(wire)] == [1, 2, 3]
@@ -278,15 +276,15 @@ async def test_producer_sequences_survive_compaction(tmp_path: Path) -> None:
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
         for sequence in range(3):
-            await put(wire, ("k", str(sequence)), producer=Producer(7, 0, sequence))
+            await put_keyed(wire, ("k", str(sequence)), producer=Producer(7, 0, sequence))
         await seal(node)
-        await put(wire, ("k", "by another"), producer=Producer(8, 0, 0))
+        await put_keyed(wire, ("k", "by another"), producer=Producer(8, 0, 0))
         await seal(node)
         await becomes(wire, [(3, "k", "by another")])
     forget_producers(tmp_path)
     async with a_node(tmp_path) as (node, wire):
-        assert await put(wire, ("k", "2"), producer=Producer(7, 0, 2)) == 2, "a retry"
-        assert await put(wire, ("k", "3"), producer=Producer(7, 0, 3)) == 4
+        assert await put_keyed(wire, ("k", "2"), producer=Producer(7, 0, 2)) == 2, "a retry"
+        assert await put_keyed(wire, ("k", "3"), producer=Producer(7, 0, 3)) == 4
 
 
 async def test_min_lag_protects_new_records_and_max_lag_overrides_the_dirty_ratio(tmp_path: Path) -> None:
@@ -296,12 +294,12 @@ async def test_min_lag_protects_new_records_and_max_lag_overrides_the_dirty_rati
             wire, "t", cleanup_policy="compact", min_compaction_lag_ms="100", max_compaction_lag_ms="100000"
         )
         for value in range(2):
-            await put(wire, ("k", str(value)))
+            await put_keyed(wire, ("k", str(value)))
             await seal(node)
         clock.ms += 100_000 - 1
         await asyncio.sleep(0.05)
         assert node.metrics.compactions == 0, "the dirty ratio can never exceed 1"
-        await put(wire, ("k", "young"), timestamp=clock.ms)
+        await put_keyed(wire, ("k", "young"), timestamp=clock.ms)
         await seal(node)
         clock.ms += 1
         await compacted(node)
@@ -314,12 +312,12 @@ async def test_a_log_is_compacted_once_it_exceeds_the_dirty_ratio(
 ) -> None:
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact", min_cleanable_dirty_ratio="0")
-        await put(wire, ("old", "1"))
+        await put_keyed(wire, ("old", "1"))
         await seal(node)
         await compacted(node)
         configs = [NamedValue(name="min.cleanable.dirty.ratio", value=ratio)]
         await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=configs))
-        await put(wire, ("new", "1"))  # the same size again, so half of the log is dirty
+        await put_keyed(wire, ("new", "1"))  # the same size again, so half of the log is dirty
         await seal(node)
         if is_compacted:
             await compacted(node, 2)
@@ -332,9 +330,9 @@ async def test_compaction_and_retention_both_apply_with_both_policies(tmp_path: 
     clock = MovedClock(RECORDS_MS)
     async with a_node(tmp_path, clock=clock, log_retention_check_interval_ms=2) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact,delete", retention_ms="100000")
-        await put(wire, ("a", "1"), ("b", "1"), producer=Producer(7, 0, 0))
+        await put_keyed(wire, ("a", "1"), ("b", "1"), producer=Producer(7, 0, 0))
         await seal(node)
-        await put(wire, ("a", "2"), ("b", "2"), timestamp=RECORDS_MS + 50_000)
+        await put_keyed(wire, ("a", "2"), ("b", "2"), timestamp=RECORDS_MS + 50_000)
         await seal(node)
         await becomes(wire, [(2, "a", "2"), (3, "b", "2")])
         assert sealed_of(node, "t")[0].max_timestamp == -1, "only the producer's state is left"
@@ -355,7 +353,7 @@ async def test_a_log_with_too_many_keys_is_compacted_in_several_rounds(
         await create_topic(wire, "t", cleanup_policy="compact")
         for turn in range(3):
             for key in range(10):
-                await put(wire, (f"k{key}", str(turn)))
+                await put_keyed(wire, (f"k{key}", str(turn)))
             await seal(node)
         await until(lambda: all(facts.first_offset == 20 for facts in sealed_of(node, "t")))
         assert await contents(wire) == [(20 + key, f"k{key}", "2") for key in range(10)]
@@ -368,8 +366,8 @@ async def test_a_damaged_partition_is_logged_and_the_others_are_still_compacted(
         async with a_node(tmp_path) as (node, wire):
             for topic in ("bad", "t"):
                 await create_topic(wire, topic, cleanup_policy="delete")
-                await put(wire, ("k", "1"), topic=topic)
-                await put(wire, ("k", "2"), topic=topic)
+                await put_keyed(wire, ("k", "1"), topic=topic)
+                await put_keyed(wire, ("k", "2"), topic=topic)
                 await seal(node, topic)
             (bad,) = node.led.by_name["bad"].values()
             path = Path(bad.log.folder.path) / "0000000001.log"
@@ -407,8 +405,8 @@ async def test_a_failed_write_is_logged_and_other_partitions_are_still_compacted
         async with a_node(tmp_path) as (node, wire):
             for topic, value in (("bad", "x" * SMALL_BYTES), ("t", "x")):
                 await create_topic(wire, topic, cleanup_policy="compact")
-                await put(wire, ("k", value), topic=topic)
-                await put(wire, ("k", value), topic=topic)
+                await put_keyed(wire, ("k", value), topic=topic)
+                await put_keyed(wire, ("k", value), topic=topic)
                 await seal(node, topic)
             await becomes(wire, [(1, "k", "x")])
             await until(lambda: node.metrics.compaction_failures == 1)
@@ -435,7 +433,7 @@ async def test_the_cleaner_survives_an_unexpected_exception(
 
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
-        await put(wire, ("k", "1"))
+        await put_keyed(wire, ("k", "1"))
         await seal(node)
         await compacted(node)
     (record,) = [record for record in caplog.records if record.levelno >= logging.ERROR]
@@ -449,7 +447,7 @@ async def test_a_round_tolerates_segments_that_were_deleted_after_it_was_planned
     async with a_node(tmp_path, log_cleaner_backoff_ms=600_000) as (node, wire):
         topic_id = await create_topic(wire, "t", cleanup_policy="compact")
         for value in range(4):
-            await put(wire, ("k", str(value)), ("k", str(value)), ("once", str(value)))
+            await put_keyed(wire, ("k", str(value)), ("k", str(value)), ("once", str(value)))
             await seal(node)
         rounds = node.partitions.cleaner._loaded_rounds()
         (partition,) = node.led.by_name["t"].values()
@@ -470,8 +468,8 @@ async def test_a_generation_whose_proposal_timed_out_is_not_reused(
 
     async with a_node(tmp_path, log_cleaner_backoff_ms=600_000) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
-        await put(wire, ("k", "1"))
-        await put(wire, ("k", "2"))
+        await put_keyed(wire, ("k", "1"))
+        await put_keyed(wire, ("k", "2"))
         await seal(node)
         (partition,) = node.led.by_name["t"].values()
         rules = partition.config.compaction
@@ -499,12 +497,12 @@ async def outcome_unknown(command: object) -> None:
 async def test_a_reader_reaches_the_end_of_a_log_that_compaction_emptied(tmp_path: Path) -> None:
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="delete")
-        assert only_partition(await wire.ask(produce("t", batch_of(b"no key")), 9)).error_code == 0
+        await put(wire, b"no key")
         await seal(node)
         await set_policy(node, "t", "compact")
         await compacted(node)
         assert await contents(wire) == []
-        await put(wire, ("k", "1"))
+        await put_keyed(wire, ("k", "1"))
         await seal(node)
         await until(lambda: [facts.id for facts in sealed_of(node, "t")] == [2])
         assert await contents(wire) == [(1, "k", "1")]
@@ -516,7 +514,7 @@ async def test_a_single_node_compacts_the_intact_batches_of_a_damaged_log(
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="delete")
         for value in "123":
-            await put(wire, ("k", value))
+            await put_keyed(wire, ("k", value))
         await seal(node, "t")
         flip(log_of(node), 7)  # the first batch now claims to be the newest
         await set_policy(node, "t", "compact")

@@ -7,11 +7,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import known_to_all, leading, put, roll, three_nodes
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
-from support.wire.reading import only_partition, read_compacted
+from support.wire.producing import put_batch
+from support.wire.reading import read_compacted
 
 from walrusmq.broker.metadata.commands import DeleteTopic, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node
@@ -36,7 +37,7 @@ def _patient_offers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", 10_000)
 
 
-async def write(nodes: Sequence[Node]) -> None:
+async def write_replacing_segments(nodes: Sequence[Node]) -> None:
     """Write two records to each segment. One of them replaces a record in the previous segment."""
     async with await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t")
@@ -47,7 +48,7 @@ async def write(nodes: Sequence[Node]) -> None:
         keys = (b"key-0", b"key-%d" % number)
         records = [Record(place, 1_000, key, b"%d" % number) for place, key in enumerate(keys)]
         async with await Wire.to(leading(nodes, "t")) as wire:
-            assert only_partition(await wire.ask(produce("t", encode_batch(records)), 9)).error_code == 0
+            await put_batch(wire, encode_batch(records))
 
 
 async def compact(node: Node) -> None:
@@ -55,7 +56,7 @@ async def compact(node: Node) -> None:
     await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=configs))
 
 
-async def read(node: Node) -> Found:
+async def read_keyed(node: Node) -> Found:
     async with await Wire.to(node) as wire:
         found = await read_compacted(wire, "t", max_wait_ms=500)
         return [(record.offset, record.key, record.value) for record in found]
@@ -73,20 +74,20 @@ def holders(node: Node) -> set[int]:
 
 async def test_segments_move_to_the_leader_and_are_compacted_there(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
-        await write(nodes)
-        before = await read(leading(nodes, "t"))
+        await write_replacing_segments(nodes)
+        before = await read_keyed(leading(nodes, "t"))
         assert len(before) == 12
         await compact(nodes[0])
         await until(lambda: leading(nodes, "t").metrics.compactions > 0)
         assert holders(nodes[0]) == {LEADERS[-1]}
-        assert await read(leading(nodes, "t")) == kept(before)
+        assert await read_keyed(leading(nodes, "t")) == kept(before)
 
 
 async def test_compaction_waits_for_a_holder_that_is_down(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
-        await write(nodes)
+        await write_replacing_segments(nodes)
         one, _, three = nodes
-        before = await read(one)
+        before = await read_keyed(one)
         await three.stop()
         await until(lambda: not one.image.is_live(3))
         await compact(one)
@@ -98,15 +99,15 @@ async def test_compaction_waits_for_a_holder_that_is_down(tmp_path: Path, caplog
         async with running_node(tmp_path / "3", join=join, **SETTINGS):
             await until(lambda: one.metrics.compactions > 0)
             assert holders(one) == {1}
-            assert await read(one) == kept(before)
+            assert await read_keyed(one) == kept(before)
     assert caplog.text.count("can't be compacted until") == 1
 
 
 async def test_a_compacted_partition_takes_its_segments_along_when_it_is_moved(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
-        await write(nodes)
+        await write_replacing_segments(nodes)
         one, two, three = nodes
-        before = await read(one)
+        before = await read_keyed(one)
         await compact(one)
         await until(lambda: one.metrics.compactions > 0)
         topic = three.image.topics_by_name["t"]
@@ -114,14 +115,14 @@ async def test_a_compacted_partition_takes_its_segments_along_when_it_is_moved(t
         assert topic.partitions[0].open.leader == 2, "the node that was asked knows of the move when it answers"
         await until(lambda: two.metrics.compactions > 0)
         assert holders(two) == {2}
-        assert await read(two) == sorted({record[1]: record for record in before}.values())
+        assert await read_keyed(two) == sorted({record[1]: record for record in before}.values())
 
 
 async def test_a_round_planned_before_a_partition_left_and_came_back_touches_nothing(tmp_path: Path) -> None:
     async def seal(nodes: Sequence[Node], *keys: bytes) -> None:
         records = [Record(place, 1_000, key, b"value") for place, key in enumerate(keys)]
         async with await Wire.to(nodes[0]) as wire:
-            assert only_partition(await wire.ask(produce("t", encode_batch(records)), 9)).error_code == 0
+            await put_batch(wire, encode_batch(records))
         await roll(nodes, "t", 1)
 
     async def scenario() -> None:
@@ -144,7 +145,7 @@ async def test_a_round_planned_before_a_partition_left_and_came_back_touches_not
             await two.services.requested_rollovers.roll_over(topic_id, 0, 1)
             await until(lambda: holders(one) == {1})
             await rounds.run(waiting)
-            assert await read(one) == [(1, b"a", b"value"), (3, b"b", b"value")]
+            assert await read_keyed(one) == [(1, b"a", b"value"), (3, b"b", b"value")]
 
     await scenario()
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from support.nodes.copied_topic import PATIENT, copied_topic
-from support.nodes.embedded import Wire, produce
+from support.nodes.embedded import Wire
 from support.nodes.embedded_clusters import again, leading, roll, three_nodes
 from support.nodes.sealed_copies import (
     SETTINGS,
@@ -28,7 +28,7 @@ from support.nodes.sealed_copies import (
     sealed,
 )
 from support.waiting import PATIENCE_S, until
-from support.wire.reading import only_partition
+from support.wire.producing import put_batch
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.repair.copy_reads import CopyReads, LogName
@@ -42,14 +42,14 @@ UNSCRUBBED = {**BY_HAND, "scrub_bytes_per_second": 0}
 KEPT = [b"b1", b"a2", b"c1"]
 
 
-async def write(nodes):
+async def write_three_segments(nodes):
     """Compaction empties the first segment, and shortens the second."""
     await create(nodes, cleanup_policy="compact")
     for values in ([b"a0"], [b"a1", b"b1"], [b"a2", b"c1"]):
         async with await Wire.to(nodes[0]) as wire:
             for value in values:
                 batch = encode_batch([Record(0, 1000, value[:1], value)])
-                assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
+                await put_batch(wire, batch)
         await roll(nodes, "t", 1)
     await copied(nodes, 3)
 
@@ -67,7 +67,7 @@ async def write_keys(nodes: Sequence[Node], keys: bytes) -> None:
     async with await Wire.to(nodes[0]) as wire:
         for key in keys:
             batch = encode_batch([Record(0, 1000, bytes([key]), b"value")])
-            assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
+            await put_batch(wire, batch)
     await roll(nodes, "t", 1)
 
 
@@ -100,7 +100,7 @@ def move_offset_3_into_the_gap(node: Node) -> None:
 async def test_all_holders_get_the_new_generation_and_remove_the_old_even_one_that_was_down(tmp_path):
     async with three_nodes(tmp_path, **BY_HAND) as nodes:
         one, two, three = nodes
-        await write(nodes)
+        await write_three_segments(nodes)
         await three.stop()
         await until(lambda: not one.image.is_live(3))
         await one.partitions.cleaner.compact_all()
@@ -115,7 +115,7 @@ async def test_all_holders_get_the_new_generation_and_remove_the_old_even_one_th
 async def test_a_node_that_was_refilled_sets_nothing_aside_when_compaction_empties_a_segment(tmp_path):
     async with three_nodes(tmp_path, **BY_HAND) as nodes:
         one, _, three = nodes
-        await write(nodes)
+        await write_three_segments(nodes)
         await three.stop()
         shutil.rmtree(tmp_path / "3" / "topics")
         async with again(three, **BY_HAND) as three:
@@ -128,7 +128,7 @@ async def test_a_node_that_was_refilled_sets_nothing_aside_when_compaction_empti
 async def test_a_new_generation_does_not_count_with_too_few_copies(tmp_path, monkeypatch):
     async with three_nodes(tmp_path, **BY_HAND) as nodes:
         one = nodes[0]
-        await write(nodes)
+        await write_three_segments(nodes)
         for node in nodes[1:]:
             monkeypatch.setattr(node.store.files, "free_bytes", lambda path: 0)
         with pytest.raises(NotEnoughReplicas, match="its disk has only 0 MB left"):
@@ -140,7 +140,7 @@ async def test_a_new_generation_does_not_count_with_too_few_copies(tmp_path, mon
 async def test_an_offset_that_flips_into_a_gap_is_found_in_a_copy_of_the_new_generation(tmp_path):
     async with three_nodes(tmp_path, scrub_bytes_per_second=1 << 35, **BY_HAND) as nodes:
         one, two, _ = nodes
-        await write(nodes)
+        await write_three_segments(nodes)
         await one.partitions.cleaner.compact_all()
         await until(lambda: has_just_the_chain(two) and sealed(two)[0].generation)
         with log_of(two).open("r+b") as log:
@@ -152,7 +152,7 @@ async def test_an_offset_that_flips_into_a_gap_is_found_in_a_copy_of_the_new_gen
 async def test_the_damage_of_the_leaders_copy_is_not_spread(tmp_path, position):
     async with three_nodes(tmp_path, **BY_HAND) as nodes:
         one = nodes[0]
-        await write(nodes)
+        await write_three_segments(nodes)
         damaged = sealed(one)[1]
         flip(log_of(one, damaged), damaged.size_bytes // 2 + position)
         await one.partitions.cleaner.compact_all()
@@ -241,7 +241,7 @@ async def test_a_live_holder_that_cannot_send_the_gaps_delays_compaction_unless_
 async def test_a_backup_whose_files_were_compacted_after_its_metadata_was_copied_has_every_key(tmp_path):
     back_up = partial(shutil.copytree, copy_function=copy_if_there)
     async with three_nodes(tmp_path, **BY_HAND) as nodes:
-        await write(nodes)
+        await write_three_segments(nodes)
         for node in nodes:
             ignored = shutil.ignore_patterns("topics", "lock", "segments.*")
             back_up(node.settings.data_dir, tmp_path / f"backup-{node.node_id}", ignore=ignored)
@@ -263,7 +263,7 @@ async def test_a_backup_whose_files_were_compacted_after_its_metadata_was_copied
 async def test_a_new_leader_continues_where_the_last_has_stopped(tmp_path, level, rounds):
     async with three_nodes(tmp_path, feature_level_max=level, **BY_HAND) as nodes:
         one, two, _ = nodes
-        await write(nodes)
+        await write_three_segments(nodes)
         for _ in range(2):
             await one.partitions.cleaner.compact_all()
         assert one.metrics.compactions == 1
@@ -298,7 +298,7 @@ async def write_segment(nodes, *pairs, timestamp=1000):
     async with await Wire.to(nodes.leader) as wire:
         for key, value in pairs:
             batch = encode_batch([Record(0, timestamp, key, value)])
-            assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
+            await put_batch(wire, batch)
     await nodes.leader.rollovers.begin(nodes.leader.led.get("t", 0), "manual")
 
 

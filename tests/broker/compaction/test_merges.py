@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 from support.metadata.image_check import check_image
 from support.nodes.copied_topic import copied_topic
-from support.nodes.embedded import Wire, produce
+from support.nodes.embedded import Wire
 from support.nodes.sealed_copies import flip
 from support.waiting import until
-from support.wire.reading import only_partition
+from support.wire.producing import put_batch
 
 from walrusmq.broker.cluster.outvoted import _is_known
 from walrusmq.broker.metadata.image import StaleMove
@@ -31,12 +31,12 @@ def short_runs(monkeypatch):
     monkeypatch.setattr(merging, "MIN_PIECES", 3)
 
 
-async def write(nodes, keys, new_epochs=(), **how):
+async def seal_each(nodes, keys, new_epochs=(), **how):
     """Seal a segment for each key, whose value it is too. A new epoch begins after each of ``new_epochs``."""
     async with await Wire.to(nodes.leader) as wire:
         for key in keys:
             batch = encode_batch([Record(0, 1000 + key, bytes([key]), bytes([key]))], **how)
-            assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
+            await put_batch(wire, batch)
             await nodes.leader.rollovers.begin(
                 nodes.leader.led.get("t", 0), "recovery" if key in new_epochs else "manual"
             )
@@ -63,7 +63,7 @@ async def test_records_times_and_epochs_stay_and_the_pieces_files_go(tmp_path):
 
     async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
-        await write(nodes, b"abcdefg", new_epochs=b"bd")
+        await seal_each(nodes, b"abcdefg", new_epochs=b"bd")
         before = await answers()
         assert await merge(nodes) == [(6, 0, 6), (7, 6, 7)]
         assert nodes[1].metrics.merged_segments == 6
@@ -81,15 +81,15 @@ async def test_records_times_and_epochs_stay_and_the_pieces_files_go(tmp_path):
 async def test_nothing_is_merged_below_level_6_or_under_retention(tmp_path, level, policy):
     async with copied_topic(tmp_path, 1, feature_level_max=level, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy=policy, retention_ms="-1")
-        await write(nodes, b"abcde")
+        await seal_each(nodes, b"abcde")
         assert len(await merge(nodes)) == 5
 
 
 async def test_a_producer_whose_last_batch_was_emptied_is_known_after_a_merge(tmp_path):
     async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
-        await write(nodes, b"a", producer=Producer(7, 0, 0))
-        await write(nodes, b"bcad")
+        await seal_each(nodes, b"a", producer=Producer(7, 0, 0))
+        await seal_each(nodes, b"bcad")
         assert await merge(nodes) == [(4, 0, 4), (5, 4, 5)]
         await nodes.pop(1).stop()
         for path in [*tmp_path.rglob("*.producers"), *tmp_path.rglob("segments.clean")]:
@@ -101,7 +101,7 @@ async def test_a_producer_whose_last_batch_was_emptied_is_known_after_a_merge(tm
 async def test_a_batch_with_the_epoch_of_another_piece_is_damage(tmp_path):
     async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
-        await write(nodes, b"abcdef", new_epochs=b"ac")
+        await seal_each(nodes, b"abcdef", new_epochs=b"ac")
         await merge(nodes)
         whole = nodes.partition().sealed[0]
         with next(path for path in logs(nodes, 1) if "-" in path.name).open("r+b") as log:
@@ -114,7 +114,7 @@ async def test_a_batch_with_the_epoch_of_another_piece_is_damage(tmp_path):
 async def test_a_segment_whose_epoch_was_renumbered_is_not_merged(tmp_path):
     async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
-        await write(nodes, b"abcdef", new_epochs=b"a")
+        await seal_each(nodes, b"abcdef", new_epochs=b"a")
         with nodes.log_path(1, 2).open("r+b") as log:
             log.seek(12)
             log.write(bytes(4))
@@ -125,7 +125,7 @@ async def test_a_segment_whose_epoch_was_renumbered_is_not_merged(tmp_path):
 async def test_a_merge_is_refused_if_a_piece_has_changed_and_no_copy_is_left_over(tmp_path, monkeypatch):
     async with copied_topic(tmp_path, 3, **BY_HAND) as nodes:
         await nodes.create(1, 2, 3, cleanup_policy="compact")
-        await write(nodes, b"abcde")
+        await seal_each(nodes, b"abcde")
         changes, topic_id = nodes[1].partitions.sealed.changes, nodes[1].image.topics_by_name["t"].id
         ask, record, refusals = changes.ask, changes.record, []
 
@@ -156,7 +156,7 @@ async def test_a_merge_is_refused_if_a_piece_has_changed_and_no_copy_is_left_ove
 async def test_a_holder_that_has_not_heard_of_a_merge_does_not_search_its_piece(tmp_path):
     async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
-        await write(nodes, b"ab")
+        await seal_each(nodes, b"ab")
         node = nodes[1]
         search = node.partitions._peer_handlers()[FindTimestampRequest]
         request = FindTimestampRequest(topic_id=node.image.topics_by_name["t"].id, partition=0, segment_id=2)
@@ -168,7 +168,7 @@ async def test_a_holder_that_has_not_heard_of_a_merge_does_not_search_its_piece(
 async def test_an_outvoted_node_offers_no_piece_that_the_cluster_has_merged(tmp_path):
     async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
-        await write(nodes, b"abcde")
+        await seal_each(nodes, b"abcde")
         ours = replace(nodes.partition(), sealed=list(nodes.partition().sealed))
         await merge(nodes)
         whole, last = (replace(each, holders=(2, 3)) for each in nodes.partition().sealed)
@@ -181,7 +181,7 @@ async def test_an_outvoted_node_offers_no_piece_that_the_cluster_has_merged(tmp_
 async def test_a_piece_keeps_only_what_a_failover_has_cut_off_for_the_operator(tmp_path):
     async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
-        await write(nodes, b"abcde", new_epochs=b"b")
+        await seal_each(nodes, b"abcde", new_epochs=b"b")
         piece, surplus = nodes.log_path(1, 2), encode_batch([Record(2, 0, b"x", b"x")], leader_epoch=0)
         content = piece.read_bytes()
         await merge(nodes)
@@ -197,7 +197,7 @@ async def test_a_piece_keeps_only_what_a_failover_has_cut_off_for_the_operator(t
 async def test_gathered_pieces_add_no_record_that_a_failover_has_dropped(tmp_path):
     async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
-        await write(nodes, b"abcde", new_epochs=b"b")
+        await seal_each(nodes, b"abcde", new_epochs=b"b")
         pieces = {path: path.read_bytes() for path in logs(nodes, 1)[:4]}
         pieces[nodes.log_path(1, 2)] += encode_batch([Record(2, 0, b"x", b"x")], leader_epoch=0)
         await merge(nodes)
@@ -213,12 +213,12 @@ async def test_gathered_pieces_add_no_record_that_a_failover_has_dropped(tmp_pat
 async def test_an_old_piece_mends_a_merged_log_and_revives_no_deleted_key(tmp_path):
     async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact", delete_retention_ms="0")
-        await write(nodes, b"abcde")
+        await seal_each(nodes, b"abcde")
         for path in logs(nodes, 1)[:4]:
             shutil.copy(path, tmp_path)
         await merge(nodes)
         await nodes.put(None, key=b"b")
-        await write(nodes, b"f")
+        await seal_each(nodes, b"f")
         for _ in range(2):
             await merge(nodes)
         expected = await nodes.read()

@@ -58,7 +58,7 @@ async def written(node):
     await until(lambda: not any(it.is_writing_snapshot for each in all_shards for it in each._tenures.values()))
 
 
-async def fill(wire):
+async def commit_many(wire):
     assert await commit(wire, "old", 7) == 0
     for offset in range(ROUNDS):
         assert await commit(wire, "busy", offset) == 0
@@ -87,7 +87,7 @@ async def test_a_log_without_snapshots_gets_one_at_its_first_load(tmp_path, monk
     with monkeypatch.context() as patch:
         patch.setattr(Snapshots, "is_due", False)
         async with started(tmp_path) as (_, wire):
-            await fill(wire)
+            await commit_many(wire)
     for reads_all in (True, False):
         offsets_read.clear()
         async with started(tmp_path) as (_, wire):
@@ -104,7 +104,7 @@ async def test_an_unfinished_snapshot_is_ignored(tmp_path, monkeypatch):
         await append(self, number, value)
 
     async with started(tmp_path) as (_, wire):
-        await fill(wire)
+        await commit_many(wire)
         monkeypatch.setattr(Snapshots, "_append", only_the_first_part)
         for offset in range(30):
             assert await commit(wire, "old", offset) == 0
@@ -114,7 +114,7 @@ async def test_an_unfinished_snapshot_is_ignored(tmp_path, monkeypatch):
 
 async def test_a_snapshot_is_ignored_if_a_tombstone_may_be_missing_after_it(tmp_path, monkeypatch):
     async with started(tmp_path) as (node, wire):
-        await fill(wire)
+        await commit_many(wire)
         await written(node)
         monkeypatch.setattr(Snapshots, "is_due", False)
         await node.coordinator.delete("old")
@@ -133,7 +133,7 @@ async def test_a_snapshot_is_ignored_if_a_tombstone_may_be_missing_after_it(tmp_
 
 async def test_a_sealed_tail_gets_a_new_snapshot_but_an_idle_partition_stays_idle(tmp_path):
     async with started(tmp_path) as (node, wire):
-        await fill(wire)
+        await commit_many(wire)
         await written(node)
         partition = node.coordinator.shards.log.led(0)
         await node.coordinator.shards._tenures[0].snapshots.write()

@@ -13,6 +13,7 @@ import pytest
 from support.disks.crash_disk import CrashDisk
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.waiting import until
+from support.wire.producing import put
 from support.wire.reading import found_in, only_partition, read_all
 
 from walrusmq.broker.node import Node
@@ -196,7 +197,7 @@ async def test_a_new_topic_is_only_acknowledged_and_visible_after_the_metadata_s
                 assert [topic.name for topic in answer.topics] == ["t"]
             assert not made.done()
         assert (await made).topics[0].error_code == 0
-        assert only_partition(await wire.ask(produce("new", batch_of(b"x")), 9)).error_code == 0
+        await put(wire, b"x", topic="new")
 
 
 async def test_many_connections_share_a_few_syncs(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from support.disks.crash_disk import CrashDisk
 from support.metadata.image_check import check_image
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.waiting import until
+from support.wire.producing import try_put
 from support.wire.reading import only_partition, read_all
 
 from walrusmq.broker.node import Node
@@ -34,17 +35,10 @@ async def node_on(disk: CrashDisk, folder: Path, **given: Any) -> AsyncIterator[
         yield node, wire
 
 
-async def put(wire: Wire, value: bytes = VALUE, *, partition: int = 0, **of_batch: Any) -> tuple[int, int]:
-    """Produce one record to ``t``. Return the error code and the base offset."""
-    batch = batch_of(value, **of_batch)
-    part = only_partition(await wire.ask(produce("t", batch, partition=partition), 9))
-    return part.error_code, part.base_offset
-
-
-async def fill(wire: Wire) -> int:
+async def fill_the_disk(wire: Wire) -> int:
     """Produce to ``t`` until the disk is full. Return the number of acknowledged records."""
     for count in range(MAX_BATCHES):
-        error, offset = await put(wire)
+        error, offset = await try_put(wire, VALUE)
         if error:
             assert (error, offset) == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
             return count
@@ -73,11 +67,11 @@ async def test_a_full_disk_refuses_writes_stays_readable_and_resumes_by_itself(
     disk = CrashDisk(tmp_path)
     async with node_on(disk, tmp_path) as (node, wire):
         await create_topic(wire, "t", 2)
-        assert await put(wire, b"of another", partition=1) == (0, 0)
+        assert await try_put(wire, b"of another", partition=1) == (0, 0)
         disk.room = FULL
-        count = await fill(wire)
+        count = await fill_the_disk(wire)
         assert count > 10
-        assert await put(wire) == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+        assert await try_put(wire, VALUE) == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
         is_ready, reasons = await readiness(node)
         assert not is_ready
         assert "t-0 can't be written" in reasons
@@ -85,7 +79,7 @@ async def test_a_full_disk_refuses_writes_stays_readable_and_resumes_by_itself(
         assert await read_all(wire, "t") == [(offset, VALUE) for offset in range(count)]
         assert await read_all(wire, "t", partition=1) == [(0, b"of another")]
         disk.room = None
-        assert await put(wire) == (0, count)
+        assert await try_put(wire, VALUE) == (0, count)
         assert (await readiness(node)) == (True, "ready\n")
     async with node_on(disk, tmp_path) as (_, wire):
         assert await read_all(wire, "t") == [(offset, VALUE) for offset in range(count + 1)]
@@ -98,7 +92,7 @@ async def test_the_node_is_ready_again_as_soon_as_the_disk_has_space(tmp_path: P
     async with node_on(disk, tmp_path) as (node, wire):
         await create_topic(wire, "t")
         disk.room = FULL
-        await fill(wire)
+        await fill_the_disk(wire)
         assert not (await readiness(node))[0]
         disk.room = None
         assert (await readiness(node)) == (True, "ready\n")
@@ -124,13 +118,13 @@ async def test_a_deleted_topic_makes_room_for_others(tmp_path: Path) -> None:
         for _ in range(20):
             await wire.ask(produce("filler", batch_of(VALUE)), 9)
         disk.room = FULL
-        count = await fill(wire)
+        count = await fill_the_disk(wire)
         disk.room = 0  # not even the command that deletes the topic fits
         answer = await wire.ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="filler")], timeout_ms=10_000), 6)
         assert answer.responses[0].error_code == 0
         await until(lambda: (disk.room or 0) > 19 * len(VALUE))
         for offset in range(count, count + 15):
-            assert await put(wire) == (0, offset)
+            assert await try_put(wire, VALUE) == (0, offset)
 
 
 async def test_creating_a_topic_fails_on_a_full_disk_and_works_once_there_is_space(tmp_path: Path) -> None:
@@ -139,7 +133,7 @@ async def test_creating_a_topic_fails_on_a_full_disk_and_works_once_there_is_spa
     request = CreateTopicsRequest(topics=[topic], timeout_ms=10_000)
     async with node_on(disk, tmp_path) as (node, wire):
         await create_topic(wire, "t")
-        assert await put(wire) == (0, 0)
+        assert await try_put(wire, VALUE) == (0, 0)
         use_up_all_space(disk, tmp_path)
         answer = await wire.ask(request, 7)
         assert answer.topics[0].error_code == ErrorCode.KAFKA_STORAGE_ERROR
@@ -156,10 +150,10 @@ async def test_a_failed_write_leaves_no_gap_in_the_offsets(tmp_path: Path) -> No
     disk = CrashDisk(tmp_path)
     async with node_on(disk, tmp_path) as (_, wire):
         await create_topic(wire, "t")
-        assert await put(wire, b"0") == (0, 0)
+        assert await try_put(wire, b"0") == (0, 0)
         disk.fail("pwrite", errno.EIO, path="/topics/")
-        assert await put(wire, b"lost") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
-        assert await put(wire, b"1") == (0, 1)
+        assert await try_put(wire, b"lost") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+        assert await try_put(wire, b"1") == (0, 1)
         assert await read_all(wire, "t") == [(0, b"0"), (1, b"1")]
     async with node_on(disk, tmp_path) as (_, wire):
         assert await read_all(wire, "t") == [(0, b"0"), (1, b"1")]
@@ -169,10 +163,10 @@ async def test_a_refused_batch_of_an_idempotent_producer_can_be_sent_again(tmp_p
     disk = CrashDisk(tmp_path)
     async with node_on(disk, tmp_path) as (_, wire):
         await create_topic(wire, "t")
-        assert await put(wire, b"0", producer=Producer(7, 0, 0)) == (0, 0)
+        assert await try_put(wire, b"0", producer=Producer(7, 0, 0)) == (0, 0)
         disk.fail("pwrite", errno.ENOSPC, path="/topics/")
         for expected in ((ErrorCode.KAFKA_STORAGE_ERROR, -1), (0, 1), (0, 1)):
-            assert await put(wire, b"1", producer=Producer(7, 0, 1)) == expected
+            assert await try_put(wire, b"1", producer=Producer(7, 0, 1)) == expected
         assert await read_all(wire, "t") == [(0, b"0"), (1, b"1")]
 
 
@@ -184,7 +178,7 @@ async def test_acks_0_on_a_full_disk_closes_the_connection(tmp_path: Path) -> No
         careless.send(produce("t", batch_of(VALUE), acks=0), 9)
         assert await careless.is_closed_by_peer()
         disk.room = None
-        assert await put(wire) == (0, 0)
+        assert await try_put(wire, VALUE) == (0, 0)
 
 
 async def test_a_failed_sync_acknowledges_nothing_and_rolls_over_at_the_last_synced_offset(tmp_path: Path) -> None:
@@ -192,11 +186,11 @@ async def test_a_failed_sync_acknowledges_nothing_and_rolls_over_at_the_last_syn
     async with node_on(disk, tmp_path) as (node, wire):
         await create_topic(wire, "t")
         for number in range(3):
-            assert await put(wire, b"%d" % number) == (0, number)
+            assert await try_put(wire, b"%d" % number) == (0, number)
         disk.fail("fdatasync", errno.EIO, path="/topics/")
-        assert await put(wire, b"lost") == (ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, -1)
+        assert await try_put(wire, b"lost") == (ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, -1)
         assert [value for _, value in await read_all(wire, "t")] == [b"0", b"1", b"2"]
-        assert await put(wire, b"3") == (0, 3)
+        assert await try_put(wire, b"3") == (0, 3)
         image = node.image.topics_by_name["t"].partitions[0]
         assert [(sealed.first_offset, sealed.end_offset) for sealed in image.sealed] == [(0, 3)]
         assert (image.open.id, image.open.first_offset) == (2, 3)
@@ -214,7 +208,7 @@ async def test_a_failed_sync_fails_all_waiting_batches_and_they_can_be_retried(t
     disk = CrashDisk(tmp_path)
     async with node_on(disk, tmp_path) as (node, wire):
         await create_topic(wire, "t")
-        assert await put(wire, b"0", producer=Producer(7, 0, 0)) == (0, 0)
+        assert await try_put(wire, b"0", producer=Producer(7, 0, 0)) == (0, 0)
         batches = [batch_of(b"%d" % number, producer=Producer(7, 0, number)) for number in range(1, 6)]
         disk.fail("fdatasync", errno.EIO, path="/topics/")
         with disk.held("fdatasync"):
@@ -237,13 +231,13 @@ async def test_a_failed_sync_while_a_full_segment_is_sealed_raises_the_epoch(tmp
     async with node_on(disk, tmp_path, fsync="interval", fsync_interval_ms=60_000) as (node, wire):
         await create_topic(wire, "t")
         for number in range(3):
-            assert await put(wire, b"%d" % number) == (0, number)
+            assert await try_put(wire, b"%d" % number) == (0, number)
         assert len(await read_all(wire, "t")) == 3
         disk.fail("fdatasync", errno.EIO, path=".log")
         await node.rollovers.begin(node.led.by_name["t"][0], "entries")
         image = node.image.topics_by_name["t"].partitions[0]
         assert (image.sealed[0].end_offset, image.open.leader_epoch) == (0, 1)
-        assert await put(wire, b"again") == (0, 0)
+        assert await try_put(wire, b"again") == (0, 0)
         assert await read_all(wire, "t") == [(0, b"again")]
 
 
@@ -251,8 +245,8 @@ async def test_unreadable_files_only_affect_their_own_partition(tmp_path: Path) 
     disk = CrashDisk(tmp_path)
     async with node_on(disk, tmp_path, max_open_files=16) as (_, wire):
         await create_topic(wire, "t", 2)
-        assert await put(wire, b"0") == (0, 0)
-        assert await put(wire, b"1", partition=1) == (0, 0)
+        assert await try_put(wire, b"0") == (0, 0)
+        assert await try_put(wire, b"1", partition=1) == (0, 0)
     async with node_on(disk, tmp_path) as (_, wire):
         disk.fail("open", errno.EIO, path="-0/")
         data = only_partition(await wire.ask(fetch("t", 0), 12))

@@ -11,6 +11,7 @@ from support.disks.crash_disk import CrashDisk
 from support.nodes.chains import chain_of, check_chain, no_rollover
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node, settings
 from support.waiting import until
+from support.wire.producing import put, try_put
 from support.wire.reading import only_partition, read_all
 
 from walrusmq.broker.node import Node
@@ -28,12 +29,6 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rollovers, "RETRY_S", 0.01)
 
 
-async def put(wire: Wire, value: bytes, *, acks: int = -1) -> tuple[int, int]:
-    """Produce one record to ``t``. Return the error code and the base offset."""
-    part = only_partition(await wire.ask(produce("t", batch_of(value), acks=acks), 9))
-    return part.error_code, part.base_offset
-
-
 @pytest.mark.parametrize("call", ["pwrite", "fdatasync"])
 async def test_a_rollover_is_retried_and_seals_the_segment_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, call: str
@@ -41,13 +36,13 @@ async def test_a_rollover_is_retried_and_seals_the_segment_once(
     disk = CrashDisk(tmp_path)
     async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", walrus_segment_entries="1")
-        assert await put(wire, b"0") == (0, 0)
+        assert await try_put(wire, b"0") == (0, 0)
         disk.fail(call, errno.EIO, path=METADATA, times=FAILURES)
-        assert await put(wire, b"1") == (0, 1)
-        answers = [await put(wire, b"2")]
+        assert await try_put(wire, b"1") == (0, 1)
+        answers = [await try_put(wire, b"2")]
         while answers[-1][0]:
             assert answers[-1] == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
-            answers.append(await put(wire, b"2"))
+            answers.append(await try_put(wire, b"2"))
         assert answers[-1] == (0, 2)
         found = await read_all(wire, "t")
         assert found == [(0, b"0"), (1, b"1"), (2, b"2")]
@@ -61,7 +56,7 @@ async def test_batches_waiting_for_a_failed_rollover_get_a_storage_error(tmp_pat
     disk = CrashDisk(tmp_path)
     async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
-        assert await put(wire, b"0") == (0, 0)
+        assert await try_put(wire, b"0") == (0, 0)
         partition = node.led.by_name["t"][0]
         disk.fail("pwrite", errno.ENOSPC, path=METADATA, times=MUCH)
         partition.stop()  # as a rollover does first; new batches wait for it to finish
@@ -78,7 +73,7 @@ async def test_batches_waiting_for_a_failed_rollover_get_a_storage_error(tmp_pat
         assert await read_all(wire, "t") == [(0, b"0")]
         disk.heal()
         await until(lambda: partition.is_open)
-        assert await put(wire, b"1") == (0, 1)
+        assert await try_put(wire, b"1") == (0, 1)
         assert not node.monitoring.readiness.reasons()
         assert check_chain(node, "t", await read_all(wire, "t")) == 1
 
@@ -87,7 +82,7 @@ async def test_acks_0_during_a_refused_rollover_closes_the_connection(tmp_path: 
     disk = CrashDisk(tmp_path)
     async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
-        assert await put(wire, b"0") == (0, 0)
+        assert await try_put(wire, b"0") == (0, 0)
         disk.fail("pwrite", errno.ENOSPC, path=METADATA, times=MUCH)
         node.rollovers.begin(node.led.by_name["t"][0], "manual")
         wire.send(produce("t", batch_of(b"1"), acks=0), 9)
@@ -102,7 +97,7 @@ async def test_a_failing_rollover_does_not_delay_a_stop_and_completes_after_a_re
         await create_topic(wire, "t", walrus_segment_entries="1")
         disk.fail("pwrite", errno.ENOSPC, path=METADATA, times=MUCH)
         for number in range(2):
-            assert await put(wire, b"%d" % number) == (0, number)
+            assert await try_put(wire, b"%d" % number) == (0, number)
         await until(lambda: not node.led.by_name["t"][0].is_open)
         wire.send(produce("t", batch_of(b"lost")), 9)
         await node.stop()
@@ -113,8 +108,8 @@ async def test_a_failing_rollover_does_not_delay_a_stop_and_completes_after_a_re
     async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
         assert await read_all(wire, "t") == [(0, b"0"), (1, b"1")]
         assert chain_of(node, "t") == []
-        assert await put(wire, b"2") == (0, 2)
-        assert await put(wire, b"3") == (0, 3)
+        assert await try_put(wire, b"2") == (0, 2)
+        assert await try_put(wire, b"3") == (0, 3)
         assert check_chain(node, "t", await read_all(wire, "t")) == 1
 
 
@@ -124,13 +119,13 @@ async def test_a_bug_in_a_rollover_is_logged_and_fails_only_its_partition(
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         await create_topic(wire, "other")
-        assert await put(wire, b"0") == (0, 0)
+        assert await try_put(wire, b"0") == (0, 0)
         monkeypatch.setattr(rollovers, "rollover_command", lambda *_: 1 / 0)
         with pytest.raises(ZeroDivisionError):
             await node.rollovers.begin(node.led.by_name["t"][0], "manual")
-        assert await put(wire, b"1") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+        assert await try_put(wire, b"1") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
         assert await read_all(wire, "t") == [(0, b"0")]
-        assert only_partition(await wire.ask(produce("other", batch_of(b"x")), 9)).error_code == 0
+        await put(wire, b"x", topic="other")
     (told,) = [record for record in caplog.records if record.exc_info]
     assert "the rollover of t-0:1 failed" in told.getMessage()
 

@@ -51,7 +51,7 @@ class Given(NamedTuple):
     epoch: int
 
 
-async def write(node: Node, topic: str, value: bytes, partition: int = 0) -> Given:
+async def put_as_new_producer(node: Node, topic: str, value: bytes, partition: int = 0) -> Given:
     async with await Wire.to(node) as wire:
         producer_id = (await wire.ask(InitProducerIdRequest(transactional_id=None), 4)).producer_id
         batch = batch_of(value, producer=Producer(producer_id, 0, 0))
@@ -70,7 +70,7 @@ async def with_backup(tmp_path: Path) -> tuple[Path, Path]:
     async with running_node(tmp_path / "data") as node, await Wire.to(node) as wire:
         for topic in TOPICS:
             await create_topic(wire, topic)
-        await write(node, "used", b"saved")
+        await put_as_new_producer(node, "used", b"saved")
     return tmp_path / "data", shutil.copytree(tmp_path / "data", tmp_path / "backup")
 
 
@@ -132,14 +132,14 @@ async def test_a_backup_that_is_restored_twice_reuses_nothing(tmp_path: Path, re
             for topic in TOPICS:
                 if run:
                     assert await values_from(node, topic, last[topic].offset + 1, SALVAGE_WAIT_MS) == [], "at the end"
-                given = await write(node, topic, b"new")
+                given = await put_as_new_producer(node, topic, b"new")
                 if run:
                     assert given.producer_id > last[topic].producer_id
                     assert given.offset > last[topic].offset
                     assert given.epoch > last[topic].epoch
                     assert await values_from(node, topic, last[topic].offset + 1) == [b"new"]
                 await node.rollovers.begin(node.led.by_name[topic][0], "recovery")
-                last[topic] = await write(node, topic, b"later")
+                last[topic] = await put_as_new_producer(node, topic, b"later")
             assert (await values_from(node, "used", 0, SALVAGE_WAIT_MS))[0] == b"saved"
             check_image(node.image)
 
@@ -148,19 +148,19 @@ async def test_only_the_first_start_on_a_copy_leaves_a_gap(tmp_path: Path) -> No
     data, backup = await with_backup(tmp_path)
     for folder in (data, backup):
         async with running_node(folder) as node:
-            first = await write(node, "used", b"x")
+            first = await put_as_new_producer(node, "used", b"x")
         assert (first.offset == 1) is (folder == data)
         for path in folder.rglob("*"):
             os.chown(path, os.getuid(), os.getgid())  # as Kubernetes does at each mount
         (folder / "segments.clean").unlink()
         async with running_node(folder.rename(tmp_path / f"renamed-{folder.name}")) as node:
-            assert (await write(node, "used", b"x"))[1:] == (first.offset + 1, first.epoch)
+            assert (await put_as_new_producer(node, "used", b"x"))[1:] == (first.offset + 1, first.epoch)
 
 
 async def test_a_producer_that_outlives_the_restore_continues_and_its_retries_are_recognised(tmp_path: Path) -> None:
     async with running_node(tmp_path / "data") as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
-        saved = await write(node, "t", b"saved")
+        saved = await put_as_new_producer(node, "t", b"saved")
     async with running_node(shutil.copytree(tmp_path / "data", tmp_path / "copy")) as node, await Wire.to(node) as wire:
         errors = []
         for sequence in (0, 50, 60):
@@ -177,7 +177,7 @@ async def test_a_partition_that_is_added_again_reuses_no_offset(tmp_path: Path) 
         async with running_node(folder) as node, await Wire.to(node) as wire:
             wanted = CreatePartitionsTopic(name="used", count=2, assignments=None)
             await wire.ask(CreatePartitionsRequest(topics=[wanted], timeout_ms=10_000), 3)
-            given.append(await write(node, "used", b"x", partition=1))
+            given.append(await put_as_new_producer(node, "used", b"x", partition=1))
             check_image(node.image)
     assert all(now > before for before, now in zip(*given, strict=True))
 
@@ -187,7 +187,7 @@ async def test_a_log_that_comes_back_after_it_was_given_up_is_set_aside(tmp_path
     (data / "segments.clean").unlink()
     (data / "topics").rename(tmp_path / "unmounted")
     async with running_node(data) as node:
-        assert (await write(node, "used", b"x")).offset > 0
+        assert (await put_as_new_producer(node, "used", b"x")).offset > 0
     shutil.rmtree(data / "topics")
     (tmp_path / "unmounted").rename(data / "topics")
     async with running_node(data):
@@ -206,9 +206,9 @@ async def test_a_restore_during_an_upgrade_gets_its_epochs_once_the_feature_leve
             shutil.copytree(data, backup, dirs_exist_ok=True)
             for _ in range(5):
                 await node.rollovers.begin(node.led.by_name["used"][0], "recovery")
-            lost = await write(node, "used", b"lost")
+            lost = await put_as_new_producer(node, "used", b"lost")
     async with running_node(backup) as node:
-        given = await write(node, "used", b"new")
+        given = await put_as_new_producer(node, "used", b"new")
         assert node.image.feature_level == 1
         assert given.offset > lost.offset
         assert given.producer_id > lost.producer_id
@@ -226,7 +226,7 @@ async def test_a_whole_cluster_that_is_restored_reuses_nothing(tmp_path: Path) -
         shutil.copytree(tmp_path / "data", tmp_path / "backup", ignore=shutil.ignore_patterns("*.new"))
         for leader in (3, 1, 2, 3):
             await roll(nodes, "t", leader)
-        lost = await write(nodes[2], "t", b"lost")
+        lost = await put_as_new_producer(nodes[2], "t", b"lost")
         addresses = ["{}:{}".format(*node.internal_address) for node in nodes]
     restored = [
         Node(settings(tmp_path / "backup" / str(number), internal_listen=address))
@@ -234,7 +234,7 @@ async def test_a_whole_cluster_that_is_restored_reuses_nothing(tmp_path: Path) -
     ]
     try:
         await asyncio.gather(*(node.start() for node in restored))
-        given = await write(restored[1], "t", b"new")
+        given = await put_as_new_producer(restored[1], "t", b"new")
         assert all(now > before for now, before in zip(given, lost, strict=True))
         assert await values_from(restored[1], "t", lost.offset + 1) == [b"new"]
         assert await values_from(restored[1], "t") == [b"saved", b"new"]

@@ -16,6 +16,7 @@ from support.nodes.embedded_clusters import again, leading, others, put, three_n
 from support.nodes.live_events import get
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
+from support.wire.producing import put_batch
 from support.wire.random_requests import ROUTES, RandomRequests
 from support.wire.reading import found_in, only_partition
 
@@ -202,7 +203,7 @@ async def test_a_fetch_waits_on_all_nodes_and_its_session_survives_a_rotation(no
     await put(nodes, topic, b"moved")
     assert values_in(await wire.receive(request, 12)) == {0: [b"moved"]}
     # node 2 may still be waiting for the last fetch, which must not hold up this request
-    assert only_partition(await wire.ask(produce(topic, batch_of(b"next"), partition=1), 9)).error_code == 0
+    await put_batch(wire, batch_of(b"next"), topic, partition=1)
     request = fetch_all(topic, 1, session_id=first.session_id, session_epoch=2)
     request.topics[0].partitions[0].current_leader_epoch = 0
     assert values_in(await wire.ask(request, 12)) == {1: [b"next"]}

@@ -39,7 +39,7 @@ OFFSETS_PER_GROUP = 100
 ANSWERED_MEANWHILE = 20
 
 
-async def fill(node: Node, groups: int) -> None:
+async def commit_directly(node: Node, groups: int) -> None:
     """Commit many offsets directly, without requests."""
     topic_id = node.image.topics_by_name["t"].id
     errors: list[KafkaError | None] = []
@@ -75,7 +75,7 @@ async def test_other_requests_are_served_during_a_long_load(tmp_path: Path) -> N
     ):
         await make_coordinator(wire)
         await create_topic(wire, "t")
-        await fill(node, GROUPS)
+        await commit_directly(node, GROUPS)
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         answered = 0
         while node.coordinator.is_loading:

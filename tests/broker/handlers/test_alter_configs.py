@@ -10,6 +10,7 @@ import pytest
 from support.metadata.handler_fakes import FakeContext, FakeNode
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.timing.clocks import MovedClock
+from support.wire.producing import try_put_batch
 from support.wire.reading import only_partition
 
 from walrusmq.broker.handlers import alter_configs
@@ -76,22 +77,16 @@ async def shown(wire: Wire, kind: int, name: str, config: str) -> tuple[str | No
     return row.value, row.config_source, [(synonym.value, synonym.source) for synonym in row.synonyms]
 
 
-async def put(wire: Wire, size_bytes: int) -> int:
-    request = produce("t", batch_of(b"x" * size_bytes))
-    code: int = only_partition(await wire.ask(request, 9)).error_code
-    return code
-
-
 async def test_a_topic_config_change_applies_at_once_and_survives_a_restart(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         assert await alter(wire, change(TOPIC, "t", max_message_bytes="1000")) == [0]
-        assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
+        assert (await try_put_batch(wire, batch_of(b"x" * 2000))).error_code == ErrorCode.MESSAGE_TOO_LARGE
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         assert (await shown(wire, TOPIC, "t", "max.message.bytes"))[:2] == ("1000", TOPIC_SOURCE)
-        assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
+        assert (await try_put_batch(wire, batch_of(b"x" * 2000))).error_code == ErrorCode.MESSAGE_TOO_LARGE
         assert await alter(wire, change(TOPIC, "t", max_message_bytes=None)) == [0]
-        assert await put(wire, 2000) == 0
+        assert (await try_put_batch(wire, batch_of(b"x" * 2000))).error_code == 0
 
 
 async def test_a_node_config_change_applies_to_topics_without_an_override_and_survives_a_restart(
@@ -101,10 +96,10 @@ async def test_a_node_config_change_applies_to_topics_without_an_override_and_su
         await create_topic(wire, "t")
         await create_topic(wire, "own", max_message_bytes="5000")
         assert await alter(wire, change(NODE, "1", message_max_bytes="1000")) == [0]
-        assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
+        assert (await try_put_batch(wire, batch_of(b"x" * 2000))).error_code == ErrorCode.MESSAGE_TOO_LARGE
         assert node.led.find("own", 0, -1).config.max_message_bytes == 5000
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-        assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
+        assert (await try_put_batch(wire, batch_of(b"x" * 2000))).error_code == ErrorCode.MESSAGE_TOO_LARGE
         levels: Shown = [("1000", NODE_SOURCE), ("1048588", DEFAULT_SOURCE)]
         assert await shown(wire, NODE, "1", "message.max.bytes") == ("1000", NODE_SOURCE, levels)
         assert await shown(wire, TOPIC, "t", "max.message.bytes") == ("1000", NODE_SOURCE, levels)

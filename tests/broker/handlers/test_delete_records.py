@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 from support.disks.crash_disk import CrashDisk
 from support.metadata.handler_fakes import FakeNode, FakePartition, answer
-from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.embedded import Wire, create_topic, fetch, running_node
+from support.wire.producing import put_zeros
 
 from walrusmq.broker.handlers.delete_records import delete_records
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition
@@ -46,12 +47,6 @@ async def delete(
     ]
 
 
-async def send(wire: Wire, topic: str = "t", records: int = RECORDS) -> None:
-    for _ in range(records):
-        sent = (await wire.ask(produce(topic, batch_of(b"x")), 9)).responses[0].partition_responses[0]
-        assert sent.error_code == 0
-
-
 async def found(wire: Wire, offset: int) -> tuple[int, int, bool]:
     """Fetch at an offset. Return the error code, the log start offset and whether there were records."""
     read = (await wire.ask(fetch("t", offset), 11)).responses[0].partitions[0]
@@ -69,7 +64,7 @@ async def offset_at(wire: Wire, timestamp: int) -> tuple[int, int]:
 async def with_records(folder: Path, **given: Any) -> AsyncIterator[tuple[Node, Wire]]:
     async with running_node(folder, **given) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", 2)
-        await send(wire)
+        await put_zeros(wire, RECORDS, size=1)
         yield node, wire
 
 
@@ -84,7 +79,7 @@ async def test_the_log_start_moves_and_earlier_offsets_are_out_of_range(tmp_path
 async def test_minus_one_deletes_up_to_the_high_watermark(tmp_path: Path) -> None:
     async with with_records(tmp_path) as (_, wire):
         assert await delete(wire, wish("t", (0, -1), (1, -1))) == [("t", 0, RECORDS, 0), ("t", 1, 0, 0)]
-        await send(wire, records=1)
+        await put_zeros(wire, 1, size=1)
         assert await found(wire, RECORDS) == (0, RECORDS, True)
 
 
@@ -96,7 +91,7 @@ async def test_timestamp_lookups_find_nothing_after_all_records_are_deleted(tmp_
             await node.rollovers.begin(node.led.by_name["t"][0], "manual")
         for timestamp in (0, MAX_TIMESTAMP):
             assert await offset_at(wire, timestamp) == (ErrorCode.NONE, -1)
-        await send(wire, records=1)
+        await put_zeros(wire, 1, size=1)
         for timestamp in (0, MAX_TIMESTAMP):
             assert await offset_at(wire, timestamp) == (ErrorCode.NONE, RECORDS)
 
@@ -139,7 +134,7 @@ async def test_segments_entirely_below_the_log_start_are_deleted(tmp_path: Path)
     async with with_records(tmp_path) as (node, wire):
         partition = node.led.by_name["t"][0]
         await node.rollovers.begin(partition, "manual")
-        await send(wire, records=2)
+        await put_zeros(wire, 2, size=1)
         assert len(partition.chain) == 1
         assert await delete(wire, wish("t", (0, RECORDS + 1))) == [("t", 0, RECORDS + 1, 0)]
         assert len(partition.chain) == 0

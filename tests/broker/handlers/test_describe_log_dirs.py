@@ -39,7 +39,7 @@ def sizes(result: DescribeLogDirsResult) -> dict[tuple[str, int], int]:
     }
 
 
-async def fill(node: Node, wire: Wire) -> None:
+async def make_two_topics(node: Node, wire: Wire) -> None:
     """Topic a with three batches in two segments, and topic b with nothing."""
     await create_topic(wire, "a", 2)
     await create_topic(wire, "b", 1)
@@ -52,7 +52,7 @@ async def fill(node: Node, wire: Wire) -> None:
 @pytest.mark.parametrize("version", range(1, 6))
 async def test_a_partitions_size_includes_all_its_segments(tmp_path: Path, version: int) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-        await fill(node, wire)
+        await make_two_topics(node, wire)
         result = await described(wire, whole=True, version=version)
         assert (result.error_code, result.log_dir) == (0, str(tmp_path))
         assert sizes(result) == {("a", 0): 0, ("a", 1): 3 * len(BATCH), ("b", 0): 0}
@@ -72,7 +72,7 @@ async def test_the_disk_size_is_reported_from_version_4(tmp_path: Path) -> None:
 
 async def test_only_requested_partitions_that_exist_are_reported_once_each(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-        await fill(node, wire)
+        await make_two_topics(node, wire)
         result = await described(wire, ("a", [1, 1, 9, -1]), ("none", [0]), ("a", [1]))
         assert [(topic.name, len(topic.partitions)) for topic in result.topics] == [("a", 1)]
         assert sizes(result) == {("a", 1): 3 * len(BATCH)}

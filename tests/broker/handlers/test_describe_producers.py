@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.wire.producing import put_batch
 
 from walrusmq.broker.handlers import describe_producers
 from walrusmq.protocol.errors import ErrorCode
@@ -23,14 +24,13 @@ async def describe(wire: Wire, *topics: tuple[str, list[int]]) -> Any:
     return (await wire.ask(DescribeProducersRequest(topics=wanted), 0)).topics
 
 
-async def write(wire: Wire, *batches: tuple[bytes, ...]) -> int:
+async def put_as_new_producer(wire: Wire, *batches: tuple[bytes, ...]) -> int:
     """Write batches to t-0 as a new producer, and return its id."""
     new = await wire.ask(InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=1000), 4)
     sequence = 0
     for values in batches:
         batch = batch_of(*values, producer=Producer(new.producer_id, new.producer_epoch, sequence))
-        sent = (await wire.ask(produce("t", batch), 9)).responses[0].partition_responses[0]
-        assert sent.error_code == 0
+        await put_batch(wire, batch)
         sequence += len(values)
     producer_id: int = new.producer_id
     return producer_id
@@ -54,7 +54,7 @@ async def test_each_producer_is_listed_with_its_last_batch_even_after_a_restart(
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", 2)
         await wire.ask(produce("t", batch_of(b"without an id")), 9)
-        first, second = await write(wire, (b"a", b"b"), (b"c",)), await write(wire, (b"d",))
+        first, second = await put_as_new_producer(wire, (b"a", b"b"), (b"c",)), await put_as_new_producer(wire, (b"d",))
         expected = [(first, 0, 2, TIMESTAMP, -1, -1), (second, 0, 0, TIMESTAMP, -1, -1)]
         ((written, empty),) = [topic.partitions for topic in await describe(wire, ("t", [0, 1]))]
         assert (written.error_code, written.error_message, states(written)) == (0, None, expected)
@@ -88,7 +88,7 @@ async def test_the_number_of_producers_in_a_response_is_limited(
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         for _ in range(2):
-            await write(wire, (b"a",))
+            await put_as_new_producer(wire, (b"a",))
         ((first, second),) = [topic.partitions for topic in await describe(wire, ("t", [0, 0]))]
         assert (first.error_code, len(first.active_producers)) == (0, 2)
         assert (second.error_code, second.active_producers) == (ErrorCode.INVALID_REQUEST, [])

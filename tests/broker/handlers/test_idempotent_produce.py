@@ -11,6 +11,7 @@ from support.disks.crash_disk import CrashDisk
 from support.nodes.chains import sealed_of
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node, settings
 from support.waiting import until
+from support.wire.producing import try_put
 from support.wire.reading import only_partition, read_all
 
 from walrusmq.broker.node import Node
@@ -30,13 +31,12 @@ async def new_producer(wire: Wire) -> int:
     return producer_id
 
 
-async def send(
+async def put_sequence(
     wire: Wire, producer_id: int, sequence: int, *values: bytes, epoch: int = 0, **how: Any
 ) -> tuple[int, int]:
     """Send one batch to ``t``. Return the error code and the base offset."""
-    batch = batch_of(*(values or (b"%d" % sequence,)), producer=Producer(producer_id, epoch, sequence))
-    part = only_partition(await wire.ask(produce("t", batch, **how), 9))
-    return part.error_code, part.base_offset
+    producer = Producer(producer_id, epoch, sequence)
+    return await try_put(wire, *(values or (b"%d" % sequence,)), producer=producer, **how)
 
 
 async def roll(node: Node) -> None:
@@ -51,9 +51,9 @@ async def test_a_retry_is_stored_once_and_gets_the_original_offset(tmp_path: Pat
         await wire.ask(produce("t", batch_of(b"of another")), 9)
         producer = await new_producer(wire)
         for _ in range(3):
-            assert await send(wire, producer, 0, b"a", b"b") == (0, 1)
-        assert await send(wire, producer, 2, b"c") == (0, 3)
-        assert await send(wire, producer, 0, b"a", b"b") == (0, 1)
+            assert await put_sequence(wire, producer, 0, b"a", b"b") == (0, 1)
+        assert await put_sequence(wire, producer, 2, b"c") == (0, 3)
+        assert await put_sequence(wire, producer, 0, b"a", b"b") == (0, 1)
         assert [value for _, value in await read_all(wire, "t")] == [b"of another", b"a", b"b", b"c"]
 
 
@@ -61,11 +61,11 @@ async def test_a_retry_is_detected_after_another_producer_has_filled_segments(tm
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         producer, other = await new_producer(wire), await new_producer(wire)
-        assert await send(wire, producer, 0) == (0, 0)
+        assert await put_sequence(wire, producer, 0) == (0, 0)
         for sequence in range(REMEMBERED + 1):
-            assert await send(wire, other, sequence) == (0, sequence + 1)
+            assert await put_sequence(wire, other, sequence) == (0, sequence + 1)
             await roll(node)
-        assert await send(wire, producer, 0) == (0, 0)
+        assert await put_sequence(wire, producer, 0) == (0, 0)
         assert len(await read_all(wire, "t")) == REMEMBERED + 2
 
 
@@ -76,48 +76,48 @@ async def test_a_flood_of_producers_on_one_connection_does_not_evict_other_produ
 
     async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as flood:
         await create_topic(wire, "t")
-        assert await send(wire, 5, 0) == (0, 0)
+        assert await put_sequence(wire, 5, 0) == (0, 0)
         for stranger in range(1000, 1100):
-            await send(flood, stranger, 0)
-        assert await send(wire, 5, 0) == (0, 0)
+            await put_sequence(flood, stranger, 0)
+        assert await put_sequence(wire, 5, 0) == (0, 0)
 
 
 async def test_a_batch_after_a_gap_is_rejected_until_the_gap_is_filled(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         producer = await new_producer(wire)
-        assert await send(wire, producer, 0) == (0, 0)
-        assert await send(wire, producer, 2) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
-        assert await send(wire, producer, 1) == (0, 1)
-        assert await send(wire, producer, 2) == (0, 2)
+        assert await put_sequence(wire, producer, 0) == (0, 0)
+        assert await put_sequence(wire, producer, 2) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+        assert await put_sequence(wire, producer, 1) == (0, 1)
+        assert await put_sequence(wire, producer, 2) == (0, 2)
 
 
 async def test_an_unknown_producer_can_start_at_any_sequence_number(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         producer = await new_producer(wire)
-        assert await send(wire, producer, 1234) == (0, 0)
-        assert await send(wire, producer, 1235) == (0, 1)
-        assert await send(wire, producer, 0) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+        assert await put_sequence(wire, producer, 1234) == (0, 0)
+        assert await put_sequence(wire, producer, 1235) == (0, 1)
+        assert await put_sequence(wire, producer, 0) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
 
 
 async def test_epochs_only_increase_and_each_starts_at_sequence_0(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         producer = await new_producer(wire)
-        assert await send(wire, producer, 0) == (0, 0)
-        assert await send(wire, producer, 1, epoch=1) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
-        assert await send(wire, producer, 0, epoch=1) == (0, 1)
-        assert await send(wire, producer, 1, epoch=0) == (ErrorCode.INVALID_PRODUCER_EPOCH, -1)
+        assert await put_sequence(wire, producer, 0) == (0, 0)
+        assert await put_sequence(wire, producer, 1, epoch=1) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+        assert await put_sequence(wire, producer, 0, epoch=1) == (0, 1)
+        assert await put_sequence(wire, producer, 1, epoch=0) == (ErrorCode.INVALID_PRODUCER_EPOCH, -1)
 
 
 async def test_sequence_numbers_wrap_around(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         producer = await new_producer(wire)
-        assert await send(wire, producer, MAX_SEQUENCE - 1, b"a", b"b", b"c") == (0, 0)
-        assert await send(wire, producer, MAX_SEQUENCE - 1, b"a", b"b", b"c") == (0, 0)
-        assert await send(wire, producer, 1) == (0, 3)
+        assert await put_sequence(wire, producer, MAX_SEQUENCE - 1, b"a", b"b", b"c") == (0, 0)
+        assert await put_sequence(wire, producer, MAX_SEQUENCE - 1, b"a", b"b", b"c") == (0, 0)
+        assert await put_sequence(wire, producer, 1) == (0, 3)
 
 
 async def test_each_partition_remembers_the_last_five_batches(tmp_path: Path) -> None:
@@ -126,11 +126,11 @@ async def test_each_partition_remembers_the_last_five_batches(tmp_path: Path) ->
         producer = await new_producer(wire)
         for sequence in range(REMEMBERED + 1):
             for partition in (0, 1):
-                assert await send(wire, producer, sequence, partition=partition) == (0, sequence)
-        assert await send(wire, producer, 0) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+                assert await put_sequence(wire, producer, sequence, partition=partition) == (0, sequence)
+        assert await put_sequence(wire, producer, 0) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
         for sequence in range(1, REMEMBERED + 1):
             for partition in (0, 1):
-                assert await send(wire, producer, sequence, partition=partition) == (0, sequence)
+                assert await put_sequence(wire, producer, sequence, partition=partition) == (0, sequence)
 
 
 async def test_a_retry_with_acks_0_is_stored_once(tmp_path: Path) -> None:
@@ -155,7 +155,7 @@ async def test_duplicates_and_gaps_are_detected_after_rollovers_restarts_and_cra
         await create_topic(wire, "t")
         producer = await new_producer(wire)
         for sequence in range(REMEMBERED):
-            assert await send(wire, producer, sequence) == (0, sequence)
+            assert await put_sequence(wire, producer, sequence) == (0, sequence)
         for _ in range(rollovers):
             await roll(node)
     if end != "stop":
@@ -167,9 +167,9 @@ async def test_duplicates_and_gaps_are_detected_after_rollovers_restarts_and_cra
         disk.power_on()
     async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
         for sequence in range(REMEMBERED):
-            assert await send(wire, producer, sequence) == (0, sequence)
-        assert await send(wire, producer, REMEMBERED + 1) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
-        assert await send(wire, producer, REMEMBERED) == (0, REMEMBERED)
+            assert await put_sequence(wire, producer, sequence) == (0, sequence)
+        assert await put_sequence(wire, producer, REMEMBERED + 1) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+        assert await put_sequence(wire, producer, REMEMBERED) == (0, REMEMBERED)
         assert len(await read_all(wire, "t")) == REMEMBERED + 1
 
 
@@ -177,7 +177,7 @@ async def test_a_batch_and_its_retry_that_both_wait_for_a_rollover_are_stored_on
     async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as again:
         await create_topic(wire, "t")
         producer = await new_producer(wire)
-        assert await send(wire, producer, 0) == (0, 0)
+        assert await put_sequence(wire, producer, 0) == (0, 0)
         batch = batch_of(b"1", producer=Producer(producer, 0, 1))
         node.led.by_name["t"][0].stop()  # as a rollover does first
         wire.send(produce("t", batch), 9)
@@ -221,10 +221,10 @@ async def test_a_batch_waits_for_earlier_ones_that_the_last_leader_hands_over(
     async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
         await create_topic(wire, "t")
         producer = await new_producer(wire)
-        assert await send(wire, producer, 0) == (0, 0)
+        assert await put_sequence(wire, producer, 0) == (0, 0)
         node.led.by_name["t"][0].producers.await_hand_over(node.clock.now_ms())
         for sequence in (2, 4):  # the second request repeats the first, so it takes the fast path
-            early = asyncio.create_task(send(wire, producer, sequence))
+            early = asyncio.create_task(put_sequence(wire, producer, sequence))
             await asyncio.sleep(0)
-            assert await send(other, producer, sequence - 1) == (0, sequence - 1)
+            assert await put_sequence(other, producer, sequence - 1) == (0, sequence - 1)
             assert await early == (0, sequence)

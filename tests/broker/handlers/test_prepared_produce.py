@@ -52,12 +52,12 @@ def keyed(*keys: bytes | None, codec: Codec = Codec.NONE, producer: Producer | N
     return encode_batch(records, codec=codec, **how)
 
 
-async def put(wire: Wire, topic: str, batch: bytes, version: int = VERSION, **how: Any) -> Any:
+async def response_to(wire: Wire, topic: str, batch: bytes, version: int = VERSION, **how: Any) -> Any:
     """The answer for one batch."""
     return only_partition(await wire.ask(produce(topic, batch, **how), version))
 
 
-async def stored(wire: Wire, topic: str) -> list[Any]:
+async def fetched_batches(wire: Wire, topic: str) -> list[Any]:
     """The batches that a consumer gets."""
     data = only_partition(await wire.ask(fetch(topic, 0, partition_max_bytes=1 << 24), VERSION))
     return list(decode_batches(data.records or b""))
@@ -88,10 +88,10 @@ async def test_batches_are_recompressed_with_the_topics_codec(tmp_path: Path, ta
         await create_topic(wire, "t", compression_type=target)
         sent = [keyed(b"a", None, b"c", codec=codec) for codec in Codec]
         for place, batch in enumerate(sent):
-            part = await put(wire, "t", batch)
+            part = await response_to(wire, "t", batch)
             assert (part.error_code, part.base_offset, part.log_append_time_ms) == (0, 3 * place, -1)
         expected = Codec.NONE if target == "uncompressed" else Codec[target.upper()]
-        found = await stored(wire, "t")
+        found = await fetched_batches(wire, "t")
         assert [batch.header.codec for batch in found] == [expected] * len(Codec)
         for batch, original in zip(found, sent, strict=True):
             (whole,) = decode_batches(original)
@@ -104,7 +104,7 @@ async def test_a_batch_in_the_topics_codec_is_stored_unchanged(tmp_path: Path) -
     async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", compression_type="lz4")
         sent = keyed(b"a", codec=Codec.LZ4)
-        await put(wire, "t", sent)
+        await response_to(wire, "t", sent)
         data = only_partition(await wire.ask(fetch("t", 0), VERSION))
         assert bytes(data.records)[16:] == sent[16:]
 
@@ -113,22 +113,22 @@ async def test_the_nodes_codec_applies_to_topics_without_one(tmp_path: Path) -> 
     async with on_a_node(tmp_path, compression_type="gzip") as (node, wire):
         await create_topic(wire, "t")
         await create_topic(wire, "own", compression_type="producer")
-        await put(wire, "t", keyed(b"a"))
-        await put(wire, "own", keyed(b"a"))
-        assert [batch.header.codec for batch in await stored(wire, "t")] == [Codec.GZIP]
-        assert [batch.header.codec for batch in await stored(wire, "own")] == [Codec.NONE]
+        await response_to(wire, "t", keyed(b"a"))
+        await response_to(wire, "own", keyed(b"a"))
+        assert [batch.header.codec for batch in await fetched_batches(wire, "t")] == [Codec.GZIP]
+        assert [batch.header.codec for batch in await fetched_batches(wire, "own")] == [Codec.NONE]
         change = NamedValue(name="compression.type", value="lz4")
         await node.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="", configs=[change]))
-        await put(wire, "t", keyed(b"b"))
-        assert [batch.header.codec for batch in await stored(wire, "t")] == [Codec.GZIP, Codec.LZ4]
+        await response_to(wire, "t", keyed(b"b"))
+        assert [batch.header.codec for batch in await fetched_batches(wire, "t")] == [Codec.GZIP, Codec.LZ4]
 
 
 async def test_log_append_time_stamps_recompressed_batches(tmp_path: Path) -> None:
     async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", compression_type="gzip", message_timestamp_type="LogAppendTime")
-        part = await put(wire, "t", keyed(b"a", timestamps=[5]))
+        part = await response_to(wire, "t", keyed(b"a", timestamps=[5]))
         assert (part.error_code, part.log_append_time_ms) == (0, NOW_MS)
-        (batch,) = await stored(wire, "t")
+        (batch,) = await fetched_batches(wire, "t")
         assert [record.timestamp for record in batch.records] == [NOW_MS]
 
 
@@ -137,13 +137,16 @@ async def test_an_idempotent_retry_is_recognised_in_another_codec(tmp_path: Path
         await create_topic(wire, "t", compression_type="gzip")
         first, second = Producer(77, 0, 0), Producer(77, 0, 2)
         offsets = [
-            (await put(wire, "t", keyed(b"a", b"b", producer=first, codec=codec))).base_offset for codec in Codec
+            (await response_to(wire, "t", keyed(b"a", b"b", producer=first, codec=codec))).base_offset
+            for codec in Codec
         ]
         assert offsets == [0] * len(Codec)
-        assert (await put(wire, "t", keyed(b"c", producer=second))).base_offset == 2
-        gap = await put(wire, "t", keyed(b"c", producer=Producer(77, 0, 9)))
+        assert (await response_to(wire, "t", keyed(b"c", producer=second))).base_offset == 2
+        gap = await response_to(wire, "t", keyed(b"c", producer=Producer(77, 0, 9)))
         assert gap.error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-        assert [(batch.header.producer_id, batch.header.base_sequence) for batch in await stored(wire, "t")] == [
+        assert [
+            (batch.header.producer_id, batch.header.base_sequence) for batch in await fetched_batches(wire, "t")
+        ] == [
             (77, 0),
             (77, 2),
         ]
@@ -164,7 +167,7 @@ async def test_batches_in_flight_stay_in_order_during_recompression(tmp_path: Pa
             wire.send(produce("t", batch), VERSION)
         answers = [only_partition(await wire.receive(produce("t", None), VERSION)) for _ in batches]
         assert [(part.error_code, part.base_offset) for part in answers] == [(0, number) for number in range(60)]
-        found = await stored(wire, "t")
+        found = await fetched_batches(wire, "t")
         assert [record.key for batch in found for record in batch.records] == [b"%d" % number for number in range(60)]
         assert {batch.header.codec for batch in found} == {Codec.GZIP}
 
@@ -193,7 +196,7 @@ async def test_a_batch_goes_to_the_next_segment_after_a_rollover_during_recompre
         await node.rollovers.begin(partition, "manual")
         assert only_partition(await wire.receive(produce("t", None), VERSION)).base_offset == 0
         assert partition.log.segment.id == 2
-        assert (await put(wire, "t", keyed(b"b"))).base_offset == 1
+        assert (await response_to(wire, "t", keyed(b"b"))).base_offset == 1
 
 
 async def test_a_topic_deleted_during_recompression_is_reported_as_unknown(
@@ -220,19 +223,22 @@ async def test_acks_0_batches_get_backpressure_and_are_stored_before_a_later_req
         queued = node.store.appends.waiting_batches
         gate.set()
         assert queued == 5
-        assert (await put(wire, "t", keyed(b"last"))).base_offset == 20
-        assert [record.key for batch in await stored(wire, "t") for record in batch.records] == [*keys, b"last"]
+        assert (await response_to(wire, "t", keyed(b"last"))).base_offset == 20
+        assert [record.key for batch in await fetched_batches(wire, "t") for record in batch.records] == [
+            *keys,
+            b"last",
+        ]
 
 
 async def test_a_request_can_time_out_during_recompression(tmp_path: Path, gate: threading.Event) -> None:
     async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", compression_type="gzip")
         started = time.monotonic()
-        part = await put(wire, "t", keyed(b"a"), timeout_ms=50)
+        part = await response_to(wire, "t", keyed(b"a"), timeout_ms=50)
         assert part.error_code == ErrorCode.REQUEST_TIMED_OUT
         assert time.monotonic() - started < PROCESS_PATIENCE_S
         gate.set()
-        assert (await put(wire, "t", keyed(b"b"))).error_code == 0
+        assert (await response_to(wire, "t", keyed(b"b"))).error_code == 0
 
 
 @pytest.mark.parametrize("codec", [Codec.GZIP, Codec.SNAPPY, Codec.LZ4, Codec.ZSTD])
@@ -242,7 +248,7 @@ async def test_a_batch_that_cannot_be_decompressed_is_an_invalid_record(tmp_path
         batch = bytearray(encode_batch([Record(0, NOW_MS, None, b"not compressed")]))
         batch[CODEC_AT] |= codec
         batch[17:21] = crc32c(memoryview(batch)[21:]).to_bytes(4, "big")
-        part = await put(wire, "t", bytes(batch))
+        part = await response_to(wire, "t", bytes(batch))
         assert (part.error_code, part.log_start_offset) == (ErrorCode.INVALID_RECORD, 0)
         assert await read_all(wire, "t") == []
 
@@ -252,7 +258,7 @@ async def test_the_size_limit_also_applies_after_recompression(tmp_path: Path) -
         await create_topic(wire, "t", compression_type="uncompressed", max_message_bytes="300")
         batch = keyed(*[b"k"] * 5, codec=Codec.GZIP)
         assert len(batch) <= 300
-        part = await put(wire, "t", batch)
+        part = await response_to(wire, "t", batch)
         assert (part.error_code, part.log_start_offset) == (ErrorCode.MESSAGE_TOO_LARGE, -1)
 
 
@@ -262,13 +268,13 @@ async def test_a_record_without_a_key_is_refused_by_a_compacted_topic(tmp_path: 
 
     async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
-        part = await put(wire, "t", keyed(None, b"k", None), version)
+        part = await response_to(wire, "t", keyed(None, b"k", None), version)
         assert (part.error_code, part.base_offset) == (ErrorCode.INVALID_RECORD, -1)
         if version >= FIRST_VERSION_WITH_RECORD_ERRORS:
             assert [error.batch_index for error in part.record_errors] == [0, 2]
             assert all(error.batch_index_error_message for error in part.record_errors)
             assert part.error_message
-        assert (await put(wire, "t", keyed(b"k", b""), version)).base_offset == 0
+        assert (await response_to(wire, "t", keyed(b"k", b""), version)).base_offset == 0
 
 
 @pytest.mark.parametrize("codec", list(Codec))
@@ -278,32 +284,32 @@ async def test_keys_are_required_with_every_codec_and_compacting_policy(
 ) -> None:
     async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", cleanup_policy=policy)
-        refused = await put(wire, "t", keyed(b"k", None, codec=codec))
+        refused = await response_to(wire, "t", keyed(b"k", None, codec=codec))
         assert [error.batch_index for error in refused.record_errors] == [1]
-        assert (await put(wire, "t", keyed(b"k", codec=codec))).error_code == 0
-        (batch,) = await stored(wire, "t")
+        assert (await response_to(wire, "t", keyed(b"k", codec=codec))).error_code == 0
+        (batch,) = await fetched_batches(wire, "t")
         assert batch.header.codec == codec
 
 
 async def test_keys_are_required_as_soon_as_a_topic_becomes_compacted(tmp_path: Path) -> None:
     async with on_a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t")
-        assert (await put(wire, "t", keyed(None))).error_code == 0
+        assert (await response_to(wire, "t", keyed(None))).error_code == 0
         await configure(node, "t", cleanup_policy="compact")
-        assert (await put(wire, "t", keyed(None))).error_code == ErrorCode.INVALID_RECORD
+        assert (await response_to(wire, "t", keyed(None))).error_code == ErrorCode.INVALID_RECORD
         await configure(node, "t", cleanup_policy=None)
-        assert (await put(wire, "t", keyed(None))).error_code == 0
+        assert (await response_to(wire, "t", keyed(None))).error_code == 0
 
 
 async def test_a_rejected_batch_does_not_use_up_its_sequence_number(tmp_path: Path) -> None:
     async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
-        assert (await put(wire, "t", keyed(b"a", producer=Producer(5, 0, 0)))).base_offset == 0
-        refused = await put(wire, "t", keyed(None, producer=Producer(5, 0, 1)))
+        assert (await response_to(wire, "t", keyed(b"a", producer=Producer(5, 0, 0)))).base_offset == 0
+        refused = await response_to(wire, "t", keyed(None, producer=Producer(5, 0, 1)))
         assert refused.error_code == ErrorCode.INVALID_RECORD
-        assert (await put(wire, "t", keyed(b"b", producer=Producer(5, 0, 1)))).base_offset == 1
-        assert (await put(wire, "t", keyed(b"b", producer=Producer(5, 0, 1)))).base_offset == 1
-        keyless = await put(wire, "t", keyed(None, producer=Producer(5, 0, 1)))
+        assert (await response_to(wire, "t", keyed(b"b", producer=Producer(5, 0, 1)))).base_offset == 1
+        assert (await response_to(wire, "t", keyed(b"b", producer=Producer(5, 0, 1)))).base_offset == 1
+        keyless = await response_to(wire, "t", keyed(None, producer=Producer(5, 0, 1)))
         assert keyless.error_code == ErrorCode.INVALID_RECORD, "records are checked before sequence numbers"
 
 
@@ -355,11 +361,11 @@ async def test_records_with_out_of_range_timestamps_are_listed(tmp_path: Path, v
         await create_topic(wire, "t", message_timestamp_after_max_ms="1000")
         late = keyed(b"a", b"b", b"c", timestamps=[NOW_MS, NOW_MS + 1001, NOW_MS + 1002])
         for _ in range(3):  # first as a new request, then as a repeated one
-            part = await put(wire, "t", late, version)
+            part = await response_to(wire, "t", late, version)
             assert (part.error_code, part.log_start_offset) == (ErrorCode.INVALID_TIMESTAMP, 0)
             places = [error.batch_index for error in part.record_errors]
             assert places == ([1, 2] if version >= FIRST_VERSION_WITH_RECORD_ERRORS else [])
-        assert (await put(wire, "t", keyed(b"a"), version)).base_offset == 0
+        assert (await response_to(wire, "t", keyed(b"a"), version)).base_offset == 0
         wire.send(produce("t", late, acks=0), version)
         assert await wire.is_closed_by_peer()
 
@@ -367,7 +373,7 @@ async def test_records_with_out_of_range_timestamps_are_listed(tmp_path: Path, v
 async def test_bad_timestamps_and_missing_keys_are_listed_together(tmp_path: Path) -> None:
     async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", cleanup_policy="compact", message_timestamp_before_max_ms="1000")
-        part = await put(wire, "t", keyed(b"a", None, timestamps=[5, NOW_MS]))
+        part = await response_to(wire, "t", keyed(b"a", None, timestamps=[5, NOW_MS]))
         assert part.error_code == ErrorCode.INVALID_TIMESTAMP
         assert [error.batch_index for error in part.record_errors] == [0, 1]
 
@@ -376,10 +382,10 @@ async def test_clients_cannot_produce_to_internal_topics(tmp_path: Path) -> None
     async with on_a_node(tmp_path, offsets_topic_num_partitions=2) as (node, wire):
         await wire.ask(FindCoordinatorRequest(key="g"), 3)
         for batch in (keyed(b"k"), b"nonsense"):
-            part = await put(wire, "__consumer_offsets", batch)
+            part = await response_to(wire, "__consumer_offsets", batch)
             assert part.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION
             assert (part.base_offset, part.log_start_offset) == (-1, -1)
         change = NamedValue(name="log.retention.ms", value="1000")
         await node.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="", configs=[change]))
-        part = await put(wire, "__consumer_offsets", keyed(b"k"))
+        part = await response_to(wire, "__consumer_offsets", keyed(b"k"))
         assert part.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION, "also after a config change"

@@ -68,7 +68,7 @@ async def offsets(wire):
     return [(each.start_offset, each.lag) for topic in group.topics for each in topic.partitions]
 
 
-def write(node, key, state, start_offset, runs=()):
+def write_share_state(node, key, state, start_offset, runs=()):
     outcome = asyncio.get_running_loop().create_future()
     node.services.share_store().write(key, state.state_epoch, start_offset, runs, outcome.set_result)
     return outcome
@@ -83,7 +83,7 @@ async def test_members_and_states_survive_a_restart_and_a_deleted_group_stays_de
         assert [each.assignment.topic_partitions[0].partitions for each in (first, second)] == [[0], [0]]
         state = await node.services.share_store().claim(key, 3)
         assert (state.start_offset, state.runs, await offsets(wire)) == (-1, [], [(-1, -1)])
-        assert await write(node, key, state, 1, RUNS) is None
+        assert await write_share_state(node, key, state, 1, RUNS) is None
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await loaded(node)
         assert (await listed(wire), await offsets(wire)) == ([("g", "share", "Stable")], [(1, 3)])
@@ -94,7 +94,7 @@ async def test_members_and_states_survive_a_restart_and_a_deleted_group_stays_de
         with pytest.raises(FencedLeaderEpoch):
             await node.services.share_store().claim(key, 2)
         assert (await node.services.share_store().claim(key, 3)).runs == RUNS
-        assert isinstance(await write(node, key, state, 6), FencedStateEpoch)
+        assert isinstance(await write_share_state(node, key, state, 6), FencedStateEpoch)
         refusals = await delete_group(wire), await alter(wire, 0), await delete_offsets(wire)
         assert set(refusals) == {ErrorCode.NON_EMPTY_GROUP}
         await beat(wire, -1), await beat(wire, -1, member="other")
@@ -120,7 +120,9 @@ async def test_writes_of_one_turn_share_a_batch_and_a_deleted_topic_loses_its_st
         log, sizes = node.coordinator.shards.log, []
         append = log.append
         monkeypatch.setattr(log, "append", lambda *given: (sizes.append(len(given[1].records)), append(*given)))
-        assert not any(await asyncio.gather(*(write(node, *each, 5) for each in zip(keys, states, strict=True))))
+        assert not any(
+            await asyncio.gather(*(write_share_state(node, *each, 5) for each in zip(keys, states, strict=True)))
+        )
         assert sizes == [20]
         await wire.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=5000), 5)
         await until(lambda: node.coordinator.group("g").is_empty)
@@ -167,13 +169,13 @@ async def test_a_leader_on_another_node_keeps_its_state_when_the_coordinator_mov
         await move_to(coordinators[0])
         await beat(wire)
         state = await store.claim(key, 1)
-        assert await write(leader, key, state, 0) is None
+        assert await write_share_state(leader, key, state, 0) is None
         await move_to(coordinators[1])
-        assert await write(leader, key, state, 1, RUNS) is None
+        assert await write_share_state(leader, key, state, 1, RUNS) is None
         assert (await listed(wire), await offsets(wire)) == ([("g", "share", "Stable")], [(1, 3)])
         await beat(wire, -1)
         assert (await alter(wire, 4), voided) == (0, [(key, state.state_epoch)])
-        assert isinstance(await write(leader, key, state, 6), FencedStateEpoch)
+        assert isinstance(await write_share_state(leader, key, state, 6), FencedStateEpoch)
         state = await store.claim(key, 1)
         assert (state.start_offset, state.runs) == (4, [])
         assert (await delete_group(wire), voided[1:]) == (0, [(key, state.state_epoch)])

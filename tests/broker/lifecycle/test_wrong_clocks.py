@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 from support.external.buckets import MemoryBucket
-from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import roll
 from support.nodes.restores import next_snapshot
 from support.nodes.sealed_copies import sealed
 from support.nodes.tiered import in_memory
 from support.waiting import until
-from support.wire.reading import only_partition
+from support.wire.producing import put_batch
 
 from walrusmq.broker.object_store import snapshots
 from walrusmq.protocol.records.batch import Record, encode_batch
@@ -45,10 +45,10 @@ async def node_with_topic(folder, clock, configs, **given):
         yield node
 
 
-async def put(node, ahead_ms=0):
+async def put_dated(node, ahead_ms=0):
     batch = encode_batch([Record(0, node.clock.now_ms() + ahead_ms, b"key", b"value")])
     async with await Wire.to(node) as wire:
-        assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
+        await put_batch(wire, batch)
 
 
 async def start_after_retention(node):
@@ -64,14 +64,14 @@ def move_files(node, by_ms):
 async def test_a_segment_that_began_in_the_future_is_sealed_by_age(tmp_path, clock):
     async with node_with_topic(tmp_path, clock, {"segment_ms": "1000"}) as node:
         clock.off_ms = YEAR_MS
-        await put(node)
+        await put_dated(node)
         clock.off_ms = 0
         await until(lambda: sealed(node))
 
 
 async def test_a_record_from_the_future_expires_by_the_time_when_it_was_written(tmp_path, clock):
     async with node_with_topic(tmp_path, clock, {"retention_ms": str(DAY_MS)}) as node:
-        await put(node, YEAR_MS)
+        await put_dated(node, YEAR_MS)
         await roll([node], "t", node.node_id)
         assert await start_after_retention(node) == 0
         clock.off_ms = 2 * DAY_MS
@@ -80,7 +80,7 @@ async def test_a_record_from_the_future_expires_by_the_time_when_it_was_written(
 
 async def test_a_clock_that_is_behind_deletes_nothing_and_is_reported(tmp_path, clock, caplog):
     async with node_with_topic(tmp_path, clock, {"retention_ms": str(DAY_MS)}) as node:
-        await put(node)
+        await put_dated(node)
         await roll([node], "t", node.node_id)
         clock.off_ms = -YEAR_MS
         assert [await start_after_retention(node) for _ in range(2)] == [0, 0]
@@ -93,10 +93,10 @@ async def test_a_clock_that_is_behind_deletes_nothing_and_is_reported(tmp_path, 
 
 async def test_a_file_from_the_future_expires_with_the_next_record(tmp_path, clock):
     async with node_with_topic(tmp_path, clock, {"retention_ms": str(DAY_MS)}) as node:
-        await put(node, YEAR_MS)
+        await put_dated(node, YEAR_MS)
         await roll([node], "t", node.node_id)
         move_files(node, YEAR_MS)
-        await put(node)
+        await put_dated(node)
         assert await start_after_retention(node) == 0
         clock.off_ms = 2 * DAY_MS
         assert await start_after_retention(node) >= 1
@@ -111,7 +111,7 @@ async def test_a_record_from_the_future_holds_up_no_compaction(tmp_path, clock, 
         tmp_path, clock, {"cleanup_policy": "compact", **lag}, log_cleaner_backoff_ms=20
     ) as node:
         for _ in range(2):
-            await put(node, YEAR_MS)
+            await put_dated(node, YEAR_MS)
         await roll([node], "t", node.node_id)
         clock.off_ms = 2 * DAY_MS
         await until(lambda: sealed(node)[0].generation)
@@ -119,7 +119,7 @@ async def test_a_record_from_the_future_holds_up_no_compaction(tmp_path, clock, 
 
 async def test_local_retention_drops_a_record_from_the_future(tmp_path, clock):
     async with node_with_topic(tmp_path, clock, {"local_retention_ms": "1"}, **in_memory(MemoryBucket())) as node:
-        await put(node, YEAR_MS)
+        await put_dated(node, YEAR_MS)
         await until(lambda: sealed(node) and not sealed(node)[0].holders)
 
 

@@ -13,6 +13,7 @@ from support.nodes.chains import no_rollover, sealed_of
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.timing.counted_work import CountedFiles, Work, counted
 from support.waiting import until
+from support.wire.producing import put_zeros
 from support.wire.reading import found_in, only_partition
 
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
@@ -42,18 +43,17 @@ async def counted_node(
         yield node, files, wire
 
 
-async def put(wire: Wire, times: int, partitions: int = 1) -> None:
+async def put_in_turn(wire: Wire, times: int, partitions: int = 1) -> None:
     """Produce ``times`` records, one per request, to the first partitions in turn."""
     for number in range(times):
-        request = produce("t", batch_of(bytes(100)), partition=number % partitions)
-        assert only_partition(await wire.ask(request, 9)).error_code == 0
+        await put_zeros(wire, size=100, partition=number % partitions)
 
 
 async def cost_of_produce(files: CountedFiles, wire: Wire, partitions: int = 1) -> Work:
     """The cost of REQUESTS requests to the partitions in turn, after a warm-up."""
-    await put(wire, 2 * partitions, partitions)
+    await put_in_turn(wire, 2 * partitions, partitions)
     with counted(files) as work:
-        await put(wire, REQUESTS, partitions)
+        await put_in_turn(wire, REQUESTS, partitions)
     return work
 
 
@@ -80,7 +80,7 @@ def assert_same(one: Work, other: Work) -> None:
 
 async def seal(node: Node, wire: Wire, segments: int) -> None:
     """Create this many sealed segments of two records each, then stop rolling over."""
-    await put(wire, 2 * segments)
+    await put_in_turn(wire, 2 * segments)
     await no_rollover(node)
     assert len(sealed_of(node, "t")) == segments
     large = NamedValue(name="walrus.segment.entries", value="1000000")
@@ -136,7 +136,7 @@ async def test_an_idle_node_touches_no_file(tmp_path: Path) -> None:
         await Wire.to(node) as wire,
     ):
         await create_topic(wire, "t", 100, retention_ms=CENTURY_MS)
-        await put(wire, 100, 100)
+        await put_in_turn(wire, 100, 100)
         before = files.calls.copy()
         with patch.object(node.partitions.retention, "apply", wraps=node.partitions.retention.apply) as checks:
             await until(lambda: checks.call_count > 50)

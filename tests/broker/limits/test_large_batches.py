@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.nodes.embedded import Wire, batch_of, fetch, produce, running_node
+from support.nodes.embedded import Wire, batch_of, fetch, running_node
 from support.nodes.embedded_clusters import leading, roll, three_nodes
 from support.nodes.restores import next_snapshot, restored_node, url_of
 from support.nodes.sealed_copies import copied, create, holders, sealed
 from support.nodes.tiered import QUICK, configure, only_stored
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
+from support.wire.producing import put_batch
 from support.wire.reading import found_in, only_partition
 
 from walrusmq.client import Consumer
@@ -33,10 +34,9 @@ def allowing(size_bytes: int) -> dict[str, Any]:
     return {**QUICK, **LONG_LEASES, **limits, "max_buffered_bytes": 3 * size_bytes}
 
 
-async def send(wire: Wire, value: bytes, key: bytes = b"large") -> None:
+async def put_and_close(wire: Wire, value: bytes, key: bytes = b"large") -> None:
     async with wire:
-        answer = only_partition(await wire.ask(produce("t", batch_of(value, key=key), timeout_ms=60_000), 9))
-        assert answer.error_code == 0, answer.error_message
+        await put_batch(wire, batch_of(value, key=key), timeout_ms=60_000)
 
 
 async def first_size(address: str) -> int:
@@ -53,16 +53,16 @@ async def test_the_largest_batch_survives_forwarding_rotation_repair_and_failove
     async with three_nodes(tmp_path, **allowing(size_bytes), gateway_listen="127.0.0.1:0") as nodes:
         one, two, three = nodes
         await create(nodes)
-        await send(await Wire.through(two), value)
+        await put_and_close(await Wire.through(two), value)
         await roll(nodes, "t", 2)
         assert holders(two) == [{1}]
         assert await first_size("{}:{}".format(*three.gateway_address)) == len(value)
 
         await copied(nodes, 3)
         await until(lambda: all(len(node.image.topics_by_name["t"].partitions[0].open.members) == 3 for node in nodes))
-        await send(await Wire.to(leading(nodes, "t")), value)
+        await put_and_close(await Wire.to(leading(nodes, "t")), value)
         await roll(nodes, "t", 3)
-        await send(await Wire.to(three), value)
+        await put_and_close(await Wire.to(three), value)
         await three.kill()
         await until(lambda: all(len(sealed(node)) == 3 for node in (one, two)))
         async with asyncio.timeout(PATIENCE_S), Consumer(one.bootstrap_servers, "t") as consumer:
@@ -76,7 +76,7 @@ async def test_the_largest_batch_survives_compaction_the_store_and_a_restore(tmp
     async with running_node(tmp_path / "old", **given) as node:
         await create([node], cleanup_policy="compact", min_cleanable_dirty_ratio="0")
         for each in (b"replaced", value):
-            await send(await Wire.to(node), each)
+            await put_and_close(await Wire.to(node), each)
         await roll([node], "t", 1)
         await until(lambda: sealed(node)[0].generation and sealed(node)[0].stored_key)
         await configure(node, cleanup_policy="delete", local_retention_ms="0")
@@ -92,7 +92,7 @@ async def test_a_batch_from_another_node_may_be_larger_than_the_memory_for_respo
     value = bytes(17 << 20)
     async with three_nodes(tmp_path, **allowing(2 * len(value))) as nodes:
         await create(nodes)
-        await send(await Wire.to(nodes[0]), value)
+        await put_and_close(await Wire.to(nodes[0]), value)
         await roll(nodes, "t", 2)
         listener = nodes[1].listener
         listener.limits = replace(listener.limits, buffered_bytes=1 << 20)

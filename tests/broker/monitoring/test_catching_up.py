@@ -45,7 +45,7 @@ def chain(node):
     return node.image.topics_by_name["t"].partitions[0]
 
 
-async def fill(nodes):
+async def seal_one_segment(nodes):
     async with Admin(nodes[0].bootstrap_servers) as admin:
         await admin.create_topic("t", configs={"retention.ms": "-1"})
     await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
@@ -62,7 +62,7 @@ async def without(node, others):
 @pytest.mark.parametrize("loses_files", [False, True])
 async def test_a_restarted_node_is_ready_once_it_has_its_copies_and_then_stays_ready(tmp_path, loses_files):
     async with three_nodes(tmp_path, replica_rejoin_ms=500) as (one, two, three):
-        await fill([one, two, three])
+        await seal_one_segment([one, two, three])
         await without(three, [one, two])
         await put([one, two], "t", b"missed")
         await roll([one, two], "t", leading([one, two], "t").node_id)
@@ -85,7 +85,7 @@ async def test_a_restarted_node_is_ready_once_it_has_its_copies_and_then_stays_r
 async def test_a_node_says_what_it_waits_for_and_gives_up_without_progress(tmp_path, monkeypatch, caplog):
     waiting = "waiting to be an in-sync replica of 1 partition"
     async with three_nodes(tmp_path, replica_rejoin_ms=NEVER_MS) as (one, two, three):
-        await fill([one, two, three])
+        await seal_one_segment([one, two, three])
         await without(three, [one, two])
         async with again(three, replica_rejoin_ms=0) as three:
             await until(lambda: three.monitoring.readiness.unready() == [waiting])
@@ -100,7 +100,7 @@ async def test_a_node_says_what_it_waits_for_and_gives_up_without_progress(tmp_p
 @pytest.mark.slow
 async def test_two_nodes_get_ready_while_the_third_stays_down(tmp_path):
     async with three_nodes(tmp_path, replica_rejoin_ms=NEVER_MS) as nodes:
-        await fill(nodes)
+        await seal_one_segment(nodes)
         await without(nodes[2], nodes[:2])
         await nodes[1].stop()
         async with again(nodes[1]) as two:
@@ -117,7 +117,7 @@ async def test_a_node_that_has_lost_its_files_waits_although_the_metadata_names_
         await list_all(*arguments)
 
     async with three_nodes(tmp_path, replica_rejoin_ms=0) as (one, two, three):
-        await fill([one, two, three])
+        await seal_one_segment([one, two, three])
         await without(three, [one, two])
         shutil.rmtree(tmp_path / "3" / "topics")
         monkeypatch.setattr(Inventory, "_list_all", list_later)

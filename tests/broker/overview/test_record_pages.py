@@ -10,12 +10,13 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import leading, put, three_nodes
 from support.nodes.live_events import get, watching
 from support.nodes.sealed_copies import create, sealed, write_segment
 from support.segments.transactional_log import abort, commit, write
 from support.waiting import until
+from support.wire.producing import put_batch
 
 from walrusmq import Admin, Consumer, Producer, TopicPartition
 from walrusmq.broker.metadata.commands import MoveLogStart
@@ -59,11 +60,10 @@ def texts(*pages: Page) -> list[str]:
     return [record["value"]["text"] for page in pages for record in page["records"]]
 
 
-async def send(wire: Wire, records: Iterable[tuple[Any, ...]], partition: int = 0) -> None:
+async def put_whole_records(wire: Wire, records: Iterable[tuple[Any, ...]], partition: int = 0) -> None:
     """One batch. Each record is a time, a key, a value and headers."""
     batch = encode_batch([Record(offset, *each) for offset, each in enumerate(records)])
-    response = await wire.ask(produce("t", batch, partition=partition), 9)
-    assert not response.responses[0].partition_responses[0].error_code
+    await put_batch(wire, batch, partition=partition)
 
 
 @pytest.mark.parametrize("reading_s", [0, 600])
@@ -80,7 +80,7 @@ async def test_paging_in_either_direction_shows_each_record_once(
         for _ in range(14):
             partition = chance.randrange(3)
             values = [chance.choice([b"hay", b"hay" * 300, b"needle"]) for _ in range(chance.randint(1, 9))]
-            await send(wire, [(chance.randrange(1000), None, each, ()) for each in values], partition)
+            await put_whole_records(wire, [(chance.randrange(1000), None, each, ()) for each in values], partition)
             written += [(partition, each) for each in values]
         for is_backward in (False, True):
             for find in ("", "needle"):
@@ -98,7 +98,9 @@ async def test_a_page_begins_at_an_offset_or_a_time_and_merges_partitions_by_tim
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         topic_id = await create_topic(wire, "t", 2, retention_ms="-1")
         for partition in range(2):
-            await send(wire, [(time, None, b"%d" % time, ()) for time in range(100 + partition, 120, 2)], partition)
+            await put_whole_records(
+                wire, [(time, None, b"%d" % time, ()) for time in range(100 + partition, 120, 2)], partition
+            )
         assert texts(await browse(node, limit=3)) == ["117", "118", "119"]
         assert texts(await browse(node, partition=1, offset=4, limit=2)) == ["109", "111"]
         page = await browse(node, time=107, limit=3)
@@ -106,7 +108,7 @@ async def test_a_page_begins_at_an_offset_or_a_time_and_merges_partitions_by_tim
         assert texts(await browse(node, before=page["before"], limit=2)) == ["105", "106"]
         late = await browse(node, time=10**15)
         assert texts(late) == texts(await browse(node, offset=10**15)) == []
-        await send(wire, [(5, None, b"new", ())])
+        await put_whole_records(wire, [(5, None, b"new", ())])
         assert texts(await browse(node, after=late["after"])) == ["new"]
         await node.proposer.propose(MoveLogStart(topic_id=topic_id, partition=1, log_start_offset=8))
         assert texts(await browse(node, partition=1, offset=0)) == ["117", "119"]
@@ -118,7 +120,7 @@ async def test_a_search_that_runs_out_of_time_says_how_far_it_got(
     monkeypatch.setattr(record_pages, "READING_S", 0)
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", retention_ms="-1")
-        await send(wire, [(time, None, b"hay" if time else b"needle", ()) for time in range(200)])
+        await put_whole_records(wire, [(time, None, b"hay" if time else b"needle", ()) for time in range(200)])
         *_, first = pages = await all_pages(node, True, find="needle")
         assert (texts(first), texts(*pages)) == ([], ["needle"])
         assert 0 < first["older"] == first["reached"] == 200 - first["searched"]
@@ -228,7 +230,9 @@ async def test_each_kind_of_value_is_shown_as_what_it_is(tmp_path: Path) -> None
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", retention_ms="-1")
         headers = (("a", b"1"), ("a", None), *[("b", b"")] * IN_LIST.headers)
-        await send(wire, [(1, b"k", each, headers) for each in (None, b"", b"\xff", b"\0\0\0A", long.encode())])
+        await put_whole_records(
+            wire, [(1, b"k", each, headers) for each in (None, b"", b"\xff", b"\0\0\0A", long.encode())]
+        )
         records = (await browse(node))["records"]
         assert [each["value"] for each in records] == [
             None,

@@ -7,6 +7,7 @@ import sys
 from uuid import UUID
 
 import pytest
+from support.clients.own import send_values
 from support.external.planned_registry import planned_registry
 from support.nodes.embedded import running_node
 from support.nodes.live_events import get
@@ -43,12 +44,6 @@ def outside():
         yield server
 
 
-async def send(node, *values, **more):
-    async with Producer(node.bootstrap_servers) as producer:
-        for value in values:
-            await producer.send("t", value, **more)
-
-
 async def ask(node, path, headers=""):
     status, _, body = await get(node, path, headers=headers)
     assert status == 200, body
@@ -68,9 +63,9 @@ async def test_keys_and_values_are_decoded_and_searched_only_on_request(tmp_path
     outside.by_path["/schemas/ids/2"] = 200, proto
     login = {"schema_registry_username": "ada", "schema_registry_password": "hush"}
     async with running_node(tmp_path, schema_registry_url=outside.url, **login) as node:
-        await send(node, frame(1, TEA), key=frame(2, b"\x00\x0a\x04Oslo"))
-        await send(node, TEA, headers=[("__value_schema_id", b"\x01" + GUID.bytes)])
-        await send(node, b"plain")
+        await send_values(node.bootstrap_servers, "t", frame(1, TEA), key=frame(2, b"\x00\x0a\x04Oslo"))
+        await send_values(node.bootstrap_servers, "t", TEA, headers=[("__value_schema_id", b"\x01" + GUID.bytes)])
+        await send_values(node.bootstrap_servers, "t", b"plain")
         plain = await ask(node, "/browse?topic=t")
         assert (decoded(plain), outside.asked) == ([None] * 3, [])
         page = await browse(node)
@@ -88,20 +83,27 @@ async def test_partitions_that_are_read_together_all_wait_for_the_schema(tmp_pat
     async with running_node(tmp_path, schema_registry_url=outside.url) as node, Admin(node.bootstrap_servers) as admin:
         await admin.create_topic("t", partitions=4)
         for partition in range(4):
-            await send(node, frame(1, TEA), partition=partition)
+            await send_values(node.bootstrap_servers, "t", frame(1, TEA), partition=partition)
         assert decoded(await browse(node)) == [TEA_JSON] * 4
 
 
 async def test_data_that_only_begins_with_byte_0_stays_as_it_is_and_costs_few_requests(tmp_path, outside):
     async with running_node(tmp_path, schema_registry_url=outside.url) as node:
-        await send(node, frame(1, b"\xff"), frame(1, TEA + b"more"), b"\0", *[frame(9 + n, b"x") for n in range(40)])
+        await send_values(
+            node.bootstrap_servers,
+            "t",
+            frame(1, b"\xff"),
+            frame(1, TEA + b"more"),
+            b"\0",
+            *[frame(9 + n, b"x") for n in range(40)],
+        )
         assert await browse(node) == await ask(node, "/browse?topic=t")
     assert len(outside.asked) <= 1 + record_schemas.MAX_MISSES
 
 
 async def test_without_a_working_registry_the_records_stay_as_they_are(tmp_path):
     async with running_node(tmp_path) as node:
-        await send(node, frame(1, TEA))
+        await send_values(node.bootstrap_servers, "t", frame(1, TEA))
         plain = await ask(node, "/browse?topic=t")
         assert await browse(node) == plain
         assert await ask(node, "/schemas?topic=t") == {"subjects": [], "problem": None}
@@ -116,7 +118,7 @@ async def test_decoding_is_limited_in_size_and_time(tmp_path, outside, monkeypat
     item = {"type": "record", "name": "Item", "fields": [{"name": "n" * 1_000, "type": "boolean"}]}
     outside.by_path["/schemas/ids/2"] = 200, {"schema": json.dumps({"type": "array", "items": item})}
     async with running_node(tmp_path, schema_registry_url=outside.url) as node:
-        await send(node, frame(2, b"\x80\x20" + bytes(2048 + 1)))
+        await send_values(node.bootstrap_servers, "t", frame(2, b"\x80\x20" + bytes(2048 + 1)))
         for query, size in (("", IN_LIST.value_bytes), ("whole=1", record_schemas.MAX_DECODED_BYTES)):
             found = (await browse(node, query))["records"][0]["value"]["decoded"]
             assert (len(found["text"]), found["isCut"]) == (size, True)
@@ -131,7 +133,7 @@ async def test_a_topics_schema_comes_with_the_version_before_it(tmp_path, outsid
         answer = {"subject": "t-value", "version": version, "id": 10 + version, "schema": f'"v{version}"'}
         outside.by_path[f"/subjects/t-value/versions/{version}"] = 200, answer
     async with running_node(tmp_path, schema_registry_url=outside.url) as node:
-        await send(node, b"x")
+        await send_values(node.bootstrap_servers, "t", b"x")
         (latest,) = (await ask(node, "/schemas?topic=t"))["subjects"]
         assert (latest["versions"], latest["shown"]["id"], latest["previous"]["text"]) == ([1, 3], 13, '"v1"')
         (first,) = (await ask(node, "/schemas?topic=t&value=1"))["subjects"]

@@ -42,7 +42,7 @@ def request(sequence):
     return produce("t", batch_of(b"%d" % sequence, producer=Producer(7, 0, sequence)))
 
 
-async def send(node, sequence):
+async def put_sequence(node, sequence):
     async with await Wire.to(node) as wire:
         part = only_partition(await wire.ask(request(sequence), 9))
         return part.error_code, part.base_offset
@@ -51,7 +51,7 @@ async def send(node, sequence):
 async def held_back(node, sequence):
     """Send a batch, and return its task once the leader has asked the others and keeps it waiting."""
     earlier = node.partitions.hand_overs.earlier
-    sending = asyncio.create_task(send(node, sequence))
+    sending = asyncio.create_task(put_sequence(node, sequence))
     await until(lambda: sending.done() or (node.store.appends.waiting_batches and earlier._noted))
     await until(lambda: not earlier._questions)
     assert not sending.done()
@@ -63,7 +63,7 @@ async def test_an_expired_producer_is_stored_at_its_first_attempt(tmp_path):
     async with led_by_one(tmp_path, producer_id_expiration_ms=1) as nodes:
         for sequence, leader in enumerate((2, 3, 1, 2)):
             await roll(nodes, "t", leader)
-            assert await send(nodes[leader - 1], sequence) == (0, sequence)
+            assert await put_sequence(nodes[leader - 1], sequence) == (0, sequence)
 
 
 @pytest.mark.parametrize("through", [1, 2])
@@ -93,7 +93,7 @@ async def test_a_batch_stays_behind_one_that_is_being_handed_over(tmp_path, monk
         monkeypatch.setattr(nodes[0].partitions.hand_overs, "_send_request", slowly)
         for leader in leaders:
             await roll(nodes, "t", leader)
-        overtaken = asyncio.create_task(send(nodes[0], first))
+        overtaken = asyncio.create_task(put_sequence(nodes[0], first))
         await is_on_its_way.wait()
         early = await held_back(nodes[leaders[-1] - 1], first + 1)
         may_arrive.set()
@@ -106,7 +106,7 @@ async def test_a_batch_stays_behind_one_that_was_refused_or_may_have_been(tmp_pa
         if why == "full disk":
             with monkeypatch.context() as patch:
                 patch.setattr(OpenLog, "write", Mock(side_effect=OSError(errno.ENOSPC, "full")))
-                assert (await send(nodes[0], 0))[0] == ErrorCode.KAFKA_STORAGE_ERROR
+                assert (await put_sequence(nodes[0], 0))[0] == ErrorCode.KAFKA_STORAGE_ERROR
         elif why == "no answer":
             monkeypatch.setattr(
                 nodes[1].partitions.hand_overs.earlier, "_send_request", Mock(side_effect=PeerUnreachable("cut off"))
@@ -114,18 +114,18 @@ async def test_a_batch_stays_behind_one_that_was_refused_or_may_have_been(tmp_pa
         else:
             monkeypatch.setattr(earlier_batches, "MAX_NOTED", 0 if why == "too many notes" else 10)
             nodes[2].led.moves.fenced()
-            assert (await send(nodes[2], 0))[0] == RETRY
+            assert (await put_sequence(nodes[2], 0))[0] == RETRY
             monkeypatch.setattr(earlier_batches, "MAX_NOTED", 10)
         await roll(nodes, "t", 2)
         early = await held_back(nodes[1], 1)
-        assert (await send(nodes[1], 0), await early) == ((0, 0), (0, 1))
+        assert (await put_sequence(nodes[1], 0), await early) == ((0, 0), (0, 1))
 
 
 async def test_a_node_remembers_a_refused_batch_through_a_pause(tmp_path, monkeypatch):
     pause = pausable(monkeypatch)
     async with led_by_one(tmp_path) as nodes:
         nodes[2].led.moves.fenced()
-        assert (await send(nodes[2], 0))[0] == RETRY
+        assert (await put_sequence(nodes[2], 0))[0] == RETRY
         pause(3600)
         later = EarlyBatch(producer_id=7, producer_epoch=0, base_sequence=1)
         assert not nodes[2].led.earlier.has_none_before(nodes[0].led.get("t", 0).topic_id, 0, later)
@@ -133,19 +133,19 @@ async def test_a_node_remembers_a_refused_batch_through_a_pause(tmp_path, monkey
 
 async def test_the_next_leader_recognizes_a_retry_of_what_the_previous_one_stored(tmp_path):
     async with led_by_one(tmp_path) as nodes:
-        assert await send(nodes[0], 0) == (0, 0)
+        assert await put_sequence(nodes[0], 0) == (0, 0)
         await roll(nodes, "t", 2)
-        assert [await send(nodes[1], sequence) for sequence in (0, 1)] == [(0, 0), (0, 1)]
+        assert [await put_sequence(nodes[1], sequence) for sequence in (0, 1)] == [(0, 0), (0, 1)]
 
 
 async def test_a_new_leader_still_waits_for_earlier_batches_after_a_pause(tmp_path, monkeypatch):
     pause = pausable(monkeypatch)
     async with led_by_one(tmp_path) as nodes:
-        assert await send(nodes[0], 0) == (0, 0)
+        assert await put_sequence(nodes[0], 0) == (0, 0)
         await roll(nodes, "t", 2)
-        assert await send(nodes[1], 1) == (0, 1)
+        assert await put_sequence(nodes[1], 1) == (0, 1)
         pause(earlier_batches.HAND_OVER_MS / 1000 + 1)
         await until(lambda: all(node.partitions.leases.is_valid for node in nodes))
-        early = asyncio.create_task(send(nodes[1], 3))
+        early = asyncio.create_task(put_sequence(nodes[1], 3))
         await until(lambda: early.done() or nodes[1].store.appends.waiting_batches)
-        assert (await send(nodes[1], 2), await early) == ((0, 2), (0, 3))
+        assert (await put_sequence(nodes[1], 2), await early) == ((0, 2), (0, 3))

@@ -8,19 +8,14 @@ from pathlib import Path
 
 import pytest
 from support.metadata.image_check import check_image
-from support.nodes.embedded import Wire, create_topic, produce, running_node
-from support.wire.reading import only_partition, read_compacted
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.wire.producing import put
+from support.wire.reading import read_compacted
 
 from walrusmq.broker.node import Node
-from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
 
 COMPACTING = {"log_cleaner_backoff_ms": 5, "log_cleaner_min_cleanable_ratio": 0}
-
-
-async def put(wire: Wire, value: bytes) -> None:
-    batch = encode_batch([Record(0, 1_700_000_000_000, b"k", value)])
-    assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
 
 
 async def roll(node: Node) -> None:
@@ -36,19 +31,19 @@ async def test_segments_missing_from_the_metadata_are_recovered(
 
     async with running_node(data) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
-        await put(wire, b"0")
+        await put(wire, b"0", key=b"k")
     shutil.copytree(data / "metadata", older)
     async with running_node(data) as node, await Wire.to(node) as wire:
         for number in range(1, 4):
             await roll(node)
-            await put(wire, b"%d" % number)
+            await put(wire, b"%d" % number, key=b"k")
         epoch = node.led.by_name["t"][0].leader_epoch
     shutil.rmtree(data / "metadata")
     older.rename(data / "metadata")
     if not is_clean:
         (data / "segments.clean").unlink()
     async with running_node(data) as node, await Wire.to(node) as wire:
-        await put(wire, b"4")
+        await put(wire, b"4", key=b"k")
         assert [record.value for record in await read_compacted(wire, "t")] == [b"0", b"1", b"2", b"3", b"4"]
         assert node.led.by_name["t"][0].leader_epoch > epoch
         assert end_offset_for_epoch(node.led.by_name["t"][0], epoch)[1] >= 4, "the found segments keep their epoch"
@@ -63,9 +58,9 @@ async def test_a_compaction_missing_from_the_metadata_is_recovered(tmp_path: Pat
     async with running_node(data) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", cleanup_policy="compact")
         for number in range(3):
-            await put(wire, b"%d" % number)
+            await put(wire, b"%d" % number, key=b"k")
         await roll(node)
-        await put(wire, b"open")
+        await put(wire, b"open", key=b"k")
     shutil.copytree(data / "metadata", older)
     async with running_node(data, **COMPACTING) as node:
         async with asyncio.timeout(15):

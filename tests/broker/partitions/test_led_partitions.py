@@ -6,9 +6,10 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded import Wire, batch_of, create_topic, running_node
 from support.waiting import until
-from support.wire.reading import only_partition, read_all
+from support.wire.producing import try_put_batch
+from support.wire.reading import read_all
 
 from walrusmq.broker.metadata.commands import (
     CreatePartitions,
@@ -28,10 +29,9 @@ def led(node: Node) -> set[tuple[str, int]]:
     return {(partition.topic, partition.index) for partition in node.led}
 
 
-async def put(wire: Wire, topic: str = "t", partition: int = 0) -> int:
+async def produce_error(wire: Wire, topic: str = "t", partition: int = 0) -> int:
     """Produce one record and return the error code."""
-    error: int = only_partition(await wire.ask(produce(topic, batch_of(b"x"), partition=partition), 9)).error_code
-    return error
+    return (await try_put_batch(wire, batch_of(b"x"), topic, partition=partition)).error_code
 
 
 async def test_a_partition_is_found_by_name_and_id_from_first_use_until_deletion(tmp_path: Path) -> None:
@@ -71,24 +71,24 @@ async def test_creations_and_deletions_are_logged_but_not_again_after_a_restart(
 async def test_partitions_added_to_a_topic_can_be_used_and_the_others_stay(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         topic_id = await create_topic(wire, "t", 2)
-        assert await put(wire, partition=1) == 0
+        assert await produce_error(wire, partition=1) == 0
         before = node.led.by_name["t"][1]
         added = [NewPartition(assigned=[node.node_id])]
         await node.proposer.propose(CreatePartitions(topic_id=topic_id, first_partition=2, partitions=added))
         assert node.led.by_name["t"][1] is before
-        assert await put(wire, partition=2) == 0
-        assert await put(wire, partition=3) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        assert await produce_error(wire, partition=2) == 0
+        assert await produce_error(wire, partition=3) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 async def test_a_recreated_topic_is_empty_and_has_a_new_id(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         former = await create_topic(wire, "t")
-        assert await put(wire) == 0
+        assert await produce_error(wire) == 0
         await node.proposer.propose(DeleteTopic(topic_id=former))
-        assert await put(wire) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        assert await produce_error(wire) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         assert await create_topic(wire, "t") != former
         assert await read_all(wire, "t") == []
-        assert await put(wire) == 0
+        assert await produce_error(wire) == 0
 
 
 async def test_files_of_a_deleted_topic_are_removed_at_once_or_at_the_next_start(tmp_path: Path) -> None:
@@ -96,7 +96,7 @@ async def test_files_of_a_deleted_topic_are_removed_at_once_or_at_the_next_start
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         topic_id = await create_topic(wire, "t")
         await create_topic(wire, "kept")
-        assert await put(wire) == await put(wire, "kept") == 0
+        assert await produce_error(wire) == await produce_error(wire, "kept") == 0
         assert len(list(topics.glob("*-*"))) == 2
         await node.proposer.propose(DeleteTopic(topic_id=topic_id))
         await until(lambda: len(list(topics.glob("*-*"))) == 1)
@@ -116,7 +116,7 @@ async def test_starting_with_older_metadata_loses_no_records(tmp_path: Path) -> 
     shutil.copytree(metadata, older)
     async with running_node(tmp_path / "data") as node, await Wire.to(node) as wire:
         topic_id = await create_topic(wire, "new")
-        assert await put(wire, "new") == 0
+        assert await produce_error(wire, "new") == 0
     metadata.rename(latest)
     shutil.copytree(older, metadata)
     async with running_node(tmp_path / "data") as node:
@@ -134,7 +134,7 @@ async def test_a_new_log_start_reaches_the_partition_and_survives_a_restart(tmp_
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         topic_id = await create_topic(wire, "t")
         for _ in range(3):
-            await put(wire)
+            await produce_error(wire)
         await node.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=2))
         assert node.led.by_name["t"][0].log_start_offset == 2
     async with running_node(tmp_path) as node:
@@ -146,10 +146,10 @@ async def test_a_config_change_reaches_all_partitions_and_survives_a_restart(tmp
         await create_topic(wire, "t", 3)
         await create_topic(wire, "other")
         for topic, partition in (("t", 0), ("t", 1), ("other", 0)):
-            assert await put(wire, topic, partition) == 0
+            assert await produce_error(wire, topic, partition) == 0
         small = NamedValue(name="max.message.bytes", value="1000")
         await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=[small]))
-        assert await put(wire, partition=2) == 0, "it is used for the first time"
+        assert await produce_error(wire, partition=2) == 0, "it is used for the first time"
         limits = {str(partition): partition.config.max_message_bytes for partition in node.led}
         assert limits == {"t-0": 1000, "t-1": 1000, "t-2": 1000, "other-0": node.settings.message_max_bytes}
     async with running_node(tmp_path) as node:

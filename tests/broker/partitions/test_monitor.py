@@ -14,9 +14,10 @@ import pytest
 from support.disks.crash_disk import CrashDisk
 from support.metadata.image_check import check_image
 from support.nodes.chains import sealed_of
-from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.embedded import Wire, create_topic, fetch, running_node
 from support.timing.clocks import MovedClock
 from support.waiting import until
+from support.wire.producing import put_batch, put_zeros
 from support.wire.reading import only_partition, read_all
 
 from walrusmq.broker.metadata.commands import MoveLogStart, NamedValue, ResourceType, SetConfigs
@@ -42,12 +43,6 @@ async def a_node(
         yield node, wire
 
 
-async def put(wire: Wire, count: int = 1, *, partition: int = 0, size: int = 1) -> None:
-    for _ in range(count):
-        part = only_partition(await wire.ask(produce("t", batch_of(bytes(size)), partition=partition), 9))
-        assert part.error_code == 0
-
-
 def log_start(node: Node, partition: int = 0) -> int:
     return node.image.topics_by_name["t"].partitions[partition].log_start_offset
 
@@ -61,7 +56,7 @@ async def rounds() -> None:
 async def segments(node: Node, wire: Wire, count: int, *, size: int = 1) -> None:
     """Produce ``count`` records, each in its own segment."""
     for number in range(count):
-        await put(wire, size=size)
+        await put_zeros(wire, size=size)
         await until(lambda: node.image.topics_by_name["t"].partitions[0].open.id == number + 2)  # noqa: B023
 
 
@@ -73,7 +68,7 @@ async def test_every_partition_that_is_due_is_sealed_however_many_there_are(
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", 10, walrus_segment_entries="2")
         for partition in range(10):
-            await put(wire, 2, partition=partition)
+            await put_zeros(wire, 2, partition=partition, size=1)
         await until(lambda: all(len(sealed_of(node, "t", index)) == 1 for index in range(10)))
 
 
@@ -84,7 +79,7 @@ async def test_retention_deletes_old_segments_including_the_open_one(tmp_path: P
         await segments(node, wire, 2)
         large = NamedValue(name="walrus.segment.entries", value="1000")
         await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=[large]))
-        await put(wire)
+        await put_zeros(wire, size=1)
         clock.ms += DAY_MS
         await rounds()
         assert log_start(node) == 0
@@ -102,7 +97,7 @@ async def test_records_that_arrive_already_old_are_deleted_promptly(tmp_path: Pa
     clock = MovedClock(RECORDS_MS + 10 * DAY_MS)
     async with a_node(tmp_path, clock=clock) as (node, wire):
         await create_topic(wire, "t", retention_ms=str(10 * DAY_MS))
-        await put(wire, 3)
+        await put_zeros(wire, 3, size=1)
         await rounds()
         assert (log_start(node), sealed_of(node, "t")) == (0, [])
         clock.ms += 1
@@ -115,7 +110,7 @@ async def test_segments_without_timestamps_expire_by_file_age(tmp_path: Path) ->
         topic_id = await create_topic(wire, "t", walrus_segment_entries="1", retention_ms=str(DAY_MS))
         for number in (1, 2):
             batch = encode_batch([Record(0, NO_TIMESTAMP, None, b"x")])
-            assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
+            await put_batch(wire, batch)
             await until(lambda: len(sealed_of(node, "t")) == number)  # noqa: B023
         await rounds()
         assert log_start(node) == 0
@@ -147,18 +142,18 @@ async def test_retention_deletes_the_segment_files(tmp_path: Path) -> None:
         clock.ms += 2 * DAY_MS
         await until(lambda: len(list(folder.glob("*.log"))) == 1)
         assert await read_all(wire, "t", offset=5) == []
-        await put(wire)
+        await put_zeros(wire, size=1)
         assert [offset for offset, _ in await read_all(wire, "t", offset=5)] == [5]
 
 
 async def test_an_open_segment_with_only_deleted_records_is_removed_once_sealed(tmp_path: Path) -> None:
     async with a_node(tmp_path) as (node, wire):
         topic_id = await create_topic(wire, "t", retention_ms="-1")
-        await put(wire, 3)
+        await put_zeros(wire, 3, size=1)
         await node.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=3))
         folder = tmp_path / "topics" / f"{topic_id.hex()}-0"
         await node.rollovers.begin(node.led.by_id[topic_id][0], "manual")
-        await put(wire)
+        await put_zeros(wire, size=1)
         await until(lambda: [path.name for path in folder.glob("*.log")] == ["0000000002.log"])
         assert (log_start(node), sealed_of(node, "t")) == (3, [])
         assert [offset for offset, _ in await read_all(wire, "t", offset=3)] == [3]
@@ -178,7 +173,7 @@ async def test_a_topic_without_limits_loses_nothing(tmp_path: Path) -> None:
 async def test_a_config_change_applies_at_the_next_check(tmp_path: Path) -> None:
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t")
-        await put(wire, 3)
+        await put_zeros(wire, 3, size=1)
         await rounds()
         assert sealed_of(node, "t") == []
         small = NamedValue(name="walrus.segment.entries", value="3")
@@ -206,7 +201,7 @@ async def test_the_monitor_survives_an_unexpected_exception(
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", walrus_segment_entries="2")
         monkeypatch.setattr(node.rollovers, "begin", fails_once(node.rollovers.begin))
-        await put(wire, 2)
+        await put_zeros(wire, 2, size=1)
         await until(lambda: sealed_of(node, "t"))
     (record,) = [record for record in caplog.records if record.levelno >= logging.ERROR]
     assert "a segment check failed" in record.getMessage()

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 from support.nodes.chains import sealed_of
-from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import known_to_all, leading, roll, three_nodes
 from support.segments.segment_stores import a_partition, a_store, append
 from support.waiting import until
-from support.wire.reading import only_partition, read_compacted
+from support.wire.producing import put_batch
+from support.wire.reading import read_compacted
 
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.partitions import retention
@@ -23,10 +24,10 @@ from walrusmq.testing.maintenance import roll_over, seal_expired
 DAY_MS = 86_400_000
 
 
-async def put(node, *keys, topic="t"):
+async def put_undated(node, *keys, topic="t"):
     batch = encode_batch([Record(place, NO_TIMESTAMP, key, bytes(100)) for place, key in enumerate(keys or [b"key"])])
     async with await Wire.to(node) as wire:
-        assert only_partition(await wire.ask(produce(topic, batch), 9)).error_code == 0
+        await put_batch(wire, batch, topic)
 
 
 async def create(node, topic="t", **configs):
@@ -65,7 +66,7 @@ async def spread(folder):
         first = leading(nodes, "t")
         holders = [first, *(node for node in nodes if node is not first)]
         for holder, following in zip(holders, [*holders[1:], holders[-1]], strict=True):
-            await put(holder)
+            await put_undated(holder)
             await roll(nodes, "t", following.node_id)
         yield holders
 
@@ -104,7 +105,7 @@ async def test_a_segment_keeps_its_age_when_it_is_compacted(tmp_path):
     async with running_node(tmp_path) as node:
         await create(node, cleanup_policy="compact,delete")
         for keys in ([b"stays", b"replaced"], [b"replaced"]):
-            await put(node, *keys)
+            await put_undated(node, *keys)
             await roll_over(node.services, "t")
         age(log_of(node, 1))
         await node.partitions.cleaner.compact_all()
@@ -115,7 +116,7 @@ async def test_a_segment_keeps_its_age_when_it_is_compacted(tmp_path):
 async def test_an_open_segment_expires_by_the_age_of_its_file(tmp_path):
     async with running_node(tmp_path) as node:
         await create(node)
-        await put(node)
+        await put_undated(node)
         assert await start_after_retention(node) == 0
         age(log_of(node, 1))
         assert await start_after_retention(node) == 1
@@ -124,7 +125,7 @@ async def test_an_open_segment_expires_by_the_age_of_its_file(tmp_path):
 async def test_the_minimum_compaction_lag_goes_by_the_age_of_the_file(tmp_path):
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create(node, cleanup_policy="compact", min_compaction_lag_ms=str(DAY_MS))
-        await put(node, b"key", b"key")
+        await put_undated(node, b"key", b"key")
         await roll_over(node.services, "t")
         await node.partitions.cleaner.compact_all()
         assert len(await read_compacted(wire, "t")) == 2
@@ -145,7 +146,7 @@ async def test_a_partition_that_fails_does_not_end_the_check(tmp_path, monkeypat
     async with running_node(tmp_path) as node:
         for topic in ("broken", "t"):
             await create(node, topic)
-            await put(node, topic=topic)
+            await put_undated(node, topic=topic)
             await roll_over(node.services, topic)
         age(log_of(node, 1))
         assert await start_after_retention(node) == 1
@@ -163,9 +164,9 @@ async def test_segments_are_sealed_while_retention_waits_and_a_new_limit_stops_i
     monkeypatch.setattr(retention, "written_ms", slow)
     async with running_node(tmp_path, monitor_check_ms=2, log_retention_check_interval_ms=2) as node:
         await create(node, walrus_segment_entries="1")
-        await put(node)
+        await put_undated(node)
         await until(is_asked.is_set)
-        await put(node)
+        await put_undated(node)
         await until(lambda: len(sealed_of(node, "t")) == 2)
         await configure(node, "retention.ms", "-1")
         answer.set()
@@ -180,7 +181,7 @@ async def test_a_limit_that_is_lifted_during_a_check_deletes_nothing(tmp_path, m
 
     async with running_node(tmp_path) as node:
         await create(node)
-        await put(node)
+        await put_undated(node)
         await roll_over(node.services, "t")
         monkeypatch.setattr(retention, "written_ms", lift_the_limit)
         assert await start_after_retention(node) == 0
@@ -201,7 +202,7 @@ async def test_retention_seals_an_open_segment_only_past_its_limit(tmp_path, mon
         reasons = set()
         monkeypatch.setattr(node.partitions.retention._rollovers, "begin", lambda _, reason: reasons.add(reason))
         await create(node, retention_ms=str(limit_ms))
-        await put(node)
+        await put_undated(node)
         age(log_of(node, 1), days=2)
         await node.partitions.retention.apply()
         assert reasons == ({"age"} if is_sealed else set())
@@ -213,7 +214,7 @@ async def test_local_retention_seals_an_open_segment_only_in_a_stored_topic(tmp_
         reasons = set()
         monkeypatch.setattr(node.partitions.retention._rollovers, "begin", lambda _, reason: reasons.add(reason))
         await create(node, retention_ms="-1")
-        await put(node)
+        await put_undated(node)
         age(log_of(node, 1), days=2)
         partition = node.led.get("t", 0)
         partition.config = replace(partition.config, is_stored=is_stored, local_retention_ms=DAY_MS)

@@ -42,7 +42,7 @@ def led(node: Node) -> Partition:
     return node.led.find("t", 0, -1)
 
 
-async def values(node: Node) -> list[bytes | None]:
+async def committed_values(node: Node) -> list[bytes | None]:
     assert await acknowledged(led(node), led(node).log_end_offset) is None
     async with await Wire.to(node) as wire:
         return [record.value for record in await fetch_committed(wire)]
@@ -71,7 +71,7 @@ async def test_compaction_drops_aborted_records_first_and_their_marker_later(tmp
         commit(partition, 1)
         assert await offsets_after_a_round() == [1, 4, 5, 6]
         assert not any(each.abort_count or each.crossing_aborts for each in sealed(node))
-        assert await values(node) == [b"new"]
+        assert await committed_values(node) == [b"new"]
 
 
 async def test_segments_that_an_older_backup_of_the_metadata_lacks_keep_their_transactions(tmp_path: Path) -> None:
@@ -91,9 +91,9 @@ async def test_segments_that_an_older_backup_of_the_metadata_lacks_keep_their_tr
     shutil.rmtree(data / "metadata")
     shutil.copytree(backup, data / "metadata")
     async with running_node(data) as node:
-        assert (await values(node), led(node).last_stable_offset) == ([b"committed"], 6)
+        assert (await committed_values(node), led(node).last_stable_offset) == ([b"committed"], 6)
         commit(led(node), 3)
-        assert await values(node) == [b"committed", b"open"]
+        assert await committed_values(node) == [b"committed", b"open"]
 
 
 async def test_a_backup_with_logs_that_were_compacted_after_its_metadata_hides_aborted_records(tmp_path: Path) -> None:
@@ -116,7 +116,7 @@ async def test_a_backup_with_logs_that_were_compacted_after_its_metadata_hides_a
     shutil.copytree(backup, data / "metadata")
     async with running_node(data, log_cleaner_backoff_ms=10**6) as node:
         assert [each.generation > 0 for each in sealed(node)] == [False, True]
-        assert await values(node) == [b"committed"]
+        assert await committed_values(node) == [b"committed"]
 
 
 @pytest.mark.parametrize("how", ["down", "dropped", "removed"])

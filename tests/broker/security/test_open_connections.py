@@ -14,6 +14,7 @@ from support.nodes.embedded_clusters import three_nodes
 from support.nodes.live_events import get, watching
 from support.waiting import until
 from support.wire import rights
+from support.wire.producing import put_batch
 from support.wire.rights import CASES, CLUSTER, GUEST, GUEST_HOST, TOPIC, Cluster, errors, guest, may, prepared
 from support.wire.transactional_producer import TransactionalProducer
 
@@ -47,9 +48,9 @@ async def world(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator
         yield World(node, cluster, wire)
 
 
-async def put(node: Node, value: bytes, topic: str = "t") -> None:
+async def put_on_new_connection(node: Node, value: bytes, topic: str = "t") -> None:
     async with await Wire.to(node) as wire:
-        assert errors(await wire.ask(produce(topic, batch_of(value)), 9)) == []
+        await put_batch(wire, batch_of(value), topic)
 
 
 def end_offset(node: Node, topic: str = "t") -> int:
@@ -96,7 +97,7 @@ async def test_a_removed_right_ends_a_waiting_fetch_and_its_session(world: World
     wire.send(waiting, 12)
     await until(lambda: node.services.waiting_fetches)
     await cluster.grant()
-    await put(node, b"secret")
+    await put_on_new_connection(node, b"secret")
     woken = await wire.receive(waiting, 12)
     for response in (woken, await wire.ask(FetchRequest(session_id=session_id, session_epoch=2), 12)):
         (data,) = response.responses[0].partitions
@@ -269,7 +270,7 @@ async def test_the_pages_show_only_what_the_viewer_may_see(tmp_path: Path) -> No
         async with Admin(node.bootstrap_servers) as admin:
             for name in ("shown", "described", "secret"):
                 await admin.create_topic(name)
-                await put(node, b"record", name)
+                await put_on_new_connection(node, b"record", name)
             await admin.reset_group("team", "earliest", "shown", "secret")
             await admin.reset_group("secret-group", "earliest", "shown")
         async with watching(node) as events:

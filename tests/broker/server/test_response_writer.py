@@ -3,9 +3,10 @@
 import random
 
 import pytest
-from support.nodes.embedded import batch_of, create_topic, fetch, produce, running_node
+from support.nodes.embedded import create_topic, fetch, running_node
 from support.nodes.tls import tls_wire, trusting
 from support.waiting import until
+from support.wire.producing import put
 from support.wire.reading import found_in, only_partition
 
 from walrusmq.broker.server.response_writer import JOINED_BYTES
@@ -24,7 +25,7 @@ async def test_responses_and_file_regions_go_through_tls_as_fast_as_the_client_r
         await create_topic(wire, "t")
         (connection,) = node.listener.connections
         for value in values:
-            assert only_partition(await wire.ask(produce("t", batch_of(value)), 9)).error_code == 0
+            await put(wire, value)
         assert found_in(only_partition(await wire.ask(fetch("t", 30), 12))) == [(30, values[30])]
 
         everything = fetch("t", 0, partition_max_bytes=1 << 26)

@@ -42,7 +42,7 @@ def mount(root, *folders):
     (root / "mounts").write_text("".join(f"1 1 0:1 / {root}/{each} rw - ext4 /dev/sda rw\n" for each in folders))
 
 
-def put(path, text=""):
+def write_file(path, text=""):
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text)
     return str(path)
@@ -205,11 +205,13 @@ def test_our_own_node_id_decides_which_controller_a_node_is():
 
 
 def test_a_slip_in_a_file_shows_no_password_and_swallows_no_setting(root):
-    settings = Settings.load(file=put(root / "a.properties", "ssl.key.password=\nhunter2 b\nhunter2.c\nnode.id=1"))
+    settings = Settings.load(
+        file=write_file(root / "a.properties", "ssl.key.password=\nhunter2 b\nhunter2.c\nnode.id=1")
+    )
     assert said(settings).endswith("no effect here: line 3, ssl.key.password; unknown, and ignored: line 2")
     for first in ("num.partitions=1 # see C:", "log.dirs=logs", "listeners=SSL://:1,"):
         with pytest.raises(SettingError, match=r"line 1 ends in a backslash, which would swallow the next setting$"):
-            Settings.load(file=put(root / "a.properties", f"{first}\\\nssl.key.password=hunter2\n"))
+            Settings.load(file=write_file(root / "a.properties", f"{first}\\\nssl.key.password=hunter2\n"))
 
 
 def test_pem_files_are_taken_and_the_pages_of_a_protected_node_stay_inside():
@@ -221,7 +223,9 @@ def test_pem_files_are_taken_and_the_pages_of_a_protected_node_stay_inside():
 
 
 def test_bitnamis_tls_demands_certificates_unless_told_otherwise(root):
-    files = [put(root / "certs" / f"kafka.{name}") for name in ("keystore.pem", "keystore.key", "truststore.pem")]
+    files = [
+        write_file(root / "certs" / f"kafka.{name}") for name in ("keystore.pem", "keystore.key", "truststore.pem")
+    ]
     variables = {"KAFKA_CFG_LISTENERS": "SSL://:9092", "KAFKA_TLS_TYPE": "PEM"}
     settings = in_image(variables)
     assert [settings.ssl_certificate_location, settings.ssl_key_location, settings.ssl_ca_location] == files
@@ -238,10 +242,10 @@ def test_users_come_from_a_jaas_file_or_from_bitnamis_variables(root):
         /* user_fired="gone" */ user_bob=b;
     }};
     Client {{ org.apache.zookeeper.server.auth.DigestLoginModule required user_zoo="z"; }};"""
-    options = f"-Xmx1g -Djava.security.auth.login.config={put(root / 'jaas.conf', jaas)}"
+    options = f"-Xmx1g -Djava.security.auth.login.config={write_file(root / 'jaas.conf', jaas)}"
     assert users(KAFKA_OPTS=options) == {"ann": "a//b; c", "bob": "b"}
     assert users(KAFKA_OPTS=options, KAFKA_SASL_ENABLED_MECHANISMS="SCRAM-SHA-256") == {}
-    passwords = put(root / "passwords", "1,2\n")
+    passwords = write_file(root / "passwords", "1,2\n")
     assert users(KAFKA_CLIENT_USERS="a,b", KAFKA_CLIENT_PASSWORDS_FILE=passwords) == {"a": "1", "b": "2"}
 
 
@@ -288,14 +292,14 @@ async def test_a_listed_user_logs_in_with_the_password_that_is_listed_now(caplog
 def test_the_data_lands_on_the_users_volume_or_stays_where_it_is(root, mounts, asked, used, expected, variable):
     mount(root, "data", *mounts)
     if used:
-        put(root / used / "node.json", "{}")
+        write_file(root / used / "node.json", "{}")
     variables = {variable: f"{root}/{asked}"} if asked else {}
     assert in_image(variables).data_dir == f"{root}/{expected}"
     assert in_image(variables, WALRUS_DATA_DIR="/mine").data_dir == "/mine"
 
 
 def test_a_folder_from_an_image_that_ignored_the_variables_keeps_its_ids(root):
-    put(root / "data" / "node.json", '{"node_id": 1, "cluster_id": "MkU3OEVBNTcwNTJENDM2Qg"}')
+    write_file(root / "data" / "node.json", '{"node_id": 1, "cluster_id": "MkU3OEVBNTcwNTJENDM2Qg"}')
     settings = in_image(service("bitnami"), KAFKA_KRAFT_CLUSTER_ID="q1Sh-9_ISia_zwGINzRvyQ")
     assert (settings.node_id, settings.cluster_id) == (None, None)
 
@@ -306,7 +310,7 @@ def test_two_of_our_names_for_different_folders_are_pointed_out():
 
 
 async def test_kafkas_own_data_is_left_alone(root):
-    put(root / "logs" / "meta.properties")
+    write_file(root / "logs" / "meta.properties")
     with pytest.raises(ForeignFolder, match="holds Apache Kafka's data"):
         await Node(in_image(KAFKA_LOG_DIRS=f"{root}/logs")).start()
     assert [each.name for each in (root / "logs").iterdir()] == ["meta.properties"]
@@ -322,16 +326,18 @@ def test_kafkas_own_file_is_read():
 def test_a_file_is_read_as_java_reads_it_and_may_have_our_settings(root):
     text = "! old\nbroker.id 3\nbroker.id : 4\nlisteners=A\\://a\\:1,\\\n  B://b:2\nbroker.rack=s\\u00fcd # why\n"
     text += "listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT\nlog.dirs=/a, /b\nfsync=never\nnum.partition=2\n"
-    settings = Settings.load(file=put(root / "server.properties", text))
+    settings = Settings.load(file=write_file(root / "server.properties", text))
     assert (settings.node_id, settings.broker_rack, settings.data_dir, settings.fsync) == (4, "süd", "/a", "never")
     assert [address for _, address, _ in ports(settings)] == ["a:1", "b:2"]
     assert "unknown, and ignored: num.partition" in said(settings)
     with pytest.raises(SettingError, match="no setting of a broker"):
-        Settings.load(file=put(root / "client.properties", "bootstrap.servers=a:1\n"))
+        Settings.load(file=write_file(root / "client.properties", "bootstrap.servers=a:1\n"))
 
 
 def test_a_mounted_file_counts_below_the_variables(root):
-    put(root / "mounted.properties", "num.partitions=2\nauthorizer.class.name=kafka.security.authorizer.AclAuthorizer")
+    write_file(
+        root / "mounted.properties", "num.partitions=2\nauthorizer.class.name=kafka.security.authorizer.AclAuthorizer"
+    )
     settings = in_image(KAFKA_NUM_PARTITIONS="3", KAFKA_AUTHORIZER_CLASS_NAME="")
     assert (settings.num_partitions, settings.authorizer) == (3, "standard")
 

@@ -12,7 +12,7 @@ batches = st.lists(st.tuples(st.integers(1, 50), st.integers(61, 3 * INDEX_INTER
 first_offsets = st.sampled_from([0, 1, 1 << 40])
 
 
-def fill(first_offset: int, sizes: list[tuple[int, int]]) -> tuple[OffsetIndex, list[tuple[int, int]]]:
+def index_of(first_offset: int, sizes: list[tuple[int, int]]) -> tuple[OffsetIndex, list[tuple[int, int]]]:
     index = OffsetIndex(first_offset)
     boundaries = []
     offset, position = first_offset, 0
@@ -26,7 +26,7 @@ def fill(first_offset: int, sizes: list[tuple[int, int]]) -> tuple[OffsetIndex, 
 
 @given(first_offsets, batches)
 def test_floor_finds_a_nearby_batch_at_or_before_the_offset(first_offset: int, sizes: list[tuple[int, int]]) -> None:
-    index, boundaries = fill(first_offset, sizes)
+    index, boundaries = index_of(first_offset, sizes)
     for offset, position in boundaries[:-1]:
         found = index.floor(offset)
         assert found in boundaries
@@ -39,7 +39,7 @@ def test_floor_finds_a_nearby_batch_at_or_before_the_offset(first_offset: int, s
 def test_a_floor_by_position_is_the_last_entry_up_to_it(
     first_offset: int, sizes: list[tuple[int, int]], position: int
 ) -> None:
-    index, _ = fill(first_offset, sizes)
+    index, _ = index_of(first_offset, sizes)
     known = [(first_offset, 0), *zip([first_offset + o for o in index.relative_offsets], index.positions, strict=True)]
     assert index.floor_position(position) == max(entry for entry in known if entry[1] <= position)
 
@@ -48,10 +48,10 @@ def test_a_floor_by_position_is_the_last_entry_up_to_it(
 def test_a_truncated_index_equals_the_index_of_the_shorter_log(
     first_offset: int, sizes: list[tuple[int, int]], data: st.DataObject
 ) -> None:
-    index, boundaries = fill(first_offset, sizes)
+    index, boundaries = index_of(first_offset, sizes)
     kept = data.draw(st.integers(0, len(sizes)))
     index.truncate(boundaries[kept][1])
-    expected, _ = fill(first_offset, sizes[:kept])
+    expected, _ = index_of(first_offset, sizes[:kept])
     assert list(index.positions) == list(expected.positions)
     assert list(index.relative_offsets) == list(expected.relative_offsets)
     assert index.next_position == expected.next_position

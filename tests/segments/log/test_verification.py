@@ -39,7 +39,7 @@ SIZE = len(batch("0"))
 FIELDS = {"high offset": 1, "middle offset": 5, "low offset": 7, "length": 11, "epoch": 15, "magic": 16, "value": 67}
 
 
-def fill(partition, count=3):
+def append_numbers(partition, count=3):
     for number in range(count):
         append(partition, str(number), timestamps=[NOW_MS + number])
     return Path(partition.log.file.path)
@@ -57,7 +57,7 @@ def offsets(partition):
 async def test_the_only_copy_loses_just_the_damaged_batch_and_its_file_is_named(tmp_path, field, number, caplog):
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, NEVER)
-    log = fill(partition)
+    log = append_numbers(partition)
     await roll(partition, image)
     assert offsets(partition) == [0, 1, 2]
     flip(log, number * SIZE + FIELDS[field])
@@ -70,7 +70,7 @@ async def test_the_only_copy_loses_just_the_damaged_batch_and_its_file_is_named(
 async def test_reads_go_around_damage_that_isnt_mended_and_the_log_names_its_offsets(tmp_path, caplog):
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, NEVER)
-    log = fill(partition, 300)
+    log = append_numbers(partition, 300)
     await roll(partition, image)
     whole = content(log)
     log.write_bytes(whole[: SIZE + 30] + bytes(64) + whole[SIZE + 94 : -2 * len(batch("299"))])
@@ -89,7 +89,7 @@ async def test_reads_go_around_damage_that_isnt_mended_and_the_log_names_its_off
 async def test_reads_go_around_further_damage_too(tmp_path):
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, NEVER)
-    log = fill(partition, 5)
+    log = append_numbers(partition, 5)
     await roll(partition, image)
     for number, left in ((1, [0, 2, 3, 4]), (2, [0, 3, 4])):
         flip(log, number * SIZE + FIELDS["value"])
@@ -127,7 +127,7 @@ async def test_records_of_the_open_log_are_verified_once_they_arent_fresh(tmp_pa
     store = a_store(tmp_path, clock=clock)
     partition = a_partition(store, config=NEVER)
     partition.on_full = lambda _, reason: rollovers.append(reason)
-    log = fill(partition, 1)
+    log = append_numbers(partition, 1)
     read_bytes(partition, 0)
     append(partition, "1")
     flip(log, SIZE + FIELDS["value"])
@@ -143,7 +143,7 @@ async def test_damage_is_logged_once_even_if_the_segment_already_waits_for_its_s
     """A replicated segment waits like this for as long as all disks are full."""
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
-    log = fill(partition)
+    log = append_numbers(partition)
     partition.stop()
     flip(log, SIZE + FIELDS["value"])
     for _ in range(2):
@@ -156,7 +156,7 @@ async def test_damage_is_logged_once_even_if_the_segment_already_waits_for_its_s
 async def test_a_lowered_offset_isnt_taken_for_a_gap(tmp_path):
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
-    log = fill(partition, 2)
+    log = append_numbers(partition, 2)
     log.write_bytes(content(log)[:SIZE] + bytes(8) + content(log)[SIZE + 8 :])
     with pytest.raises(KafkaStorageError):
         read_bytes(partition, 1)
@@ -166,7 +166,7 @@ async def test_a_lowered_offset_isnt_taken_for_a_gap(tmp_path):
 async def test_a_search_by_time_never_answers_a_damaged_offset(tmp_path):
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, NEVER)
-    log = fill(partition)
+    log = append_numbers(partition)
     await roll(partition, image)
     flip(log, SIZE + FIELDS["middle offset"])
     with pytest.raises(KafkaStorageError):
@@ -179,7 +179,7 @@ async def test_the_reads_of_one_response_share_a_budget(tmp_path, monkeypatch):
     monkeypatch.setattr(verification, "BUDGET_BYTES", 5 * BATCH_COST_BYTES)
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
-    fill(partition)
+    append_numbers(partition)
     sizes = [len(read_bytes(partition, 0, minimum_one=is_first)) for is_first in (True, False, False, True)]
     assert sizes == [3 * SIZE, 2 * SIZE, 0, 3 * SIZE]
     assert store.resources.handles.pinned == 0
@@ -192,7 +192,7 @@ async def test_a_long_backlog_of_small_batches_is_verified_within_the_budget(tmp
     monkeypatch.setattr(verification, "BUDGET_BYTES", 50 * verification.SKIMMED_BATCH_COST_BYTES)
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, NEVER)
-    log = fill(partition, 300)
+    log = append_numbers(partition, 300)
     await roll(partition, image)
     assert 45 * SIZE < len(read_bytes(partition, 0)) < 60 * SIZE
     assert offsets(partition) == list(range(300))
@@ -206,7 +206,7 @@ async def test_a_batch_beyond_the_budget_is_verified_on_a_thread(tmp_path, monke
     monkeypatch.setattr(verification, "BUDGET_BYTES", SIZE - 1)
     store, ready = a_store(tmp_path), asyncio.Event()
     partition = a_partition(store, config=NEVER)
-    log = fill(partition)
+    log = append_numbers(partition)
     if is_damaged:
         flip(log, FIELDS["value"])
     partition.watch(lambda _: ready.set())
@@ -272,7 +272,7 @@ async def test_a_sealed_log_that_vanishes_after_its_first_read_is_reported(tmp_p
     store = a_store(tmp_path, callbacks=NodeCallbacks(mender=lambda *what: not reports.append(what[-1])))
     image = Image()
     partition = a_partition(store, image, NEVER)
-    log = fill(partition)
+    log = append_numbers(partition)
     await roll(partition, image)
     assert offsets(partition) == [0, 1, 2]
     partition.chain.log(0).file.close()  # as when many files are open
@@ -285,7 +285,7 @@ async def test_a_sealed_log_that_vanishes_after_its_first_read_is_reported(tmp_p
 async def test_a_read_of_fresh_records_does_not_believe_the_older_headers_before_them(tmp_path):
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
-    log = fill(partition, 2)
+    log = append_numbers(partition, 2)
     read_bytes(partition, 0, SIZE)
     append(partition, "2")
     flip(log, SIZE + FIELDS["middle offset"])

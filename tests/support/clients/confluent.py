@@ -1,12 +1,17 @@
-"""Produce and consume with confluent-kafka. A missing record raises AssertionError."""
+"""Produce and consume with confluent-kafka. A missing record raises AssertionError.
+
+``config`` has librdkafka's settings, with dots or underscores.
+"""
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
 from support.clients.samples import Received, Sample
 
 TIMEOUT_S = 60.0
@@ -14,6 +19,9 @@ SILENCE_S = 30.0
 """How long a reader waits for the next record."""
 #: Small batches, so that a thousand records are dozens of appends.
 SMALL_BATCHES = {"batch.num.messages": 25, "linger.ms": 2}
+NO_GROUP = {"group.id": "none", "enable.auto.commit": False}
+#: The partition that lets librdkafka choose.
+ANY = -1
 
 
 def produce(bootstrap: str, topic: str, records: Sequence[Sample], **config: object) -> list[int]:
@@ -24,9 +32,7 @@ def produce(bootstrap: str, topic: str, records: Sequence[Sample], **config: obj
         assert error is None, str(error)
         offsets.append(message.offset())
 
-    settings: dict[str, Any] = {"bootstrap.servers": bootstrap, **SMALL_BATCHES}
-    settings |= {name.replace("_", "."): value for name, value in config.items()}
-    producer = Producer(settings)
+    producer = Producer(_settings(bootstrap, SMALL_BATCHES | config))
     for record in records:
         producer.produce(
             topic, record.value, record.key, partition=0, headers=list(record.headers), on_delivery=delivered
@@ -37,12 +43,22 @@ def produce(bootstrap: str, topic: str, records: Sequence[Sample], **config: obj
     return offsets
 
 
-def produce_numbers(bootstrap: str, topic: str, numbers: range, partitions: int = 1, **config: Any) -> None:
-    """Send each number as text, to the partition ``number % partitions``. ``config`` has librdkafka's dotted names."""
-    producer = Producer({"bootstrap.servers": bootstrap, **config})
-    for number in numbers:
-        producer.produce(topic, b"%d" % number, partition=number % partitions)
+def produce_values(
+    bootstrap: str, topic: str, values: Iterable[bytes | str], partitions: Sequence[int] = (ANY,), **config: Any
+) -> None:
+    """Send the values to these partitions in turn. Each must be acknowledged."""
+    errors: list[KafkaError | None] = []
+    producer = Producer(_settings(bootstrap, config))
+    for value, partition in zip(values, itertools.cycle(partitions)):
+        producer.produce(topic, value, partition=partition, on_delivery=lambda error, _: errors.append(error))
     assert producer.flush(TIMEOUT_S) == 0
+    assert not [error for error in errors if error is not None]
+
+
+def produce_numbers(bootstrap: str, topic: str, numbers: range, partitions: int = 1, **config: Any) -> None:
+    """Send each number as text, to the partition ``number % partitions``."""
+    values = [b"%d" % number for number in numbers]
+    produce_values(bootstrap, topic, values, [number % partitions for number in numbers], **config)
 
 
 def delivered_offset(message: Message, expected: int) -> int:
@@ -57,9 +73,7 @@ def delivered_offset(message: Message, expected: int) -> int:
 
 def consume(bootstrap: str, topic: str, count: int, first_offset: int = 0, **config: object) -> list[Received]:
     """``count`` records of partition 0 from ``first_offset`` on."""
-    settings: dict[str, Any] = {"bootstrap.servers": bootstrap, "group.id": "none", "enable.auto.commit": False}
-    settings |= {name.replace("_", "."): value for name, value in config.items()}
-    consumer = Consumer(settings)
+    consumer = Consumer(_settings(bootstrap, NO_GROUP | config))
     consumer.assign([TopicPartition(topic, 0, first_offset)])
     received: list[Received] = []
     deadline = time.monotonic() + TIMEOUT_S
@@ -74,7 +88,7 @@ def consume(bootstrap: str, topic: str, count: int, first_offset: int = 0, **con
 
 def first_messages(bootstrap: str, topic: str, count: int, partition: int = 0) -> Iterator[Message]:
     """The first ``count`` messages of a partition, with no limit on the total time."""
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "none", "enable.auto.commit": False})
+    consumer = Consumer(_settings(bootstrap, NO_GROUP))
     consumer.assign([TopicPartition(topic, partition, 0)])
     for received in range(count):
         message = consumer.poll(SILENCE_S)
@@ -82,6 +96,26 @@ def first_messages(bootstrap: str, topic: str, count: int, partition: int = 0) -
         assert message.error() is None, message.error()
         yield message
     consumer.close()
+
+
+def consume_values(bootstrap: str, topic: str, count: int, partition: int = 0) -> list[bytes | None]:
+    """The values of `first_messages`."""
+    return [message.value() for message in first_messages(bootstrap, topic, count, partition)]
+
+
+def consume_to_end(bootstrap: str, topic: str, partition: int = 0) -> list[Message]:
+    """Every message that a partition has now, with its checksum verified."""
+    config = {"enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": 10}
+    with contextlib.closing(Consumer(_settings(bootstrap, NO_GROUP | config))) as consumer:
+        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING)])
+        found: list[Message] = []
+        while True:
+            message = consumer.poll(TIMEOUT_S)
+            assert message is not None, f"no end after {len(found)} records"
+            if (error := message.error()) is not None:
+                assert error.code() == KafkaError._PARTITION_EOF, error
+                return found
+            found.append(message)
 
 
 def end_offset(bootstrap: str, topic: str) -> int:
@@ -103,6 +137,10 @@ def committed(bootstrap: str, group: str, topic: str, partitions: int, *, commit
         return [each.offset for each in found]
     finally:
         consumer.close()
+
+
+def _settings(bootstrap: str, config: dict[str, Any]) -> dict[str, Any]:
+    return {"bootstrap.servers": bootstrap} | {name.replace("_", "."): value for name, value in config.items()}
 
 
 def _received(message: Message) -> Received:

@@ -1,4 +1,4 @@
-"""Writes records for tests that are about something else: over a raw connection, or with WalrusMQ's client."""
+"""Sends records over a raw connection. ``put`` requires success, and ``try_put`` returns the error code."""
 
 from __future__ import annotations
 
@@ -7,31 +7,34 @@ from typing import Any
 from support.nodes.embedded import Wire, batch_of, produce
 from support.wire.reading import only_partition
 
-from walrusmq.client import Admin, Producer
+from walrusmq.protocol.records.batch import Producer
+
+
+async def try_put_batch(wire: Wire, batch: bytes, topic: str = "t", version: int = 9, **options: Any) -> Any:
+    """Produce a batch, and return its partition's part of the response. ``options`` are those of `produce`."""
+    return only_partition(await wire.ask(produce(topic, batch, **options), version))
+
+
+async def try_put(wire: Wire, *values: bytes, producer: Producer | None = None, **options: Any) -> tuple[int, int]:
+    """Produce a batch with these values. Return the error code and the base offset."""
+    batch = batch_of(*values, producer=producer) if producer else batch_of(*values)
+    result = await try_put_batch(wire, batch, **options)
+    return result.error_code, result.base_offset
 
 
 async def put_batch(wire: Wire, batch: bytes, topic: str = "t", **options: Any) -> int:
-    """Produce a batch that must be accepted, and return its base offset. ``options`` are those of `produce`."""
-    result = only_partition(await wire.ask(produce(topic, batch, **options), 9))
+    """Produce a batch that must be accepted, and return its base offset."""
+    result = await try_put_batch(wire, batch, topic, **options)
     assert result.error_code == 0, result
     return result.base_offset
 
 
-async def put(wire: Wire, *values: bytes, **options: Any) -> int:
+async def put(wire: Wire, *values: bytes, key: bytes | None = None, **options: Any) -> int:
     """Like `put_batch`, for a batch with these values."""
-    return await put_batch(wire, batch_of(*values), **options)
+    return await put_batch(wire, batch_of(*values, key=key), **options)
 
 
 async def put_zeros(wire: Wire, count: int = 1, *, size: int = 1000, **options: Any) -> None:
     """Produce ``count`` batches. Each has one record of ``size`` zero bytes."""
     for _ in range(count):
         await put(wire, bytes(size), **options)
-
-
-async def fill(bootstrap: str, topic: str, records: int, partitions: int = 1) -> None:
-    """Create a topic, and produce the numbers from 0, round-robin across its partitions."""
-    async with Admin(bootstrap) as admin:
-        await admin.create_topic(topic, partitions=partitions)
-    async with Producer(bootstrap) as producer:
-        for number in range(records):
-            await producer.enqueue(topic, b"%d" % number, partition=number % partitions)

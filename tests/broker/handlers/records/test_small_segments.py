@@ -14,7 +14,7 @@ SEGMENTS = 12
 EVERYTHING = [(offset, b"%02d" % offset) for offset in range(SEGMENTS)]
 
 
-async def write(nodes):
+async def seal_each_value(nodes):
     await nodes.create(1, walrus_rotation="off")
     for _, value in EVERYTHING:
         await nodes.put(value)
@@ -28,7 +28,7 @@ async def fetched(nodes, offset, **how):
 
 async def test_a_fetch_gets_as_many_small_segments_as_its_limits_allow(tmp_path, monkeypatch):
     async with copied_topic(tmp_path, 1) as nodes:
-        await write(nodes)
+        await seal_each_value(nodes)
         size = nodes.partition().sealed[0].size_bytes
         assert await fetched(nodes, 2) == EVERYTHING[2:]
         assert await fetched(nodes, 0, partition_max_bytes=4 * size - 1) == EVERYTHING[:3]
@@ -40,14 +40,14 @@ async def test_a_fetch_gets_as_many_small_segments_as_its_limits_allow(tmp_path,
 
 async def test_a_fetch_ends_before_a_segment_that_cannot_be_read_yet(tmp_path):
     async with copied_topic(tmp_path, 1) as nodes:
-        await write(nodes)
+        await seal_each_value(nodes)
         nodes.log_path(1, 4).write_bytes(b"damaged")
         assert await fetched(nodes, 0) == EVERYTHING[:3]
 
 
 async def test_small_segments_on_another_node_are_read_ahead(tmp_path):
     async with copied_topic(tmp_path, 2) as nodes:
-        await write(nodes)
+        await seal_each_value(nodes)
         await roll(list(nodes.values()), "t", 2)
         assert nodes.partition().sealed[0].holders == (1,)
         assert (await fetched(nodes, 0, max_wait_ms=10_000))[0] == EVERYTHING[0]

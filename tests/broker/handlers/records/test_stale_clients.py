@@ -15,6 +15,7 @@ from support.nodes.embedded_clusters import leading, put, roll, three_nodes
 from support.nodes.logins import ADA, PASSWORD, log_in
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
+from support.wire.producing import put_batch
 from support.wire.reading import found_in, only_partition
 
 from walrusmq import Admin
@@ -388,7 +389,7 @@ async def test_a_client_is_redirected_if_the_leaders_client_port_cannot_be_reach
         await roll(nodes, topic, 2)
         nodes[1].listener.stop_accepting()
         assert only_partition(await wire.ask(fetch(topic, 0), 11)).error_code == NOT_LEADER
-        assert only_partition(await wire.ask(produce(topic, batch_of(b"x")), 9)).error_code == 0
+        await put_batch(wire, batch_of(b"x"), topic)
 
 
 async def test_a_former_leader_applies_the_rights_and_quotas_of_whoever_has_logged_in(tmp_path: Path) -> None:
