@@ -8,9 +8,10 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from support.nodes.embedded import Wire, batch_of, produce, running_node
+from support.nodes.embedded import Wire, batch_of, running_node
 from support.processes.broker_process import free_address
 from support.waiting import PATIENCE_S, until
+from support.wire.producing import put_batch
 
 from walrusmq.broker.cluster.multi_node import MultiNode
 from walrusmq.broker.node import Node
@@ -81,11 +82,7 @@ async def put(nodes: Sequence[Node], topic: str, *values: bytes, partition: int 
     """Produce one batch through the partition's leader and return its base offset."""
     await known_to_all(nodes, topic)
     async with await Wire.to(leading(nodes, topic, partition)) as wire:
-        answer = await wire.ask(produce(topic, batch_of(*values), partition=partition), 9)
-        part = answer.responses[0].partition_responses[0]
-        assert part.error_code == 0, part.error_message
-        offset: int = part.base_offset
-        return offset
+        return await put_batch(wire, batch_of(*values), topic, partition=partition)
 
 
 async def roll(nodes: Sequence[Node], topic: str, to: int, partition: int = 0) -> None:

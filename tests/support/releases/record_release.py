@@ -22,12 +22,13 @@ import time
 from pathlib import Path
 from typing import Any
 
-from support.nodes.embedded import Wire, create_topic, produce
+from support.nodes.embedded import Wire, create_topic
 from support.processes import frequent_snapshots
 from support.processes.broker_process import BrokerProcess
 from support.releases import released_cluster
 from support.releases.released_folders import BROKER, RELEASES, TOPIC, cluster_settings, contents, when_ready
 from support.waiting import PATIENCE_S
+from support.wire.producing import put_batch
 from support.wire.reading import only_partition, read_compacted
 
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
@@ -82,12 +83,6 @@ def records(label: str, count: int = SEALING) -> list[Record]:
     return [Record(offset, now_ms + offset, *shapes[offset]) for offset in range(count)]
 
 
-async def put(wire: Wire, topic: str, batch: bytes, partition: int = 0) -> int:
-    part = only_partition(await wire.ask(produce(topic, batch, partition=partition), 9))
-    assert not part.error_code, part
-    return part.base_offset
-
-
 async def configure(wire: Wire, kind: int, name: str, key: str, value: object) -> None:
     configs = [AlterableConfig(name=key, config_operation=0, value=str(value))]
     resource = AlterConfigsResource(resource_type=kind, resource_name=name, configs=configs)
@@ -110,20 +105,20 @@ async def fill(wire: Wire, half: str) -> dict[str, Any]:
     for topic in (deleted, again):
         await create_topic(wire, topic, 2, **SMALL_SEGMENTS)
         for _ in range(3):
-            await put(wire, topic, encode_batch(records("deleted")))
+            await put_batch(wire, encode_batch(records("deleted")), topic)
         await commit(wire, f"readers-{half}", topic, 9)
         (result,) = (await wire.ask(DeleteTopicsRequest(topic_names=[topic], timeout_ms=10_000), 5)).responses
         assert not result.error_code, result
     await create_topic(wire, again, **SMALL_SEGMENTS)
     for count in (SEALING, 1):
-        await put(wire, again, encode_batch(records("made again", count)))
+        await put_batch(wire, encode_batch(records("made again", count)), again)
 
     await create_topic(wire, codecs, retention_ms="-1", **SMALL_SEGMENTS)
     for codec in Codec:
-        await put(wire, codecs, encode_batch(records(codec.name), codec=codec))
+        await put_batch(wire, encode_batch(records(codec.name), codec=codec), codecs)
     more = CreatePartitionsTopic(name=codecs, count=3, assignments=None)
     assert not (await wire.ask(CreatePartitionsRequest(topics=[more], timeout_ms=10_000), 3)).results[0].error_code
-    await put(wire, codecs, encode_batch([Record(0, -1, None, b"no timestamp")]), partition=1)
+    await put_batch(wire, encode_batch([Record(0, -1, None, b"no timestamp")]), codecs, partition=1)
     first = DeleteRecordsTopic(name=codecs, partitions=[DeleteRecordsPartition(partition_index=0, offset=1)])
     assert not only_partition(await wire.ask(DeleteRecordsRequest(topics=[first], timeout_ms=10_000), 2)).error_code
     await configure(wire, TOPIC, codecs, "max.message.bytes", 2_000_000)
@@ -133,7 +128,7 @@ async def fill(wire: Wire, half: str) -> dict[str, Any]:
     for number in range(3):
         keys = (b"often", b"once-%d" % number, b"often", b"deleted")
         keyed = [each._replace(key=key, value=b"%d" % number) for each, key in zip(records(""), keys, strict=True)]
-        await put(wire, compacted, encode_batch([*keyed[:3], keyed[3]._replace(value=None)], codec=Codec.LZ4))
+        await put_batch(wire, encode_batch([*keyed[:3], keyed[3]._replace(value=None)], codec=Codec.LZ4), compacted)
     async with asyncio.timeout(PATIENCE_S):
         while len(await read_compacted(wire, compacted)) > 5:  # noqa: ASYNC110
             await asyncio.sleep(0.02)
@@ -142,7 +137,7 @@ async def fill(wire: Wire, half: str) -> dict[str, Any]:
     given = await when_ready(wire, InitProducerIdRequest(transactional_id=None), 4)
     for sequence, count in ((0, SEALING), (SEALING, 1)):
         batch = encode_batch(records("once", count), producer=Producer(given.producer_id, 0, sequence))
-        offset = await put(wire, ordered, batch)
+        offset = await put_batch(wire, batch, ordered)
     return {"topic": ordered, "producer_id": given.producer_id, "batch": batch.hex(), "offset": offset}
 
 
