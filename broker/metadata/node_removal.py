@@ -12,7 +12,7 @@ from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import NodeInUse, NodeNotRegistered
-from walrusmq.broker.metadata.tails import stored_of
+from walrusmq.broker.metadata.tails import shortened, stored_of
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
 from walrusmq.protocol.errors import PolicyViolation
 from walrusmq.runtime.time_slicer import Steps
@@ -39,18 +39,23 @@ def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Containe
 
     A replicated open segment is safe if another of its replicas has reported no loss.
     """
+
+    def first_at_risk(segment: SealedSegment | OpenSegment, *, uses_tails: bool = True) -> int:
+        tails = stored_of(partition.tails, segment.id) if uses_tails else ()
+        return max(segment.first_offset, partition.log_start_offset, *(each.end_offset for each in tails))
+
     ranges = [
-        Offsets(max(segment.first_offset, partition.log_start_offset), segment.end_offset)
+        Offsets(first, segment.end_offset)
         for segment in partition.sealed
         if segment.size_bytes and not segment.stored_key and all(holder in gone for holder in segment.holders)
+        if (first := first_at_risk(segment)) < segment.end_offset
     ]
     opened = partition.open
     if any(member in gone for member in opened.members):
         trusted = image.trusted_members(partition) if opened.is_replicated else ()
         if all(member in gone for member in trusted):
             has_heir = any(member not in gone and member in image.nodes for member in opened.members)
-            stored = [] if has_heir else [each.end_offset for each in stored_of(partition.tails, partition.open.id)]
-            ranges.append(Offsets(max(opened.first_offset, partition.log_start_offset, *stored), None))
+            ranges.append(Offsets(first_at_risk(opened, uses_tails=not has_heir), None))
     merged: list[Offsets] = []
     for each in ranges:
         if merged and merged[-1].end == each.first:
@@ -115,6 +120,9 @@ def _without(
         is_named = True
         if (holders := [each for each in segment.holders if each != node_id]) or segment.stored_key:
             sealed.append(replace(segment, holders=image.intern(holders), version=segment.version + 1))
+        elif tails := stored_of(partition.tails, segment.id):  # the heir lacks the log, and repairs it from the tails
+            heir = image.intern([next(heirs)])
+            sealed.append(replace(shortened(segment, tails), holders=heir, version=segment.version + 1))
         else:
             pass_on_aborts(sealed, len(sealed), segment, is_lost=True)
         yield

@@ -51,6 +51,10 @@ class Tail(NamedTuple):
     def end_position(self) -> int:
         return self.position + self.size_bytes
 
+    def unfinished(self, marker_offset: int) -> tuple[Abort, ...]:
+        """Aborts for the transactions that are open at its end. If what follows is lost, their outcome is unknown."""
+        return tuple(Abort(each.producer_id, each.first_offset, marker_offset) for each in self.transactions)
+
     def as_segment(self) -> SealedSegment:
         """The tail as a segment that only the object store has."""
         return SealedSegment(
@@ -93,6 +97,23 @@ def extended(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:
             abort for each in tails for abort in each.crossing_aborts if abort.first_offset < segment.first_offset
         ),
     )  # fmt: skip
+
+
+def shortened(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:
+    """The metadata of a sealed segment of which only its tails are left. It keeps its offsets."""
+    if tails[-1].end_position == segment.size_bytes:
+        return segment
+    short = extended(segment, tails)
+    aborts = *short.crossing_aborts, *tails[-1].unfinished(segment.end_offset)
+    return replace(short, end_offset=segment.end_offset, crossing_aborts=aborts)
+
+
+def with_aborts_of(tails: Sequence[Tail], segment: SealedSegment, size_bytes: int) -> SealedSegment:
+    """For the salvage of a log that has this size: the segment with the aborts that only its tails still know."""
+    aborts = {*segment.crossing_aborts, *(abort for each in tails for abort in each.crossing_aborts)}
+    if size_bytes <= tails[-1].end_position < segment.size_bytes:
+        aborts.update(tails[-1].unfinished(segment.end_offset))
+    return replace(segment, crossing_aborts=tuple(sorted(aborts, key=attrgetter("marker_offset", "producer_id"))))
 
 
 def begin_of_next(tails: Sequence[Tail], end_position: int) -> int:

@@ -31,7 +31,6 @@ from walrusmq.runtime.work_queue import Pauses, WorkQueue
 from walrusmq.segments.log.abort_files import write_aborts
 from walrusmq.segments.log.partition_folder import ABORTS
 from walrusmq.segments.sealed.compacted_files import salvage
-from walrusmq.segments.sealed.copied_files import LogCopy
 from walrusmq.segments.sealed.local_segments import LocalSegment
 
 if TYPE_CHECKING:
@@ -203,11 +202,8 @@ class Repairs:
     async def _download_rest(self, current: LocalSegment) -> int:
         """Append the rest of the object to this node's file, without verifying it. Returns the file's size."""
         segment, name, folder = current.segment, name_of(current), self._transfers.folder_of(current)
-        copy, position = LogCopy(self._files, folder, segment), await self._local_bytes(current)
         await self._downloads.check_steady(segment)
-        while position < segment.size_bytes and (data := await self._downloads.read_log(segment, position)):
-            await self._transfers.run(name, partial(copy.write_unverified, position, data))
-            position += len(data)
+        position = await self._transfers.download_rest(current)
         if position and segment.abort_count:
             with suppress(DamagedObject):  # without the table, only the aborts that the metadata knows stay aborted
                 aborts = (await self._downloads.table(segment)).aborts

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, TypeVar
 from walrusmq.broker.metadata.commands import COPIES_LEVEL
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.placement import is_compacted
+from walrusmq.broker.metadata.tails import with_aborts_of
 from walrusmq.broker.repair.copy_reads import CopyReads, LogName
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
@@ -201,6 +202,8 @@ class Mending:
         try:  # a node that was a holder, or a follower, may still have the missing batches
             await self._transfers.complete(held, [node.id for node in self._image.live_nodes if node.id != me])
         except CorruptMessage:
+            if self._transfers.tails_of(held):
+                has_log |= await self._transfers.download_rest(held) > 0
             try:
                 found = segment.generation if spare_generation is None else spare_generation
                 if await self._gather(held, sources) if sources else has_log and await self._salvage(held, found):
@@ -254,9 +257,11 @@ class Mending:
 
         files, folder, old = self._store.files, self._transfers.folder_of(held), held.segment
         path, confirmed = folder.file(old.id, LOG, found), self._changes.own_confirmation()
+        tails = self._transfers.tails_of(held)
+        known = with_aborts_of(tails, old, await self._transfers.size_of(held)) if tails else old
 
         def write(generation: int) -> tuple[SealedSegment, int, str]:
-            return *salvage(files, folder, old, found, generation), describe_loss(files, folder, old, found)
+            return *salvage(files, folder, known, found, generation), describe_loss(files, folder, old, found)
 
         held, (new, unreadable_bytes, missing) = await write_generation(self._changes, held, write)
         if not new.size_bytes:

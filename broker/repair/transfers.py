@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import ClusterImage, StaleMove
-from walrusmq.broker.metadata.tails import of_segment
+from walrusmq.broker.metadata.tails import Tail, of_segment
 from walrusmq.broker.repair.copy_reads import CopyReads, LogName
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
@@ -511,13 +511,32 @@ class Transfers:
 
     def _objects_of(self, held: LocalSegment) -> list[tuple[int, SealedSegment]]:
         """What the object store has of a log, each with its first byte: the whole, or else its tails."""
-        segment, topic = held.segment, self._image.topics.get(held.topic_id)
-        if segment.stored_key:
-            return [(0, segment)]
-        if segment.generation or topic is None or self.stored is None:
+        if held.segment.stored_key:
+            return [(0, held.segment)]
+        return [(each.position, each.as_segment()) for each in self.tails_of(held) if each.stored_key]
+
+    def tails_of(self, held: LocalSegment) -> list[Tail]:
+        """The log's tails, including the lost ones. There are none for a node without an object store."""
+        topic = self._image.topics.get(held.topic_id)
+        if held.segment.generation or topic is None or self.stored is None:
             return []
-        tails = of_segment(topic.partitions[held.index].tails, segment.id)
-        return [(each.position, each.as_segment()) for each in tails if each.stored_key]
+        return of_segment(topic.partitions[held.index].tails, held.segment.id)
+
+    async def download_rest(self, held: LocalSegment) -> int:
+        """Before a salvage, append what the object store has beyond the end of this node's log, without verifying it.
+
+        A lost tail leaves a hole. Returns the log's size. Raises KafkaError, OSError.
+        """
+        copy, size = LogCopy(self._store.files, self.folder_of(held), held.segment), await self.size_of(held)
+        for start, stored in self._objects_of(held):
+            while (position := max(size, start)) < start + stored.size_bytes:
+                if not (data := await self._stored().read_log(stored, position - start)):
+                    break
+                if position and not size:
+                    await self.run(name_of(held), partial(copy.write_unverified, 0, b""))
+                await self.run(name_of(held), partial(copy.write_unverified, position, data))
+                size = position + len(data)
+        return size
 
     async def _read_stored(self, held: LocalSegment, position: int) -> bytes:
         for start, stored in self._objects_of(held):

@@ -55,13 +55,15 @@ def _insert(partition: PartitionImage, tails: Sequence[Tail]) -> list[SealedSegm
     if replaced and replaced[0].first_offset < first.first_offset > partition.log_start_offset:
         earlier = tuple(each for each in replaced[0].crossing_aborts if each.marker_offset < first.first_offset)
         chain.insert(0, _lost(replaced[0], replaced[0].first_offset, first.first_offset, earlier))
-    # What follows doesn't continue the tails, so the outcome of the transactions that are open at their end is unknown.
-    aborts = tuple(Abort(each.producer_id, each.first_offset, last.end_offset) for each in last.transactions)
+    aborts = last.unfinished(last.end_offset)
     if partition.open.id == last.segment_id:
         partition.open = replace(partition.open, first_offset=last.end_offset, transactions=last.transactions)
     elif replaced and replaced[-1].end_offset > last.end_offset:
         chain.append(_lost(replaced[-1], last.end_offset, replaced[-1].end_offset, aborts))
     else:
+        if replaced and (whole := replaced[-1]).size_bytes == last.end_position and not whole.generation:
+            # The tails have all of the segment, so the later segments tell how its transactions end.
+            aborts = tuple(each for each in whole.crossing_aborts if each.marker_offset >= last.end_offset)
         chain[-1] = replace(chain[-1], crossing_aborts=(*last.crossing_aborts, *aborts))
     sealed[begin : begin + len(replaced)] = chain
     return new

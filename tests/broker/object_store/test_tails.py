@@ -10,15 +10,16 @@ from pathlib import Path
 import pytest
 from support.external.buckets import MemoryBucket
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
-from support.nodes.embedded_clusters import put, roll
+from support.nodes.embedded_clusters import leading, others, put, roll, three_nodes
 from support.nodes.restores import QUICK, commit, committed, next_snapshot, old_node, restored_node, url_of, values
-from support.nodes.sealed_copies import sealed
+from support.nodes.sealed_copies import create, sealed
 from support.nodes.tiered import configure, hold_uploads, in_memory, stored
 from support.timing.clocks import StoppedClock
 from support.waiting import until
 from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.broker.metadata.commands import RecordTails
+from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store import backlog, snapshots
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.restore.check import check_store
@@ -26,6 +27,7 @@ from walrusmq.broker.restore.source import NotRestorable
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.client import Consumer
+from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 
 
 @pytest.fixture
@@ -153,6 +155,21 @@ async def test_transactions_that_are_open_where_the_tails_end_are_aborted(tmp_pa
         assert await committed_values(new) == [b"x" * 1000, *[b"later"] * is_continued]
 
 
+async def test_a_transaction_stays_committed_if_the_tails_have_all_of_a_sealed_segment(tmp_path, bucket, monkeypatch):
+    refuse(monkeypatch, bucket, "/segments/")
+    async with tailing(tmp_path, bucket) as old, await Wire.to(old) as wire:
+        done, aborted = [await TransactionalProducer.started(wire, name) for name in "xy"]
+        assert [await done.write("t", b"first"), await aborted.write("t", b"aborted")] == [0, 0]
+        await in_tails(old)
+        await roll([old], "t", old.node_id)
+        assert [await done.write("t", b"second"), await done.commit(), await aborted.abort()] == [0, 0, 0]
+        await until(lambda: not old.led.get("t", 0).log.transactions.open)
+        await in_tails(old)
+        await next_snapshot(old)
+    async with restored(tmp_path, bucket) as new:
+        assert await committed_values(new) == [b"first", b"second"]
+
+
 async def test_compaction_waits_for_the_upload_and_the_tails_count_until_its_result_is_stored(
     tmp_path, bucket, monkeypatch
 ):
@@ -248,6 +265,67 @@ async def test_the_only_copy_of_an_open_segment_is_repaired_from_its_tails(tmp_p
     harm(log)
     async with running_node(tmp_path / "old", **in_memory(bucket, **QUICK)) as node:
         assert await committed_values(node) == [b"a" * 2000, b"b"]
+
+
+@pytest.mark.parametrize("is_missing", [False, True], ids=["damaged", "missing"])
+async def test_a_lost_log_gets_back_the_intact_batches_around_a_bad_tail(tmp_path, bucket, is_missing):
+    async with tailing(tmp_path, bucket) as old, await Wire.to(old) as wire:
+        aborted = await TransactionalProducer.started(wire)
+        assert await aborted.write("t", b"aborted") == 0
+        await store(old, b"a" * 5000)
+        assert await aborted.abort() == 0
+        await until(lambda: not old.led.get("t", 0).log.transactions.open)
+        await store(old, b"b" * 500, b"c")
+        log, (_, bad, _) = Path(old.led.get("t", 0).log.file.path), tails(old)
+        await old.stop()
+    os.remove(log)
+    bucket.objects[bad.stored_key] = bytes(bad.size_bytes) + bucket.objects[bad.stored_key][bad.size_bytes :]
+    if is_missing:
+        del bucket.objects[bad.stored_key]
+    async with running_node(tmp_path / "old", **in_memory(bucket, **QUICK)) as node:
+        await stored([node])
+        assert await committed_values(node) == [b"a" * 5000, b"c"]
+
+
+async def seal_in_outage(monkeypatch, bucket, nodes):
+    """Seal a segment that can't be uploaded. Its tails have "a", and an aborted record without its marker."""
+    leader = leading(nodes, "t")
+    async with await Wire.to(nodes[0]) as wire, await Wire.to(leader) as to_leader:
+        await wire.ask(FindCoordinatorRequest(key_type=1, coordinator_keys=["x"]), 4)
+        await roll(nodes, TRANSACTIONS_TOPIC, 1)
+        aborted = await TransactionalProducer.started(wire)
+        assert await aborted.write("t", b"aborted", wire=to_leader) == 0
+        await store(leader, b"a")
+        refuse(monkeypatch, bucket, leader.image.topics_by_name["t"].id.hex())
+        assert await aborted.abort() == 0
+        await until(lambda: not leader.led.get("t", 0).log.transactions.open)
+    await put(nodes, "t", b"in no tail")
+    await roll(nodes, "t", 1)
+
+
+async def test_a_lost_sealed_log_is_salvaged_from_its_tails_and_uploaded(tmp_path, bucket, monkeypatch):
+    async with tailing(tmp_path, bucket, transaction_state_log_num_partitions=1) as old:
+        await seal_in_outage(monkeypatch, bucket, [old])
+    monkeypatch.undo()
+    shutil.rmtree(tmp_path / "old" / "topics")
+    async with running_node(tmp_path / "old", **in_memory(bucket, **QUICK)) as node:
+        await stored([node])
+        assert await committed_values(node) == [b"a"]
+
+
+@pytest.mark.slow
+async def test_a_removed_nodes_sealed_segment_survives_as_far_as_its_tails_go(tmp_path, bucket, monkeypatch):
+    given = {"remote_storage_upload_ms": 20, "monitor_check_ms": 20, "transaction_state_log_num_partitions": 1}
+    async with three_nodes(tmp_path, **in_memory(bucket, **QUICK, **given, lease_ms=1500)) as nodes:
+        await create(nodes, 3)
+        await seal_in_outage(monkeypatch, bucket, nodes)
+        await nodes[2].kill()
+        monkeypatch.undo()
+        await until(lambda: not nodes[0].image.is_live(3) and others(nodes[0]).controller.has_no_lease(3))
+        assert "t-0 (offsets 2 to 3)" in (await nodes[0].cluster.remove_node(3)).message
+        assert not (await nodes[0].cluster.remove_node(3, loses_records=True)).code
+        await stored(nodes[:2])
+        assert await committed_values(nodes[0]) == [b"a"]
 
 
 @pytest.mark.parametrize("part", ["/tails/", "/snapshots/"])
