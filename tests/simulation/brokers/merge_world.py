@@ -15,7 +15,8 @@ from unittest.mock import patch
 from simulation.brokers.disk import DATA, METADATA, TOPICS, Folder
 from simulation.brokers.machine import Machine
 from simulation.brokers.mistakes import Edit, planted
-from simulation.brokers.store_world import URL, Cluster, Plot, StoreWorld, _User
+from simulation.brokers.store_users import Cluster, User
+from simulation.brokers.store_world import URL, Plot, StoreWorld
 from simulation.brokers.world import STARTS, TIDY
 from simulation.statistics import Statistics
 from simulation.violations import Violation
@@ -45,7 +46,7 @@ class Entry(NamedTuple):
     timestamp: int
 
 
-class _TableUser(_User):
+class _TableUser(User):
     async def create(self, configs: dict[str, str]) -> None:
         given = [CreatableTopicConfig(name=name, value=value) for name, value in configs.items()]
         topic = CreatableTopic(name=TOPIC, num_partitions=1, replication_factor=-1, configs=given)
