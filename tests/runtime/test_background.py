@@ -45,6 +45,24 @@ async def test_results_and_errors_reach_the_caller() -> None:
     await background.stop()
 
 
+async def test_jobs_that_have_gathered_share_one_wake_up_and_a_cancelled_one_is_dropped(monkeypatch) -> None:
+    background, gate, done = Background("test"), threading.Event(), []
+    loop = asyncio.get_running_loop()
+    wake_ups, wake = [], loop.call_soon_threadsafe
+    monkeypatch.setattr(loop, "call_soon_threadsafe", lambda *call: wake_ups.append(wake(*call)))
+    background.run(partial(gate.wait, PROCESS_PATIENCE_S))
+    futures = [background.run(partial(done.append, number)) for number in range(10)]
+    futures[3].cancel()
+    has_ended = threading.Event()
+    background.run(has_ended.set)
+    gate.set()
+    assert has_ended.wait(PROCESS_PATIENCE_S)
+    assert len(wake_ups) == 1
+    await futures[-1]
+    assert done == [0, 1, 2, 4, 5, 6, 7, 8, 9]
+    await background.stop()
+
+
 async def test_a_failure_in_unawaited_work_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     background = Background("test")
     with caplog.at_level(logging.WARNING, logger="walrusmq.segments"):

@@ -66,7 +66,11 @@ class Pace:
 
 
 class Background:
-    """One thread, started on first use, that runs jobs in order. Called on the event loop's thread."""
+    """One thread, started on first use, that runs jobs in order. Called on the event loop's thread.
+
+    Waking a thread costs more than most jobs do. So the jobs that have gathered share one wake-up of the thread, and
+    their outcomes share one of the loop. Each side clears its flag before it empties its queue, so none is missed.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -74,21 +78,62 @@ class Background:
         self._lines = LogBudget.summed(logger, "failed jobs", lines=FAILURE_LINES, per_source=LINES_PER_CAUSE)
         self.queued = self.finished = 0
         """How many jobs were queued, and how many have ended. Only the background thread changes ``finished``."""
+        self._futures: dict[int, asyncio.Future[Any]] = {}
+        """By the job's number, until its outcome is reported."""
+        self._jobs: deque[tuple[int, Callable[[], Any]]] = deque()
+        self._outcomes: deque[tuple[int, Any, BaseException | None]] = deque()
+        self._is_work_due = self._is_report_due = False
 
     def run(self, work: Callable[[], T]) -> asyncio.Future[T]:
-        """Queue `work`. The future gets its result or exception."""
+        """Queue `work`. The future gets its result or exception. Cancelling it drops work that hasn't begun."""
         if self._executor is None:
             from concurrent.futures import ThreadPoolExecutor
 
             self._executor = ThreadPoolExecutor(1, thread_name_prefix=self._name)
+        loop = asyncio.get_running_loop()
         self.queued += 1
-        return asyncio.get_running_loop().run_in_executor(self._executor, self._count, work, self.queued)
+        future = self._futures[self.queued] = loop.create_future()
+        self._jobs.append((self.queued, work))
+        if not self._is_work_due:
+            self._is_work_due = True
+            try:
+                self._executor.submit(self._work_off, loop)
+            except RuntimeError:  # no thread can be started
+                self._is_work_due = False
+                future.cancel()
+                raise
+        return future
 
-    def _count(self, work: Callable[[], T], number: int) -> T:
+    def _work_off(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._is_work_due = False
+        while self._jobs:
+            self._do(*self._jobs.popleft())
+            if loop.is_closed():
+                return
+            if not self._is_report_due:
+                self._is_report_due = True
+                loop.call_soon_threadsafe(self._report)
+
+    def _do(self, number: int, work: Callable[[], Any]) -> None:
         try:
-            return work()
-        finally:
+            result = None if self._futures[number].cancelled() else work()
+        except BaseException as error:
             self.finished = number
+            self._outcomes.append((number, None, error))
+        else:
+            self.finished = number
+            self._outcomes.append((number, result, None))
+
+    def _report(self) -> None:
+        self._is_report_due = False
+        for _ in range(len(self._outcomes)):
+            number, result, error = self._outcomes.popleft()
+            if (future := self._futures.pop(number)).cancelled():
+                continue
+            if error is None:
+                future.set_result(result)
+            else:
+                future.set_exception(error)
 
     def start(self, what: str, work: Callable[[], None]) -> None:
         """Like `run`, for work that nobody waits for. Failures are logged."""

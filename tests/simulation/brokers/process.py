@@ -144,7 +144,7 @@ class Process(asyncio.AbstractEventLoop):
         return True
 
     def is_closed(self) -> bool:
-        return False
+        return self.is_dead
 
     def call_soon(self, callback: Any, *arguments: Any, context: contextvars.Context | None = None) -> Any:
         call = _Call(callback, arguments, context)
