@@ -31,7 +31,9 @@ class Offers:
     def __init__(self, resources: StoreResources) -> None:
         self._resources = resources
         self._offers: dict[PartitionKey, list[RecoveryPoint]] = {}
-        """By partition: the offers for its next segment. Only the last offer's producer state is on the disk."""
+        """By partition: the offers for its next segment."""
+        self._latest: dict[PartitionKey, RecoveryPoint] = {}
+        """The offer that came last. Only its producer state stays on the disk, though others may be accepted later."""
 
     async def accept(
         self, key: PartitionKey, folder: PartitionFolder, segment_id: int, first_offset: int, producers: bytes,
@@ -40,8 +42,10 @@ class Offers:
         """Store an offer. If it has no producers, no folder is created. Raises OSError, struct.error."""
         snapshot = decode_snapshot(producers)
         offer = RecoveryPoint(segment_id, first_offset, first_offset, 0, NO_TIMESTAMP, -1, producers)
-        if snapshot and self._offers.get(key, [])[-1:] == [offer]:
+        latest = self._latest.get(key)
+        if snapshot and latest == offer and any(each is latest for each in self._offers.get(key, ())):
             return  # a repeat of the last offer, whose sender timed out
+        self._latest[key] = offer
         if snapshot or folder.is_made:
             start = SegmentStart(files or self._resources.files, folder, segment_id, first_offset, producers)
             await store_start(self._resources, start, partial(self._prepare, start))
@@ -59,19 +63,20 @@ class Offers:
 
     def open(self, key: PartitionKey, folder: PartitionFolder, segment: OpenSegment) -> RecoveryPoint | None:
         """Remove and return the offer that matches a newly opened segment, if there is one."""
-        offers = self._offers.get(key, [])
+        offers, latest = self._offers.get(key, []), self._latest.get(key)
         chosen = next((each for each in offers if each.is_about(segment)), None)
         if offers and offers[0].segment_id <= segment.id:
-            del self._offers[key]
-        if chosen is not None and chosen is not offers[-1] and folder.is_made:
+            self.forget(key)
+        if chosen is not None and chosen is not latest and folder.is_made:
             state = segment.id, segment.first_offset, decode_snapshot(chosen.producers)
             work = partial(write_producers, self._resources.files, folder, *state)
             self._resources.file_thread(folder).start(f"writing the producer state of {folder.path}", work)
         return chosen
 
     def forget(self, key: PartitionKey) -> None:
-        """Drop the offers for a deleted partition."""
+        """Drop a partition's offers."""
         self._offers.pop(key, None)
+        self._latest.pop(key, None)
 
     def _prepare(self, start: SegmentStart) -> bool:
         folder = start.folder

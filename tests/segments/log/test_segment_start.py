@@ -22,6 +22,8 @@ from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log.producer_files import read_producers
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.segment import OpenSegment
 from walrusmq.segments.store import NodeCallbacks
 
 SHARING = NodeCallbacks(journals_starts=lambda: True)
@@ -116,6 +118,27 @@ async def test_a_retry_after_a_power_loss_is_recognised_without_the_sealed_segme
     story.start()
     assert await story.send(0, 0) == 0
     assert story[0].log_end_offset == 1
+    await story.store.stop()
+
+
+async def test_of_two_overlapping_offers_the_recorded_one_counts_although_it_was_accepted_last(tmp_path):
+    story = Offered(tmp_path).start()
+    commit, may_end = story.store.resources.commit, asyncio.Event()
+    keep_start = commit.keep_start
+
+    async def slow_journal(start):
+        await may_end.wait()
+        return await keep_start(start)
+
+    commit.keep_start = slow_journal
+    first = asyncio.create_task(story.offer(0, first_offset=10))
+    await asyncio.sleep(0)
+    await story.offer(0, first_offset=20)
+    may_end.set()
+    await first
+    story.store.follow("t", (TOPIC_ID, 0), OpenSegment(2, 1, 1, 10, (1, 2), is_synced=True), LogConfig())
+    await story.store.background.drained()
+    story.check()
     await story.store.stop()
 
 
