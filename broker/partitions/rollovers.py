@@ -52,8 +52,8 @@ MAX_STALE_TRIES = 3
 OFFER_TIMEOUT_MS = 500
 #: The rollover reasons that rotate the leader. For other reasons, the leader stays.
 ROTATING = frozenset({"entries", "bytes", "age", "manual", "rebalance"})
-#: How many segments a node closes at once. More would only queue at the disks, in front of the urgent ones.
-CLOSES_AT_ONCE = 64
+#: How many segments a node closes at once. They share requests and syncs, but more would delay the urgent ones.
+CLOSES_AT_ONCE = 100
 #: A rollover that can wait begins only while fewer than this many are under way. With more, each would take longer.
 SPREAD_AT_ONCE = 16
 #: When a node fails, thousands of partitions may have the same problem.

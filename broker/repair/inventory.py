@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from bisect import bisect_left, bisect_right
+from contextlib import suppress
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
@@ -92,6 +93,9 @@ class Inventory:
         self._checks = WorkQueue(self._check_segment, SEGMENTS_AT_ONCE, logger, "checking a segment's files", PAUSES)
         self._relistings = WorkQueue(self._list, 1, logger, "listing a partition's files", PAUSES)
         self._listings: WorkQueue[None] = WorkQueue(self._list_all, 1, logger, "listing the segments' files")
+        self._measurings: WorkQueue[None] = WorkQueue(self._measure_new, 1, logger, "measuring new segments")
+        self._new: list[tuple[RolloverSegment, SealedSegment, str]] = []
+        """The segments that have just been sealed here, with their logs' paths, until they are measured."""
         self._findings: dict[SegmentName, _Findings] = {}
         self._mismatched: set[SegmentName] = set()
         """The segments whose files didn't match the metadata in a directory listing, until they are checked."""
@@ -102,6 +106,7 @@ class Inventory:
 
     async def stop(self) -> None:
         """Abandon the work. The next start finds what is left."""
+        await self._measurings.stop()
         await self._listings.stop()
         await self._checks.stop()
         await self._relistings.stop()
@@ -129,7 +134,7 @@ class Inventory:
         """Look at the segments that an applied command concerns."""
         match command:
             case RolloverSegment():  # even the leader's own file may be missing, or have bytes of a failed write
-                self._changed(command, [result.sealed])
+                self._sealed(command, result.sealed)
             case SetHolders():
                 self._changed(command, [*result.merged, result.old])
             case MoveSegment():
@@ -164,6 +169,25 @@ class Inventory:
             name = SegmentName(command.topic_id, command.partition, segment.id)
             self._store.held.forget((*name, segment.generation))
             self._add(name, [segment.generation])
+
+    def _sealed(self, command: RolloverSegment, segment: SealedSegment) -> None:
+        if not (segment.size_bytes and self._store.holds(segment)):
+            self._changed(command, [segment])
+            return
+        folder = self._store.folders.folder_of("", command.topic_id, command.partition)
+        self._new.append((command, segment, folder.log_of(segment)))
+        self._measurings.add(None)
+
+    async def _measure_new(self, _: None) -> None:
+        """Check only those new segments whose logs have a wrong size. A failover seals thousands at once."""
+        new, self._new = self._new, []
+        size_of = self._store.files.size_of
+        sizes: list[int | None] = [None] * len(new)
+        with suppress(OSError):  # each segment's own check then reports it
+            sizes = await self._store.resources.searches.run(lambda: [size_of(path) for _, _, path in new])
+        for (command, segment, _path), size in zip(new, sizes, strict=True):
+            if size != segment.size_bytes:
+                self._changed(command, [segment])
 
     async def _dropped(self, command: MoveLogStart, segments: Iterable[SealedSegment]) -> None:
         async for segment in self._parts.slicer.each(segments):

@@ -248,16 +248,15 @@ class CloseRequests:
         The answer is REQUEST_TIMED_OUT if that node makes no progress within the time that `Patience` allows.
         """
         asked_s = self._awake.monotonic()
-        while (left_s := self._deadline_s(node_id, asked_s) - self._awake.monotonic()) > 0:
+        while True:
             try:
-                async with self._awake.timeout(left_s):
-                    answer = await self._batchers[question.step].call(node_id, question)
-            except TimeoutError:
-                continue  # the deadline may have moved
+                answer = await self._batchers[question.step].call(node_id, (question, asked_s))
             except TransportError as error:
                 return Answer(error_code=ErrorCode.BROKER_NOT_AVAILABLE, error_message=str(error))
             if answer.error_code != ErrorCode.REQUEST_TIMED_OUT or not self._image.is_live(node_id):
                 return answer
+            if self._awake.monotonic() + ASK_AGAIN_S >= self._deadline_s(node_id, asked_s):
+                break
             await asyncio.sleep(ASK_AGAIN_S)
         self._patience.ran_out(node_id, self._awake.monotonic() - asked_s)
         return Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it didn't answer in time")
@@ -271,13 +270,19 @@ class CloseRequests:
         """The timeout of one request. A node responds in time however slow its disk is, unless it is frozen."""
         return min(round(self._patience.usual_s * 1000), LONGEST_MS) + TRAVEL_MS
 
-    async def _send(self, node_id: int, questions: list[Question]) -> list[Answer]:
+    async def _send(self, node_id: int, asked: list[tuple[Question, float]]) -> list[Answer]:
+        """``asked`` has each question with the time at which it was first asked. They share the earliest deadline."""
+        questions = [question for question, _ in asked]
+        left_s = self._deadline_s(node_id, min(asked_s for _, asked_s in asked)) - self._awake.monotonic()
         request = CloseSegmentsRequest(
             applied_index=self._image.applied_index, timeout_ms=self._patience_ms // REPORTS, questions=questions
         )
         here = partial(self._handler.answer_in_time, closer=node_id)
         try:
-            response: CloseSegmentsResponse = await self._call_peer(node_id, request, self._patience_ms, here)
+            async with self._awake.timeout(left_s):
+                response: CloseSegmentsResponse = await self._call_peer(node_id, request, self._patience_ms, here)
+        except TimeoutError:
+            return [_UNFINISHED] * len(questions)
         except KafkaError as error:
             return [Answer(error_code=error.code, error_message=str(error))] * len(questions)
         if response.has_advanced:

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -70,7 +71,10 @@ OTHER_MEMBERS_S = 0.2
 """How long to wait for more answers once a member that hasn't restarted has answered. Others may have more records."""
 LONGEST_RETRY_S = 2.0
 BUSY_S = 10.0
-"""A partition that was written this recently probably has a producer that waits."""
+"""A partition that was written this recently probably has a producer that waits.
+
+No member can know that, because clients send nothing to a partition without a leader.
+"""
 
 
 class Failover:
@@ -144,7 +148,8 @@ class Failover:
             async for topic, index, partition in self._parts.slicer.each(list(image.partitions()))
             if me in partition.open.members and image.is_fenced(partition)
         ]
-        async for each in self._parts.slicer.each(sorted(fenced, key=lambda each: self._urgency(each[0]))):
+        fenced.sort(key=lambda each: (self._urgency(each[0]), -self._written_s(each[0])))
+        async for each in self._parts.slicer.each(fenced):
             if not self._closing:
                 self._began_s, self._closed = self._parts.awake.monotonic(), 0
             if each not in self._closing:
@@ -152,10 +157,14 @@ class Failover:
                 self._tasks.run(self._keep_closing(*each), "a failover")
 
     def _urgency(self, key: PartitionKey) -> Urgency:
-        topic, follower = self._image.topics.get(key[0]), self._store.followed.get(key)
+        topic = self._image.topics.get(key[0])
         if topic is not None and is_internal(topic.name):
             return Urgency.COORDINATOR
-        return Urgency.BUSY if follower is not None and perf_counter() - follower.written_s < BUSY_S else Urgency.IDLE
+        return Urgency.BUSY if perf_counter() - self._written_s(key) < BUSY_S else Urgency.IDLE
+
+    def _written_s(self, key: PartitionKey) -> float:
+        follower = self._store.followed.get(key)
+        return -math.inf if follower is None else follower.written_s
 
     def _fenced(self, key: PartitionKey, segment_id: int) -> PartitionImage | None:
         """Return the partition if this segment still isn't sealed.

@@ -287,7 +287,8 @@ class Seals:
         """Ask nodes to perform a step, and return the successful answers. Failures are recorded in ``seal``."""
         failed = seal.refused if step is Step.OFFER else seal.failed
         asked, question = list(node_ids), seal.question(step)
-        answers = await asyncio.gather(*(self._requests.ask(node_id, question) for node_id in asked))
+        asking = [self._requests.ask(node_id, question) for node_id in asked]
+        answers = [await asking[0]] if len(asking) == 1 else await asyncio.gather(*asking)  # a task costs as much again
         for node_id, answer in zip(asked, answers, strict=True):
             if answer.error_code:
                 failed[node_id] = answer.error_message or "it refuses"

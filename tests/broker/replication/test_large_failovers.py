@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 
@@ -9,7 +10,10 @@ import pytest
 from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, batch_of, produce
 from support.waiting import until
+from support.wire.reading import only_partition
 
+from walrusmq.broker.partitions import rollovers
+from walrusmq.broker.replication.failover import Failover
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
 from walrusmq.protocol.records.batch import Producer
@@ -53,6 +57,37 @@ async def test_a_node_that_makes_no_progress_is_given_up_and_its_late_work_is_us
         await until(lambda: writes)
         assert not (await ask()).error_code
         assert len(writes) == 1
+
+
+async def test_the_partitions_written_last_take_records_again_before_the_others_are_closed(tmp_path, monkeypatch):
+    monkeypatch.setattr(rollovers, "CLOSES_AT_ONCE", 1)
+    busy, others_may_close, close = (4, 5), asyncio.Event(), Failover._close
+
+    async def close_only_the_busy(failover, key, partition):
+        if key[1] not in busy:
+            await others_may_close.wait()
+        await close(failover, key, partition)
+
+    async def write(index):
+        async with await Wire.to(nodes[nodes.partition(index).open.leader]) as wire:
+            assert not only_partition(await wire.ask(produce("t", batch_of(b"x"), partition=index), 9)).error_code
+
+    monkeypatch.setattr(Failover, "_close", close_only_the_busy)
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(3, 1, 2, partitions=8)
+        for index in (0, 1, 6, 7, *busy):
+            await write(index)
+        await nodes.kill(3)
+        for index in busy:
+            await until(
+                lambda index=index: (
+                    (leader := nodes.partition(index).open.leader) in nodes and nodes[leader].led.get("t", index)
+                )
+            )
+            await write(index)
+        assert [index for index in range(8) if nodes.partition(index).sealed] == list(busy)
+        others_may_close.set()
+        await until(lambda: all(nodes.partition(index).open.leader in nodes for index in range(8)))
 
 
 @pytest.mark.slow
