@@ -242,7 +242,7 @@ class DataFolder:
     def _refuse_foreign(self) -> None:
         """Before writing anything, refuse a non-empty folder that isn't a data folder."""
         names = self._files.listdir(str(self.path))
-        if IDENTITY_NAME in names or self._is_restoring(names):
+        if IDENTITY_NAME in names or self._is_restoring():
             return
         if KAFKAS_IDENTITY_NAME in names:  # Kafka refuses to start if its data folder contains unknown subfolders.
             raise ForeignFolder(
@@ -265,12 +265,9 @@ class DataFolder:
                 f"{self.path / 'walrus-data'}"
             )
 
-    def _is_restoring(self, names: list[str]) -> bool:
-        if RESTORING_NAME not in names:
-            return False
-        path = str(self.path / RESTORING_NAME)
+    def _is_restoring(self) -> bool:
         try:
-            return _parse_identity(read_file(self._files, path, MAX_IDENTITY_BYTES), path).restored_from is not None
+            return (identity := self._read_identity(RESTORING_NAME)) is not None and identity.restored_from is not None
         except (FolderFormatError, IsADirectoryError):  # some other program's file has that name
             return False
 
@@ -297,8 +294,8 @@ class DataFolder:
             if error.errno not in NO_SPACE:
                 raise
 
-    def _read_identity(self) -> NodeIdentity | None:
-        path = str(self.path / IDENTITY_NAME)
+    def _read_identity(self, name: str = IDENTITY_NAME) -> NodeIdentity | None:
+        path = str(self.path / name)
         if not self._files.exists(path):
             return None
         return _parse_identity(read_file(self._files, path, MAX_IDENTITY_BYTES), path)

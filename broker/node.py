@@ -2,8 +2,8 @@
 
 ``walrusmq serve``, the test kit and programs that embed a broker all use `Node`. Its life has three stages:
 
-1. The constructor builds the components, from the disk up to the ports. Where a lower component must call a higher
-   one that doesn't exist yet, it gets a function that finds the higher one when it is called.
+1. The constructor builds the components, from the disk up to the ports. The disk and the store have hooks, which
+   their users set. Where two components need each other, the first gets a function that finds the second later.
 2. `Node.start` opens the data folder and the metadata log, registers with the cluster, opens the partitions, and
    only then accepts clients. Each step pushes its own cleanup onto one exit stack. ``assembly/startup`` has the
    steps that read the folder.
@@ -33,6 +33,7 @@ from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers import HANDLER_MODULES, SLOW_IMPORTS
+from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
 from walrusmq.broker.handlers.context import Context, OnDemand, Services
 from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.metadata.acls import ChangeAcls
@@ -47,6 +48,8 @@ from walrusmq.broker.monitoring.node_metrics import (
 )
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.broker.partition_services import PartitionServices
+from walrusmq.broker.partitions.leases import Leases
+from walrusmq.broker.partitions.partition_sizes import holdings
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.encryption import Encryption
@@ -124,6 +127,7 @@ class Node:
         self.image = ClusterImage()
         self.lifecycle = Lifecycle()
         self.slicer = TimeSlicer(self.clock.monotonic)
+        # A cycle: the cluster proposes commands, and whoever proposes one may wait for the cluster to apply it.
         self.proposer = Proposer(self.image, self.slicer, lambda: self.cluster.others_have_applied())
         #: The address of the main listener, and those of all listeners by name.
         self.listen_address: tuple[str, int] = ("", 0)
@@ -136,30 +140,18 @@ class Node:
         self.is_stuck = False
         self.deadlines = Deadlines(when_needed=self._watch_deadlines)
         folder = os.path.abspath(settings.data_dir)
-        self.disk = DiskHealth(
-            self.files,
-            folder,
-            (TOPICS_FOLDER, "metadata"),
-            lambda: settings.disk_timeout_ms / 1000,
-            on_fault=lambda: self.cluster.report_disk_fault(),
-            on_recovery=lambda: self.store.resources.refused_writes.clear(),
-            on_unreadable=lambda path, reason: self.partitions.repair_unreadable(path, reason),
-            is_log_failing=lambda: self.proposer.has_log and self.log.is_disk_failing,
-        )
+        self.disk = DiskHealth(self.files, folder, (TOPICS_FOLDER, "metadata"), lambda: settings.disk_timeout_ms / 1000)
         self.store = SegmentStore(
             folder,
             self.disk.files,
             self.clock,
             max_open_files=settings.max_open_files,
             fsync_interval_ms=settings.fsync_interval_ms,
-            producer_id_expiration_ms=settings.producer_id_expiration_ms,
             slicer=self.slicer,
             clients_now_ms=clients_now_ms,
             paused_s=self.awake.paused_s,
-            callbacks=PartitionServices.store_callbacks(
-                lambda: self.partitions, tickets=lambda: self.services.transaction_peers().tickets
-            ),
         )
+        self.disk.on_recovery = self.store.resources.refused_writes.clear
         self.store.appends.limit_memory(buffered_bytes(settings))
         self.metrics = new_metrics()
         self._parts = parts = NodeParts(
@@ -167,14 +159,15 @@ class Node:
             self.encryption, self.disk, self.awake,
         )  # fmt: skip
         run = NodeRun(self.store)
+        leases = Leases(self.me, self.image, self.store.resources.lease, self.metrics, self.lifecycle)
+        # A cycle: replication sends batches through the cluster, and the cluster hands it those that arrive.
         callbacks = ClusterCallbacks(
-            lambda: self.partitions.holdings(), lambda until_s: self.partitions.leases.lasts_until(until_s),
+            partial(holdings, self.image, self.store, self.slicer), leases.lasts_until,
             self._withdraw, self._expelled, self._turn_clients_away, lambda: self.partitions.stream_handler(),
         )  # fmt: skip
         self.cluster: Cluster = Cluster(parts, run, callbacks)
-        self.partitions = partitions = PartitionServices(
-            parts, self.store, self.cluster, lambda partition: self.services.failovers.is_under_way(partition)
-        )
+        waits = FailoverWaits(self.image, self.cluster.is_connected, self.slicer, self.clock.monotonic)
+        self.partitions = partitions = PartitionServices(parts, self.store, self.cluster, leases, waits.is_under_way)
         self.led, self.rollovers = partitions.led, partitions.rollovers
         self.object_store: ObjectStore | None = None
         if settings.remote_storage_url is not None:
@@ -184,7 +177,9 @@ class Node:
         #: The cleanup of everything that has been started so far.
         self._opened = contextlib.AsyncExitStack()
         self._startup = Startup(parts, self.files, self.store, run, self.cluster, partitions, self._opened)
+        # A cycle: handlers reach the coordinators through the services, and the coordinators use the services too.
         self._coordinators = coordinators = Coordinators(parts, lambda: self.services, self._opened)
+        self.store.appends.tickets = lambda: coordinators.transaction_peers().tickets
         self.services = Services(
             me=self.me,
             settings=self.settings,
@@ -201,17 +196,20 @@ class Node:
             slicer=self.slicer,
             authorizer=new_authorizer(settings, self.image, self.metrics, self.clock),
             cluster=self.cluster,
+            failovers=waits,
             requested_rollovers=partitions.requested_rollovers,
             groups=coordinators.groups,
             transactions=coordinators.transactions,
             transaction_peers=coordinators.transaction_peers,
             share_store=coordinators.share_store,
             shares=OnDemand(coordinators.start_deliveries),
+            # A cycle: the ports serve the handlers, and a handler forwards reads with the ports' addresses and limits.
             reads=lambda: self._ports.reads(),
             logins=logins.new_logins(settings, self.image, self.metrics),
             entrances=self._entrances,
             store_problems=lambda: self.object_store.health.problems() if self.object_store else partitions.lacks_store,
             unstored_age_ms=lambda: int(self.object_store.backlog.age_s * 1000) if self.object_store else -1,
+            # A cycle: monitoring watches the handlers, and one of them reports what monitoring has seen.
             own_problems=lambda: (
                 self.monitoring.readiness.for_doctor(partitions.rollovers) + partitions.retention.problems()
             ),
@@ -509,11 +507,12 @@ class Node:
     def _follow(self, index: int, command: Any, result: Any) -> None:
         """Apply the settings, ACLs, quotas and users that a command or a snapshot has changed."""
         is_for_nodes = isinstance(command, SetConfigs) and command.resource_type == ResourceType.BROKER
+        is_for_me = is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id))
         if isinstance(command, ImageReplaced):
             if self.services.logins is not None:
                 self.services.logins.revoke_removed()
             self._ports.follow_rules(has_new_quotas=True)
-        if self._has_opened and isinstance(command, ImageReplaced | RemoveNode):
+        if self._has_opened and (is_for_me or isinstance(command, ImageReplaced | RemoveNode)):
             self.apply_changed_settings()
         elif isinstance(command, ChangeAcls | SetQuotas):
             self._ports.follow_rules(has_new_quotas=isinstance(command, SetQuotas))
@@ -522,8 +521,6 @@ class Node:
             if self.lifecycle.is_serving:  # a change that is replayed at startup is not new
                 changed = command.credentials if isinstance(command, SetCredentials) else [command]
                 self.services.logins.credentials_changed(command.name, {each.mechanism for each in changed})
-        elif self._has_opened and is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id)):
-            self.apply_changed_settings()
 
     async def _stop_log(self) -> None:
         is_killed = self.lifecycle.is_killed

@@ -17,11 +17,10 @@ from walrusmq.broker.metadata.commands import AGEING_LEVEL
 from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import StartupRepair
-from walrusmq.broker.partitions.hand_overs import HandOvers
+from walrusmq.broker.partitions.hand_overs import HandOvers, IsFailingOver
 from walrusmq.broker.partitions.leases import Leases
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.monitor import Monitor
-from walrusmq.broker.partitions.partition_sizes import holdings
 from walrusmq.broker.partitions.rebalancing import Rebalancing
 from walrusmq.broker.partitions.remote_reads import RemoteReads
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
@@ -30,45 +29,45 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.repair.read_errors import ReadErrors
 from walrusmq.broker.repair.scrubber import Scrubber
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.follower.follower_logs import FollowerCallbacks
+from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.restarts.verdict import Action, FolderVerdict
-from walrusmq.segments.store import NodeCallbacks, SegmentStore
+from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Mapping
     from contextlib import AsyncExitStack
 
     from walrusmq.broker.cluster.peer_handlers import PeerHandler, StreamHandler
-    from walrusmq.broker.metadata.image import PartitionImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.repair.assembly import RepairServices
-    from walrusmq.broker.repair.transfers import StoredLogs
     from walrusmq.broker.replication.assembly import ReplicationServices
     from walrusmq.segments.leader.partition import Partition
-    from walrusmq.segments.leader.queued_batches import TicketSource
     from walrusmq.segments.log.partition_folder import PartitionFolder
-    from walrusmq.segments.resources import RemoteReader
     from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.node")
 
 
 class PartitionServices:
-    """Owns the components that work on partitions. Those that only a cluster needs are imported on first use."""
+    """Owns the components that work on partitions. Those that only a cluster needs are imported on first use.
+
+    The other components reach those through functions, which load them.
+    """
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, cluster: Cluster, is_failing_over: Callable[[PartitionImage], bool]
+        self, parts: NodeParts, store: SegmentStore, cluster: Cluster, leases: Leases, is_failing_over: IsFailingOver
     ) -> None:
         me, settings, clock, slicer, _, metrics, image, proposer, *_ = self._parts = parts
         self._store = store
         self._cluster = cluster
-        self.leases = Leases(me, image, store.resources.lease, metrics, parts.lifecycle)
+        self.leases = leases
         self.rollovers = Rollovers(parts, store.appends, cluster.call, seals=lambda: self._replication_parts().seals)
         earlier = EarlierBatches(image, settings, clock, cluster.request, parts.awake)
         self.hand_overs = HandOvers(image, cluster.request, earlier, is_failing_over, parts.awake)
         self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs, self._replicate)
-        self._remote_reads = RemoteReads(cluster.call, image.is_live)
-        self._sealed: RepairServices | None = None
+        self.remote_reads = RemoteReads(cluster.call, image.is_live)
+        self.loaded_sealed: RepairServices | None = None
+        """Like `sealed`, but None on a node that hasn't needed it."""
         self.requested_rollovers = RequestedRollovers(
             parts, self.led, self.rollovers, cluster.call, lambda: self._replication_parts().failover
         )
@@ -78,55 +77,31 @@ class PartitionServices:
         self.cleaner = Cleaner(parts, lambda: self.sealed.changes, store, self.led)
         self._scrubber = Scrubber(parts, store, lambda: self.sealed.transfers)
         self._replication: ReplicationServices | None = None
-        self._read_errors: ReadErrors | None = None
         self._follows_image = self._may_repair = False
         self.lacks_store: list[str] = []
         """A warning for operators, if segments are in an object store that this node isn't configured for."""
         cluster.register_handlers(self._peer_handlers)
-
-    @staticmethod
-    def store_callbacks(
-        services: Callable[[], PartitionServices], tickets: Callable[[], TicketSource]
-    ) -> NodeCallbacks:
-        """Build the callbacks for the node's store. The store is created first, so ``services`` is a function."""
-
-        def replication() -> ReplicationServices:
-            return services()._replication_parts()
-
-        return NodeCallbacks(
-            tickets=tickets,
-            ask_about_earlier=lambda partition, batch, retry: services().led.earlier.ask_nodes(partition, batch, retry),
-            remote_reader=lambda: services()._remote_reads,
-            mender=lambda folder, segment, why: services()._report_damage(folder, segment, why),
-            journals_starts=lambda: services()._parts.image.feature_level >= AGEING_LEVEL,
-            follower=FollowerCallbacks(
-                report_loss=lambda only: services()._cluster.report_loss(only),
-                on_failed_sync=lambda: replication().report_failed_sync(),
-            ),
+        store.appends.ask_about_earlier = earlier.ask_nodes
+        store.resources.callbacks = NodeCallbacks(
+            remote_reader=self.remote_reads,
+            mender=self._report_damage,
+            journals_starts=lambda: image.feature_level >= AGEING_LEVEL,
+            report_loss=cluster.report_loss,
+            on_failed_sync=lambda: self._replication_parts().report_failed_sync(),
         )
-
-    def use_object_store(self, reader: RemoteReader, logs: StoredLogs) -> None:
-        """Connect the object store: ``reader`` serves consumers, and repair copies segments through ``logs``.
-
-        The constructor can't take them, because the object store is itself built from these services.
-        """
-        self._remote_reads.use_object_store(reader)
-        self.sealed.transfers.use_object_store(logs)
 
     def start_store(self, verdict: FolderVerdict, opened: AsyncExitStack) -> bool:
         """Start the local segment store, before the metadata log is open. Returns as `LogOpener.start`."""
         self.led.defer_opening()
-        self._store.set_node_id(self._parts.me.node_id)
+        self._store.node_id = self._parts.me.node_id
         has_lost_journal = self._store.opener.start(self._store.folder, verdict)
-        for stop in (self._store.stop, self._remote_reads.stop, self.hand_overs.finish):
+        for stop in (self._store.stop, self.remote_reads.stop, self.hand_overs.finish, self._stop_replication_parts):
             opened.push_async_callback(stop)
-        opened.push_async_callback(self._stop_replication_parts)
         return has_lost_journal
 
     async def open(self, verdict: FolderVerdict, folder: DataFolder, opened: AsyncExitStack) -> None:
         """Repair and open the partitions that this node leads, once it has registered."""
-        parts = self._parts
-        repair = StartupRepair(parts.me, parts.image, parts.proposer, self._store, parts.settings, parts.clock)
+        repair = StartupRepair(self._parts, self._store)
         await repair.run(verdict, self.led)
         if verdict.demands(Action.SKIP_OFFSETS):
             folder.stamps.renew(verdict)
@@ -145,16 +120,11 @@ class PartitionServices:
         """
         self._parts.image.subscribe(self.led.follow)
         self._parts.image.subscribe(self.leases.follow)
-        self._read_errors = ReadErrors(self._parts, self._store)
+        self._parts.disk.on_unreadable = ReadErrors(self._parts, self._store).found
         self._follows_image = True
         image = self._parts.image
         if self._replication is not None or len(image.nodes) > 1 or image.removed_nodes:
             self._replication_parts().start()
-
-    def repair_unreadable(self, path: str, reason: str) -> None:
-        """Start the repair of a file that can't be read. Does nothing during startup, before `follow_image`."""
-        if self._read_errors is not None:
-            self._read_errors.found(path, reason)
 
     def stream_handler(self) -> StreamHandler:
         """Return the handler of the batches that leaders replicate to this node."""
@@ -222,27 +192,18 @@ class PartitionServices:
         slicer, now_ms = self._parts.slicer, self._parts.clock.now_ms()
         await move_active_partitions(self.led, self.rollovers, self._store, slicer, now_ms)
 
-    async def holdings(self) -> tuple[int, int]:
-        """Count the entries and bytes that this node holds."""
-        return await holdings(self._parts.image, self._store, self._parts.slicer)
-
     def follower_backlogs(self) -> dict[int, tuple[int, float]]:
         """See `Stream.backlogs`."""
         return {} if self._replication is None else self._replication.stream.backlogs()
 
     @property
-    def loaded_sealed(self) -> RepairServices | None:
-        """Like `sealed`, but None on a node that hasn't needed it."""
-        return self._sealed
-
-    @property
     def sealed(self) -> RepairServices:
         """The components that repair and move sealed segments. They are created on first use."""
-        if self._sealed is None:
+        if self.loaded_sealed is None:
             from walrusmq.broker.repair.assembly import RepairServices
 
-            self._sealed = RepairServices(self._parts, self._store, self._cluster.call, self.led.log_config)
-        return self._sealed
+            self.loaded_sealed = RepairServices(self._parts, self._store, self._cluster.call, self.led.log_config)
+        return self.loaded_sealed
 
     def _start_sealed(self, *_: object) -> None:
         image = self._parts.image
@@ -252,8 +213,8 @@ class PartitionServices:
     async def _stop_sealed(self) -> None:
         self._may_repair = False
         self._parts.image.unsubscribe(self._start_sealed)
-        if self._sealed is not None:
-            await self._sealed.stop()
+        if self.loaded_sealed is not None:
+            await self.loaded_sealed.stop()
 
     def _peer_handlers(self) -> Mapping[type, PeerHandler]:
         from walrusmq.broker.partitions.peer_requests import PeerRequests

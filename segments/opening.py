@@ -25,7 +25,7 @@ from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.resources import StoreResources
 from walrusmq.segments.restarts.unrecorded import FoundSegments
 from walrusmq.segments.restarts.verdict import Action, FolderVerdict
-from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, is_taken_over
+from walrusmq.segments.segment import Holds, OpenSegment, PartitionKey, SealedSegment, is_taken_over
 from walrusmq.segments.stamps import Stamp, void_stamp
 
 logger = logging.getLogger("walrusmq.segments")
@@ -48,9 +48,8 @@ class LogOpener:
     """Knows what the last run has recorded about each log. It is called on the event loop's thread."""
 
     def __init__(
-        self, resources: StoreResources, folders: PartitionFolders, offers: Offers,
-        holds: Callable[[SealedSegment], bool], holds_alone: Callable[[SealedSegment], bool],
-    ) -> None:  # fmt: skip
+        self, resources: StoreResources, folders: PartitionFolders, offers: Offers, holds: Holds, holds_alone: Holds
+    ) -> None:
         self._resources = resources
         self._files = resources.files
         self._folders = folders
@@ -140,8 +139,7 @@ class LogOpener:
 
     def found_segments(self, topic: str, key: PartitionKey) -> FoundSegments:
         """The files of a partition that isn't open yet, to compare with the metadata. Raises OSError."""
-        folder, resources = self._folders.own_folder(topic, *key), self._resources
-        return FoundSegments(self._files, resources.handles, folder, resources.clock.now_ms(), self._holds_alone)
+        return FoundSegments(self._resources, self._folders.own_folder(topic, *key), self._holds_alone)
 
     async def scan_ahead(
         self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment,
@@ -234,7 +232,7 @@ class LogOpener:
 
         log.folder.remove_leftovers(sealed, log.segment.id, is_settled)
         may_have_lost = log.position > 0 and config.effective_durability is not Durability.BATCH
-        recovery.needs_rollover |= may_have_lost or recovery.damaged_bytes > 0 or recovery.has_lost
+        recovery.needs_rollover |= may_have_lost or recovery.damaged_bytes > 0 or recovery.verdict.is_loss
         if recovery.scanned_bytes or recovery.rebuilt:
             was_repaired = recovery.cut_bytes or recovery.damaged_bytes or recovery.rebuilt
             level = logging.WARNING if was_repaired else logging.INFO

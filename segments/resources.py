@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Protocol
+from collections.abc import Awaitable, Callable
+from typing import Any, NamedTuple, Protocol
 
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.runtime.background import Background, BackgroundPool
@@ -69,6 +69,25 @@ class RemoteReader(Protocol):
         """When the segment's file was written. Raises KafkaStorageError."""
 
 
+async def _report_nowhere(only: object) -> bool:
+    """Do nothing: a store without a node has no cluster to tell."""
+    return True
+
+
+class NodeCallbacks(NamedTuple):
+    """The calls that a store makes to the layers above it. The defaults suit a store that runs without a node."""
+
+    remote_reader: RemoteReader | None = None
+    mender: ReportDamage = lambda *_: False
+    """Requests the repair of a damaged sealed log."""
+    journals_starts: Callable[[], bool] = lambda: False
+    """Says whether the journal may hold a segment's first files, which earlier releases can't replay."""
+    report_loss: Callable[[tuple[bytes, int, int] | None], Awaitable[bool]] = _report_nowhere
+    """Tells the cluster that this node may have lost acknowledged records: see `Cluster.report_loss`."""
+    on_failed_sync: Callable[[], object] | None = None
+    """Called once for each follower's log whose sync fails."""
+
+
 class StoreResources:
     """The files, threads, lease and counters that all partitions of a store use. Called on the event loop."""
 
@@ -82,10 +101,7 @@ class StoreResources:
         *,
         counters: StoreCounters,
         slow_writes: SlowWriting,
-        remote_reader: Callable[[], RemoteReader] | None,
-        mender: ReportDamage | None,
         clients_now_ms: Callable[[], int] | None,
-        journals_starts: Callable[[], bool],
     ) -> None:
         self.files = files
         self.clock = clock
@@ -94,8 +110,8 @@ class StoreResources:
 
         The test kit passes it, because tests may freeze their clients' time.
         """
-        self.journals_starts = journals_starts
-        """Says whether the journal may hold a segment's first files, which earlier releases can't replay."""
+        self.callbacks = NodeCallbacks()
+        """A node replaces these, once it has built the components that need the store."""
         self.lease = Lease(clock.monotonic)
         """The right to append to any partition."""
         self.counters = counters
@@ -112,8 +128,6 @@ class StoreResources:
         """The paths of damaged logs whose salvage is being recorded. They are set aside then, and not removed."""
         self.index_cache = IndexCache()
         self.slow_writes = slow_writes
-        self._remote_reader = remote_reader
-        self._mender = mender
         self.is_checking_unreadable = False
         """Whether a stuck consumer's batch is being checked."""
         self.refused_writes = RefusedWrites(files, self.counters)
@@ -121,8 +135,8 @@ class StoreResources:
     @property
     def elsewhere(self) -> RemoteReader:
         """The reader for sealed segments of which this node has no copy."""
-        assert self._remote_reader is not None, "a store without a node holds all of its segments"
-        return self._remote_reader()
+        assert self.callbacks.remote_reader is not None, "a store without a node holds all of its segments"
+        return self.callbacks.remote_reader
 
     def file_thread(self, folder: PartitionFolder) -> Background:
         """The thread that does a partition's work on files, in order."""
@@ -133,9 +147,9 @@ class StoreResources:
         """A number that grows as long as the disk gets work done."""
         return self.counters.syncs + self.background.finished
 
-    def make_log(self, folder: PartitionFolder, segment: OpenSegment) -> OpenLog:
+    def make_log(self, folder: PartitionFolder, segment: OpenSegment, generation: int = 0) -> OpenLog:
         """Create an empty log for an open segment, without touching any file."""
-        return OpenLog(segment, folder, LogFile(self.handles, folder.file(segment.id, LOG)), self.files)
+        return OpenLog(segment, folder, LogFile(self.handles, folder.file(segment.id, LOG, generation)), self.files)
 
     def make_sealed_log(
         self, folder: PartitionFolder, segment: SealedSegment, *, is_suspect: bool = False
@@ -149,7 +163,7 @@ class StoreResources:
 
     def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
         """Report a missing or damaged sealed log. Returns True if it will be repaired, so that readers should wait."""
-        return self._mender is not None and self._mender(folder, segment, why)
+        return self.callbacks.mender(folder, segment, why)
 
     async def stop(self) -> None:
         """Stop the threads once their work is done, and close all files. Call this after `commit.stop`."""

@@ -8,7 +8,7 @@ restore skips many epochs. Segment ids begin at 1.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Container, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import NamedTuple
@@ -118,6 +118,10 @@ class OpenSegment:
     def is_replicated(self) -> bool:
         """Whether it has several members."""
         return len(self.members) > 1
+
+
+Holds = Callable[[SealedSegment], bool]
+"""See `SegmentStore.holds` and `SegmentStore.holds_alone`."""
 
 
 def is_taken_over(sealed: Sequence[SealedSegment], opened: OpenSegment) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from enum import Enum
 
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import UNFINISHED, opened, read_whole, write_exactly, write_whole
+from walrusmq.runtime.whole_files import UNFINISHED, opened, read_whole, write_durably, write_exactly
 
 STAMP_FILE = "stamp"
 STAMP_FILES = frozenset({STAMP_FILE, STAMP_FILE + UNFINISHED})
@@ -76,5 +76,4 @@ def _write_own_id(files: Files, path: str) -> int:
 
 def void_stamp(files: Files, folder: str, reason: Stamp = Stamp.VOID) -> None:
     """Make the folder count as outdated until it is stamped. Raises OSError."""
-    write_whole(files, f"{folder}/{STAMP_FILE}", reason.value)
-    files.sync_folder(folder)
+    write_durably(files, f"{folder}/{STAMP_FILE}", reason.value)

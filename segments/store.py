@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
-from typing import NamedTuple
 
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.clock import Clock
@@ -19,41 +18,21 @@ from walrusmq.segments.chain import Chain
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.folders import PartitionFolders
 from walrusmq.segments.follower.follower_log import FollowerLog
-from walrusmq.segments.follower.follower_logs import FollowerCallbacks, FollowerLogs
+from walrusmq.segments.follower.follower_logs import FollowerLogs
 from walrusmq.segments.follower.offers import Offers
-from walrusmq.segments.leader.append_queue import AppendQueue, AskAboutEarlier
+from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.partition import Partition, RequestRollover
-from walrusmq.segments.leader.queued_batches import TicketSource
 from walrusmq.segments.leader.slow_writes import SlowWrites
-from walrusmq.segments.log.partition_folder import LOG, PartitionFolder, folder_name, parse_folder_name
+from walrusmq.segments.log.partition_folder import folder_name, parse_folder_name
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
-from walrusmq.segments.log.producers import DEFAULT_EXPIRATION_MS, Producers, ProducerTotals
-from walrusmq.segments.log.sealed_log import ReportDamage, SealedLog
+from walrusmq.segments.log.producers import Producers, ProducerTotals
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.opening import LogOpener, OpenedLog
-from walrusmq.segments.resources import RemoteReader, StoreResources
+from walrusmq.segments.resources import StoreResources
 from walrusmq.segments.restarts.clean_stop import CleanStop
 from walrusmq.segments.restarts.verdict import Action
-from walrusmq.segments.sealed.local_segments import BatchRange, LocalSegment, LocalSegments
+from walrusmq.segments.sealed.local_segments import LocalSegment, LocalSegments
 from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment
-
-
-class NodeCallbacks(NamedTuple):
-    """The calls that a store makes to the layers above it. The defaults suit a store that runs without a node."""
-
-    tickets: Callable[[], TicketSource] | None = None
-    """Returns the object that asks coordinators whether a transaction may open in a partition."""
-    ask_about_earlier: AskAboutEarlier | None = None
-    remote_reader: Callable[[], RemoteReader] | None = None
-    """Returns the reader for sealed segments of which this node has no copy."""
-    mender: ReportDamage | None = None
-    """Requests the repair of a damaged sealed log."""
-    journals_starts: Callable[[], bool] = lambda: False
-    """See `StoreResources.journals_starts`."""
-    follower: FollowerCallbacks = FollowerCallbacks()
-
-
-WITHOUT_NODE = NodeCallbacks()
 
 
 class SegmentStore:
@@ -64,11 +43,9 @@ class SegmentStore:
     - `files` and `clock` give access to the disk and the time.
     - `max_open_files` limits how many logs are open at once.
     - `fsync_interval_ms` is the time between syncs for topics with ``fsync=interval``.
-    - `producer_id_expiration_ms` is how long an idle producer is remembered.
     - `slicer` limits how long queued work may hold the event loop.
     - `clients_now_ms` is described at `StoreResources.clients_now_ms`.
     - `paused_s` returns the sum of this process's pauses, as `AwakeClock.paused_s` does.
-    - `callbacks` connects the store to the rest of the node.
     """
 
     def __init__(
@@ -79,11 +56,9 @@ class SegmentStore:
         *,
         max_open_files: int | None = None,
         fsync_interval_ms: int = 1000,
-        producer_id_expiration_ms: int = DEFAULT_EXPIRATION_MS,
         slicer: TimeSlicer | None = None,
         clients_now_ms: Callable[[], int] | None = None,
         paused_s: Callable[[], float] = lambda: 0.0,
-        callbacks: NodeCallbacks = WITHOUT_NODE,
     ) -> None:
         self.folder = folder
         slicer = slicer or TimeSlicer(clock.monotonic)
@@ -92,36 +67,20 @@ class SegmentStore:
         self.slow_writes = SlowWrites(files, self.counters, self._partitions.values())
         self.resources = resources = StoreResources(
             files, clock, max_open_files, fsync_interval_ms, slicer, counters=self.counters,
-            slow_writes=self.slow_writes, remote_reader=callbacks.remote_reader, mender=callbacks.mender,
-            clients_now_ms=clients_now_ms, journals_starts=callbacks.journals_starts,
+            slow_writes=self.slow_writes, clients_now_ms=clients_now_ms,
         )  # fmt: skip
         self.background = resources.background
-        self.appends = AppendQueue(
-            clock.now_ms,
-            self.slow_writes,
-            slicer,
-            ask_about_earlier=callbacks.ask_about_earlier,
-            tickets=callbacks.tickets,
-        )
-        self.held = LocalSegments(files, resources.searches)
+        self.appends = AppendQueue(clock.now_ms, self.slow_writes, slicer)
         self.node_id: int | None = None
-        """This node's id. While it is None, all segments count as local."""
+        """This node's id, which a new node learns only when it joins. While it is None, all segments count as local."""
         self.folders = folders = PartitionFolders(resources, folder)
-        self.folder_of, self.own_folder, self.names_set_aside = (
-            folders.folder_of,
-            folders.own_folder,
-            folders.names_set_aside,
-        )
-        self.resources.producer_expiration_ms = producer_id_expiration_ms
+        self.folder_of, self.names_set_aside = folders.folder_of, folders.names_set_aside
+        self.held = LocalSegments(resources, folders.folder_of)
         self._producer_totals = ProducerTotals()
         self._paused_s = paused_s
-        self._offers = Offers(resources)
-        self.opener = LogOpener(resources, folders, self._offers, self.holds, self.holds_alone)
-        self.followed = FollowerLogs(resources, folders.register_folder, callbacks.follower)
-
-    def set_node_id(self, node_id: int) -> None:
-        """Tell the store its node's id. A new node learns the id only when it joins, after the store is built."""
-        self.node_id = node_id
+        self.offers = Offers(resources)
+        self.opener = LogOpener(resources, folders, self.offers, self.holds, self.holds_alone)
+        self.followed = FollowerLogs(resources, folders.register_folder)
 
     @property
     def is_restored(self) -> bool:
@@ -225,20 +184,16 @@ class SegmentStore:
 
         ``files`` writes it in place of the usual file system.
         """
-        key, folder = (topic_id, index), self.own_folder(topic, topic_id, index)
+        key, folder = (topic_id, index), self.folders.own_folder(topic, topic_id, index)
         in_use = self._partitions.get(key) or self.followed.get(key)
         if in_use is not None:
             log = in_use.log
             folder.is_made |= log.folder.is_made
             # If the journal still holds records of this log, the folder's creation may not be synced yet.
             folder.is_durable |= log.folder.is_durable and not self.resources.commit.journal.has(log)
-        await self._offers.accept(key, folder, segment_id, first_offset, producers, files)
+        await self.offers.accept(key, folder, segment_id, first_offset, producers, files)
         if folder.is_made:
             self.folders.register_folder(topic_id, index)
-
-    def was_offered(self, topic_id: bytes, index: int, segment_id: int) -> bool:
-        """Whether this node has accepted that segment, and hasn't opened it yet."""
-        return self._offers.has((topic_id, index), segment_id)
 
     def follow(self, topic: str, key: PartitionKey, segment: OpenSegment, config: LogConfig) -> FollowerLog:
         """Create this node's copy of a new segment. The node must not have restarted since the segment opened."""
@@ -252,7 +207,7 @@ class SegmentStore:
         The copy may be incomplete or empty. Raises KafkaStorageError.
         """
         assert self.node_id is not None, "only a cluster has copies"
-        if self.followed.get(key) is None and self._offers.has(key, segment.id) and self.node_id in segment.members:
+        if self.followed.get(key) is None and self.offers.has(key, segment.id) and self.node_id in segment.members:
             return self.follow(topic, key, segment, config)
         find = partial(self.opener.stored_copy, topic, key, sealed, segment)
         follower = await self.followed.recover(key, segment, find, config, self.node_id)
@@ -296,27 +251,19 @@ class SegmentStore:
         folder, last_id = partition.log.folder, partition.log.segment.id
         if folder.is_made:
             self.folders.register_folder(topic_id, index)
-            unused = [last_id] if self._offers.has((topic_id, index), last_id + 1) else [last_id, last_id + 1]
+            unused = [last_id] if self.offers.has((topic_id, index), last_id + 1) else [last_id, last_id + 1]
             self.resources.file_thread(folder).start(f"tidying up {folder.path}", partial(folder.remove_empty, unused))
-
-    async def read_held(self, held: LocalSegment, offset: int, max_bytes: int) -> BatchRange:
-        """Read a sealed segment on behalf of the partition's leader. Raises as `LocalSegments.read`."""
-        return await self.held.read(held.key, partial(self._make_held_log, held), offset, max_bytes)
-
-    async def search_held(self, held: LocalSegment, timestamp: int, start_offset: int) -> tuple[int, int] | None:
-        """Search a sealed segment by timestamp, on behalf of the partition's leader. Raises as `search_sealed`."""
-        return await self.held.first_since(held.key, partial(self._make_held_log, held), timestamp, start_offset)
 
     async def written_ms(self, held: LocalSegment) -> int:
         """When a sealed segment's file was written. Raises OSError."""
-        path = self._folder(held).file(held.segment.id, LOG, held.segment.generation)
+        path = self.folder_of(held.topic, held.topic_id, held.index).log_of(held.segment)
         return await self.resources.searches.run(partial(self.files.modified_ms, path))
 
     def remove(self, topic_id: bytes, index: int) -> None:
         """Close a partition of a deleted topic at once, and remove its files in the background."""
         name = folder_name(topic_id, index)
         self.followed.end((topic_id, index))
-        self._offers.forget((topic_id, index))
+        self.offers.forget((topic_id, index))
         partition = self._partitions.pop((topic_id, index), None)
         if partition is not None:
             partition.leave(is_deleted=True)
@@ -351,9 +298,3 @@ class SegmentStore:
     def write_failures(self) -> list[str]:
         """The partitions that can't be written now and why, one line each."""
         return self.resources.refused_writes.describe(self.folder)
-
-    def _folder(self, held: LocalSegment) -> PartitionFolder:
-        return self.folder_of(held.topic, held.topic_id, held.index)
-
-    def _make_held_log(self, held: LocalSegment) -> SealedLog:
-        return self.resources.make_sealed_log(self._folder(held), held.segment)

@@ -55,7 +55,7 @@ async def store_start(resources: StoreResources, start: SegmentStart, prepare: C
     ``prepare`` runs first, on the same thread, and returns whether the files are needed.
     """
     thread, commit = resources.file_thread(start.folder), resources.commit
-    is_shared = resources.journals_starts()
+    is_shared = resources.callbacks.journals_starts()
 
     def write() -> bool:
         """Returns whether the files still have to be made durable."""

@@ -187,11 +187,6 @@ class Cluster:
         lost = None if only is None else LostSegment(topic_id=only[0], partition=only[1], segment_id=only[2])
         return await self.registration.report_loss(lost)
 
-    def report_disk_fault(self) -> None:
-        """Send an idle node's next heartbeat early, so that the controller soon learns of the disk fault."""
-        if self._multi_node is not None:
-            self._multi_node.report_disk_fault()
-
     async def leave(self, timeout_s: float) -> None:
         """Tell the others that this node is shutting down, if that can be done within ``timeout_s``."""
         await self.registration.end(timeout_s)
@@ -311,6 +306,10 @@ class Cluster:
     def has_stream(self, node_id: int) -> bool:
         """Whether batches can be sent to that node now."""
         return self.stream_to(node_id) is not None
+
+    def is_connected(self, node_id: int) -> bool:
+        """Like `has_stream`, but true for this node too."""
+        return node_id == self._parts.me.node_id or self.has_stream(node_id)
 
     def stream_to(self, node_id: int) -> DialedConnection | None:
         """See `Transport.stream_to`."""

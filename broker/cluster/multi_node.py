@@ -93,6 +93,7 @@ class MultiNode:
         )  # fmt: skip
         self._aside = SteppingAside(parts, registration, self.controller.sick_nodes, callbacks.turn_clients_away)
         self._heartbeats = Heartbeats(parts, registration, self._aside, self.request, callbacks.live_until)
+        parts.disk.on_fault = self._heartbeats.wake_if_needed  # so that the controller soon learns of the fault
         self.handlers.add(
             {
                 AwaitAppliedRequest: lambda request, _: self.applied_here.answer(request),
@@ -149,10 +150,6 @@ class MultiNode:
             self.removal.on_change()
         self._crashes.probe_disconnected()
         self.applied_here.on_change(log.applied_index)
-
-    def report_disk_fault(self) -> None:
-        """See `Cluster.report_disk_fault`."""
-        self._heartbeats.wake_if_needed()
 
     def update_lease(self) -> None:
         """Make the lease on the segments end when the session does."""

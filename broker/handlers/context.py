@@ -142,6 +142,7 @@ class Services:
     appends: AppendQueue
     deadlines: Deadlines
     cluster: Cluster
+    failovers: FailoverWaits
     requested_rollovers: RequestedRollovers
     groups: Callable[[], GroupCoordinator]
     """Returns the group coordinator, starting it on first use."""
@@ -190,18 +191,13 @@ class Services:
     """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)
     encoded_responses: ImageCache[EncodedResponse] = field(init=False)
-    failovers: FailoverWaits = field(init=False)
     listed: ListedNodes = field(init=False)
 
     def __post_init__(self) -> None:
-        self.failovers = FailoverWaits(self.image, self._is_connected, self.slicer, self.clock.monotonic)
         self.listed = ListedNodes(self.image)
         self.fetch_sessions = FetchSessions(self.settings.max_incremental_fetch_session_cache_slots)
         self.metadata_entries = ImageCache(self.image)
         self.encoded_responses = ImageCache(self.image, MAX_ENCODED_RESPONSES)
-
-    def _is_connected(self, node_id: int) -> bool:
-        return node_id == self.me.node_id or self.cluster.has_stream(node_id)
 
     async def new_producer_id(self) -> int:
         """An id that no producer has had. Raises CoordinatorLoadInProgress if the next block can't be allocated."""

@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from walrusmq.broker.metadata.commands import CommandAbort, CommandTransaction, RolloverSegment, SetHolders
+from walrusmq.broker.metadata.commands import (
+    CommandAbort,
+    CommandTransaction,
+    CompactSegment,
+    RolloverSegment,
+    SetHolders,
+)
 from walrusmq.segments.segment import Abort, OpenTransaction, SealedSegment
 
 MAX_BATCHED_TRANSACTIONS = 200
@@ -23,6 +29,21 @@ def is_too_long_to_batch(command: object) -> bool:
 def command_aborts(aborts: Iterable[Abort]) -> list[CommandAbort]:
     """Convert aborted transactions for a command."""
     return [CommandAbort(**each._asdict()) for each in aborts]
+
+
+def compaction_command(topic_id: bytes, index: int, new: SealedSegment) -> CompactSegment:
+    """Build the command that records a sealed segment's new generation, with its aborted transactions."""
+    return CompactSegment(
+        topic_id=topic_id,
+        partition=index,
+        segment_id=new.id,
+        generation=new.generation,
+        size_bytes=new.size_bytes,
+        max_timestamp=new.max_timestamp,
+        max_timestamp_offset=new.max_timestamp_offset,
+        abort_count=new.abort_count,
+        crossing_aborts=command_aborts(new.crossing_aborts),
+    )
 
 
 def command_transactions(transactions: Iterable[OpenTransaction]) -> list[CommandTransaction]:

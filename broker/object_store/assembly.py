@@ -101,7 +101,8 @@ class ObjectStore:
         self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders)
         self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health, self.snapshots.unprotected)
         self._tasks = Tasks(logger)
-        partitions.use_object_store(self._reads, downloads)
+        partitions.remote_reads.use_object_store(self._reads)
+        partitions.sealed.transfers.use_object_store(downloads)
 
     def start(self) -> None:
         """Call this once the partitions are open, before anything reads them."""

@@ -55,7 +55,7 @@ def sealed_at(partition: PartitionImage, offset: int) -> SealedSegment | None:
 
 async def _time_in_held(held: LocalSegment, offset: int, store: SegmentStore) -> int:
     try:
-        batch_range = await store.read_held(held, max(offset, held.segment.first_offset), 1)
+        batch_range = await store.held.read(held, max(offset, held.segment.first_offset), 1)
         return parse_header(batch_range.records).max_timestamp
     except (KafkaError, OSError):
         return UNKNOWN_TIME

@@ -12,28 +12,25 @@ import asyncio
 import logging
 import random
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 
-from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
     EXPLICIT_EPOCHS_LEVEL,
     AllocateProducerIds,
     Command,
-    CompactSegment,
     RolloverReason,
 )
 from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
-from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.placement import is_compacted
-from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.tails import extended, stored_of
-from walrusmq.broker.metadata.transaction_facts import command_aborts
+from walrusmq.broker.metadata.transaction_facts import compaction_command
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import RETRY_S, Rollovers, rollover_command
-from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.tasks import all_of
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.restarts.unrecorded import FoundSegments, set_aside_later_logs
@@ -61,16 +58,12 @@ MOVE_ADVICE = (
 class StartupRepair:
     """Records the segments that are on the disk and not in the metadata. It runs once, after the registration."""
 
-    def __init__(
-        self, me: NodeIdentity, image: ClusterImage, proposer: Proposer, store: SegmentStore, settings: Settings,
-        clock: Clock,
-    ) -> None:  # fmt: skip
-        self._me = me
-        self._image = image
-        self._proposer = proposer
+    def __init__(self, parts: NodeParts, store: SegmentStore) -> None:
+        self._parts = parts
+        self._me = parts.me
+        self._clock = parts.clock
+        self._image = parts.image
         self._store = store
-        self._settings = settings
-        self._clock = clock
         self._lost_ends: set[PartitionKey] = set()
         """The partitions that must skip offsets. A check that fails halfway may have removed the evidence for that."""
         self.lacks_floors = False
@@ -89,9 +82,7 @@ class StartupRepair:
         check = self._continue_after_gap if is_restored else partial(self._check_or_postpone, led)
         for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
             checks = [check(topic, index) for topic, index in some if is_restored or self._is_suspect(topic, index)]
-            for outcome in await asyncio.gather(*checks, return_exceptions=True):
-                if outcome is not None:
-                    raise outcome
+            await all_of(*checks)
         if len(self._image.nodes) > 1:
             await self._set_aside_later_logs()
 
@@ -109,7 +100,7 @@ class StartupRepair:
                 # it during a failover.
                 first = opened.id, int(me in opened.members or (opened.is_replicated and not store.is_restored))
                 try:
-                    firsts.append((store.own_folder(topic.name, topic.id, index), first))
+                    firsts.append((store.folders.own_folder(topic.name, topic.id, index), first))
                 except OSError as error:
                     if store.is_restored:
                         raise
@@ -118,7 +109,7 @@ class StartupRepair:
 
     async def raise_floors_later(self, led: LedPartitions, rollovers: Rollovers) -> None:
         """Wait until all nodes support floors. Then raise them, and begin new leader epochs. Raises KafkaError."""
-        await self._proposer.log.wait_until(lambda: self._image.feature_level >= EXPLICIT_EPOCHS_LEVEL, None)
+        await self._parts.proposer.log.wait_until(lambda: self._image.feature_level >= EXPLICIT_EPOCHS_LEVEL, None)
         await self._raise_floors()
         for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
             partitions = [each for topic, index in some if (each := led.get(topic.id, index)) is not None]
@@ -137,14 +128,14 @@ class StartupRepair:
         now_ms = self._clock.now_ms()
         # A restored node becomes the controller only if most voters were restored. Otherwise the original cluster is
         # still running, and keeps its folder in the object store.
-        keeps_folder = self._proposer.log.leader != me.node_id
+        keeps_folder = self._parts.proposer.log.leader != me.node_id
         await self._propose(lambda: floors_beyond(self._image, now_ms, keeps_folder=keeps_folder))
         await asyncio.sleep((EPOCH_MS - now_ms % EPOCH_MS) / 1000)  # so that the next restore gets a higher epoch
 
     def _is_suspect(self, topic: TopicImage, index: int) -> bool:
         """Whether the files may differ from the metadata. After a clean stop, only compaction causes that."""
         opener, key, partition = self._store.opener, (topic.id, index), topic.partitions[index]
-        is_compacted_here = is_compacted(topic, self._settings) and opener.has_files(key)
+        is_compacted_here = is_compacted(topic, self._parts.settings) and opener.has_files(key)
         may_have_lost = opener.may_have_lost(key, partition.sealed, partition.open)
         return is_compacted_here or may_have_lost or self._ends_before_tails(topic, index)
 
@@ -153,13 +144,11 @@ class StartupRepair:
         partition = self._image.partition(topic.id, index)
         if not (tails := stored_of(partition.tails, partition.open.id)):
             return False
+        path = self._store.folder_of(topic.name, topic.id, index).file(partition.open.id, LOG)
         try:
-            size = self._store.files.size_of(
-                self._store.folder_of(topic.name, topic.id, index).file(tails[0].segment_id, LOG)
-            )
+            return (self._store.files.size_of(path) or 0) < tails[-1].end_position
         except OSError:  # opening the partition reports it
             return False
-        return (size or 0) < tails[-1].end_position
 
     async def _check_or_postpone(self, led: LedPartitions, topic: TopicImage, index: int) -> None:
         try:
@@ -204,7 +193,7 @@ class StartupRepair:
         try:
             found = await self._record_found(topic, index)
             partition = self._image.partition(topic.id, index)
-            if not is_compacted(topic, self._settings):
+            if not is_compacted(topic, self._parts.settings):
                 chain = list(partition.sealed), partition.open, partition.log_start_offset
                 await self._store.background.run(partial(found.set_aside_given_up, *chain))
             if found.has_log(partition.open.id) or stored_of(partition.tails, partition.open.id):
@@ -276,26 +265,16 @@ class StartupRepair:
         """Remove empty segments that just cover a gap, so that retention doesn't move the log start past the gap."""
         for segment in list(self._image.partition(topic.id, index).sealed):
             if not segment.size_bytes and segment.end_offset > segment.first_offset:
-                await self._replace(topic, index, segment, segment.generation + 1)
+                await self._replace(topic, index, replace(segment, generation=segment.generation + 1))
 
-    async def _replace(self, topic: TopicImage, index: int, segment: SealedSegment, generation: int = 0) -> None:
+    async def _replace(self, topic: TopicImage, index: int, segment: SealedSegment) -> None:
         """Record another generation of a sealed segment."""
-        compaction = CompactSegment(
-            topic_id=topic.id,
-            partition=index,
-            segment_id=segment.id,
-            generation=generation or segment.generation,
-            size_bytes=segment.size_bytes,
-            max_timestamp=segment.max_timestamp,
-            max_timestamp_offset=segment.max_timestamp_offset,
-            abort_count=segment.abort_count,
-            crossing_aborts=command_aborts(segment.crossing_aborts),
-        )
 
         def command() -> Command | None:
             sealed = self._image.partition(topic.id, index).sealed
             place = place_of(sealed, segment.id)
-            return compaction if place is not None and sealed[place].generation < compaction.generation else None
+            is_new = place is not None and sealed[place].generation < segment.generation
+            return compaction_command(topic.id, index, segment) if is_new else None
 
         await self._propose(command)
 
@@ -307,14 +286,13 @@ class StartupRepair:
         failures = 0
         while (command := requested()) is not None:
             try:
-                await self._proposer.propose(command)
+                await self._parts.proposer.propose(command)
+                return
             except KafkaError:
                 failures += 1
                 if failures == MAX_FAILURES:
                     raise
                 await asyncio.sleep(RETRY_S)
-            else:
-                return
 
 
 def _warn_of_gaps(verdict: FolderVerdict, count: int) -> None:

@@ -66,6 +66,9 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.partitions")
 
+IsFailingOver = Callable[["PartitionImage"], bool]
+"""See `FailoverWaits.is_under_way`."""
+
 MAX_PARTITIONS = 64
 MAX_BATCHES = 500
 MAX_BYTES = 1 << 22
@@ -194,7 +197,7 @@ class HandOvers:
         image: ClusterImage,
         send_request: SendRequest,
         earlier: EarlierBatches,
-        is_failing_over: Callable[[PartitionImage], bool],
+        is_failing_over: IsFailingOver,
         awake: AwakeClock,
     ) -> None:
         self.earlier = earlier

@@ -134,7 +134,7 @@ class PeerRequests:
         """Read a sealed segment that this node holds."""
         try:
             held = self._held(request)
-            batch_range = await self._store.read_held(held, request.offset, request.max_bytes)
+            batch_range = await self._store.held.read(held, request.offset, request.max_bytes)
         except (KafkaError, OSError) as error:
             return ReadSegmentResponse(error_code=int(KafkaStorageError.code), error_message=str(error))
         aborts = [SegmentAbort(**each._asdict()) for each in batch_range.aborts]
@@ -146,7 +146,7 @@ class PeerRequests:
             held = self._held(request)
             if request.start_offset >= held.segment.end_offset:
                 return FindTimestampResponse(written_ms=await self._store.written_ms(held))
-            found = await self._store.search_held(held, request.timestamp, request.start_offset)
+            found = await self._store.held.first_since(held, request.timestamp, request.start_offset)
         except (KafkaError, DamagedLog, OSError) as error:
             return FindTimestampResponse(error_code=int(KafkaStorageError.code), error_message=str(error))
         return FindTimestampResponse() if found is None else FindTimestampResponse(timestamp=found[0], offset=found[1])

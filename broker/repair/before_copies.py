@@ -9,8 +9,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, CompactSegment, Confirmation, MoveSegment
-from walrusmq.broker.metadata.transaction_facts import command_aborts
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, Confirmation, MoveSegment
+from walrusmq.broker.metadata.transaction_facts import compaction_command
 from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, SegmentName, Transfers, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import InvalidRequest, KafkaError, KafkaStorageError, RequestTimedOut
@@ -85,16 +85,8 @@ class BeforeCopies:
 
     async def record_compaction(self, current: LocalSegment, new: SealedSegment) -> None:
         """Record a generation that this node has written. Raises KafkaError."""
-        command = CompactSegment(
-            **name_of(current)._asdict(),
-            generation=new.generation,
-            size_bytes=new.size_bytes,
-            max_timestamp=new.max_timestamp,
-            max_timestamp_offset=new.max_timestamp_offset,
-            abort_count=new.abort_count,
-            crossing_aborts=command_aborts(new.crossing_aborts),
-            written_by=self._parts.me.node_id if current.segment.size_bytes else -1,
-        )
+        command = compaction_command(current.topic_id, current.index, new)
+        command.written_by = self._parts.me.node_id if current.segment.size_bytes else -1
         await self._parts.proposer.propose(command)
 
     async def record_move(self, current: LocalSegment, target: Confirmation) -> None:

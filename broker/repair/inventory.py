@@ -30,7 +30,7 @@ from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import Pauses, WorkQueue
-from walrusmq.segments.log.partition_folder import LOG, OF_A_SEGMENT, PartitionFolder
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.sealed.copied_files import cut, first_offsets_in, is_of_another_segment
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import merged_over, place_of
@@ -225,7 +225,7 @@ class Inventory:
         sealed, open_id = list(topic.partitions[index].sealed), topic.partitions[index].open.id
         try:
             found = await self._store.resources.searches.run(
-                self._store.own_folder(topic.name, topic_id, index).log_sizes
+                self._store.folders.own_folder(topic.name, topic_id, index).log_sizes
             )
         except OSError as error:
             if key not in self._relistings:
@@ -313,7 +313,7 @@ class Inventory:
             is not None
         ]
         if held is None and not since_s and not transfers.kept_generations(name):
-            await transfers.run(name, partial(_remove_companions, folder, name.segment_id))
+            await transfers.run(name, partial(folder.remove_companions, name.segment_id))
         return min(waits_s, default=None)
 
     def _sizes(self, folder: PartitionFolder, segment_id: int, generations: Iterable[int]) -> dict[int, int]:
@@ -392,9 +392,8 @@ class Inventory:
     async def _is_needed(self, current: LocalSegment, generation: int, size: int) -> bool:
         """Whether a repair may need this log, although the metadata doesn't list it. Raises KafkaError, OSError."""
         image, segment = self._image, current.segment
-        if self._store.holds(segment) or not segment.size_bytes:
-            return False
-        if segment.stored_key:  # `_is_last_copy` decides, just before the removal
+        # For a segment in the object store, `_is_last_copy` decides, just before the removal.
+        if self._store.holds(segment) or not segment.size_bytes or segment.stored_key:
             return False
         is_current = generation == segment.generation
         if not await self._mending.is_held_elsewhere(current):
@@ -444,8 +443,3 @@ def _was_sealed_empty(partition: PartitionImage, segment_id: int, first_offset: 
     place = bisect_right(partition.sealed, segment_id, key=attrgetter("id"))
     later = partition.sealed[place] if place < len(partition.sealed) else partition.open
     return later.id > segment_id and later.first_offset == first_offset
-
-
-def _remove_companions(folder: PartitionFolder, segment_id: int) -> None:
-    for suffix in OF_A_SEGMENT:
-        folder.remove_file(segment_id, suffix)

@@ -9,19 +9,16 @@ from __future__ import annotations
 
 import logging
 import os
-import re
 from functools import partial
 
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.segments.log.partition_folder import LOG, OF_A_LOG, parse_folder_name
+from walrusmq.runtime.whole_files import remove_if_present
+from walrusmq.segments.log.partition_folder import LOG, OF_A_LOG, parse_file_name, parse_folder_name
 from walrusmq.segments.segment import place_of
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.repair")
-
-FILE_NAME = re.compile(r"([0-9]{1,20})(?:-([0-9]{1,20}))?\.(.+)")
-"""A segment's id, its generation, and the suffix."""
 
 
 class ReadErrors:
@@ -40,30 +37,23 @@ class ReadErrors:
     def _mend(self, path: str, reason: str) -> bool:
         """Start the repair of an unreadable file. Returns True only for a sealed log that will be mended."""
         store, (folder_path, name) = self._store, os.path.split(path)
-        key, named = parse_folder_name(os.path.basename(folder_path)), FILE_NAME.fullmatch(name)
+        key, named = parse_folder_name(os.path.basename(folder_path)), parse_file_name(name)
         topic = None if key is None else self._parts.image.topics.get(key[0])
         if key is None or named is None or topic is None or key[1] >= len(topic.partitions):
             return False
-        partition, segment_id, suffix = topic.partitions[key[1]], int(named[1]), named[3]
+        partition, (segment_id, generation, suffix) = topic.partitions[key[1]], named
         if segment_id == partition.open.id:
             if partition.open.is_replicated and (led := store.get(*key)) is not None:
                 led.mark_suspect(partition.open.first_offset)
             return False
         place = place_of(partition.sealed, segment_id)
-        if place is None or suffix not in OF_A_LOG:
-            return False
-        segment = partition.sealed[place]
-        if segment.generation != int(named[2] or 0):
+        if place is None or suffix not in OF_A_LOG or (segment := partition.sealed[place]).generation != generation:
             return False
         folder = store.folder_of(topic.name, *key)
         if suffix != LOG:  # even if this node has given up its copy, or the file would fail each new copy too
-            store.resources.file_thread(folder).start(f"removing {path}", partial(self._remove, path))
+            store.resources.file_thread(folder).start(f"removing {path}", partial(remove_if_present, store.files, path))
             return False
         # Don't give up the only copy: the error may be temporary, and consumers never return to what they skipped.
         if store.holds_alone(segment) or not store.holds(segment):
             return False
         return store.resources.report_damage(folder, segment, f"it can't be read: {reason}")
-
-    def _remove(self, path: str) -> None:
-        if self._store.files.exists(path):
-            self._store.files.unlink(path)

@@ -9,7 +9,7 @@ whatever damaged this log may have shortened others, and no scan would notice th
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple
 
@@ -47,26 +47,10 @@ class StoredCopy(NamedTuple):
     is_offered: bool = False
 
 
-async def _report_nowhere(only: object) -> bool:
-    """Do nothing: a store without a node has no cluster to tell."""
-    return True
-
-
-class FollowerCallbacks(NamedTuple):
-    """The calls that a store's follower logs make to the rest of the node."""
-
-    report_loss: Callable[[tuple[bytes, int, int] | None], Awaitable[bool]] = _report_nowhere
-    """Tells the cluster that this node may have lost acknowledged records: see `Cluster.report_loss`."""
-    on_failed_sync: Callable[[], object] | None = None
-    """Called once for each log whose sync fails."""
-
-
 class FollowerLogs:
     """A store's `FollowerLog`s, one for each partition. A copy that was never written has no object and no file."""
 
-    def __init__(
-        self, resources: StoreResources, register_folder: Callable[[bytes, int], None], callbacks: FollowerCallbacks
-    ) -> None:
+    def __init__(self, resources: StoreResources, register_folder: Callable[[bytes, int], None]) -> None:
         """``register_folder`` tells the store that a partition has a folder now."""
         self._resources = resources
         self._register_folder = register_folder
@@ -81,7 +65,6 @@ class FollowerLogs:
         self._report_count = 0
         self._has_reported_all = False
         self.get = self._logs.get
-        self._callbacks = callbacks
 
     def __iter__(self) -> Iterator[tuple[PartitionKey, FollowerLog]]:
         return iter(list(self._logs.items()))
@@ -96,7 +79,7 @@ class FollowerLogs:
         producers = Producers(self._resources.producer_expiration_ms, self._totals)
         producers.restore(snapshot)
         follower = self._logs[key] = FollowerLog(
-            self._resources, log, producers, config, self._callbacks.on_failed_sync
+            self._resources, log, producers, config, self._resources.callbacks.on_failed_sync
         )
         return follower
 
@@ -184,7 +167,7 @@ class FollowerLogs:
 
     async def _report(self, key: PartitionKey, segment_id: int, *, may_name: bool = True) -> None:
         only = (*key, segment_id) if may_name and self._scanned.get(key) != segment_id else None
-        if await self._callbacks.report_loss(only):
+        if await self._resources.callbacks.report_loss(only):
             self._has_reported_all = True
 
     def verify(self, key: PartitionKey, log: OpenLog) -> None:

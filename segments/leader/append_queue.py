@@ -80,19 +80,9 @@ class AppendQueue:
     - `now_ms` returns the wall-clock time.
     - `slow_writes` writes batches on a thread.
     - `slicer` limits how long a queue may hold the event loop.
-    - `ask_about_earlier` finds out whether an unknown producer's batch is really early.
-    - `tickets` returns the source of tickets.
     """
 
-    def __init__(
-        self,
-        now_ms: Callable[[], int],
-        slow_writes: SlowWrites,
-        slicer: TimeSlicer,
-        *,
-        ask_about_earlier: AskAboutEarlier | None,
-        tickets: Callable[[], TicketSource] | None,
-    ) -> None:
+    def __init__(self, now_ms: Callable[[], int], slow_writes: SlowWrites, slicer: TimeSlicer) -> None:
         self._slicer = slicer
         self._now_ms = now_ms
         self._slow_writes = slow_writes
@@ -107,8 +97,9 @@ class AppendQueue:
         self.waiting_batches = 0
         """Both counts are sums over all queues. `_wait` adds each batch once, and `_release` subtracts it."""
         self._max_waiting_bytes = MAX_WAITING_BYTES
-        self._ask_about_earlier = ask_about_earlier
-        self.tickets = tickets
+        self.ask_about_earlier: AskAboutEarlier | None = None
+        """Finds out whether an unknown producer's batch is really early. The node sets this, and `tickets` too."""
+        self.tickets: Callable[[], TicketSource] | None = None
         """None after `stop`, or without a node. A batch that needs a ticket is then refused."""
 
     def limit_memory(self, max_bytes: int) -> None:
@@ -422,8 +413,8 @@ class AppendQueue:
         queue.early.setdefault(producer_id, []).append(waiting)
         if waiting.timer is None:
             waiting.timer = asyncio.get_running_loop().call_later(MAX_EARLY_S, self._overdue, queue, waiting)
-            if self._ask_about_earlier is not None and not partition.producers.knows(producer_id, self._now_ms()):
-                self._ask_about_earlier(partition, waiting.batch, partial(self._admitted, partition, waiting))
+            if self.ask_about_earlier is not None and not partition.producers.knows(producer_id, self._now_ms()):
+                self.ask_about_earlier(partition, waiting.batch, partial(self._admitted, partition, waiting))
 
     def _admitted(self, partition: Partition, waiting: QueuedBatch) -> None:
         if (queue := self._queues.get(partition)) is not None:

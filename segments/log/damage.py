@@ -217,9 +217,9 @@ def remove_ranges(files: Files, path: str, ranges: Sequence[ByteRange], kept_pat
         starts = [0, *(batch_range.end for batch_range in ranges)]
         ends = [*(batch_range.start for batch_range in ranges), size]
         try:
-            _copy(files, fd, ranges, kept_path)
+            copy_out(files, path, ranges, kept_path)
             if not is_tail:
-                _copy(files, fd, list(map(ByteRange, starts, ends)), path + UNFINISHED)
+                copy_out(files, path, list(map(ByteRange, starts, ends)), path + UNFINISHED)
         except OSError:
             for unfinished in (path + UNFINISHED, kept_path):
                 with suppress(OSError):  # the first error is the one to report
@@ -233,12 +233,7 @@ def remove_ranges(files: Files, path: str, ranges: Sequence[ByteRange], kept_pat
 
 def copy_out(files: Files, path: str, ranges: Sequence[ByteRange], kept_path: str) -> None:
     """Save these ranges of a file to `kept_path`. Raises OSError."""
-    with opened(files, path) as fd:
-        _copy(files, fd, ranges, kept_path)
-
-
-def _copy(files: Files, source: int, ranges: Sequence[ByteRange], path: str) -> None:
-    with opened(files, path, create=True) as fd:
+    with opened(files, path) as source, opened(files, kept_path, create=True) as fd:
         position = 0
         for start, end in ranges:
             for at in range(start, end, COPY_BYTES):
@@ -247,4 +242,4 @@ def _copy(files: Files, source: int, ranges: Sequence[ByteRange], path: str) -> 
                 position += len(piece)
         files.ftruncate(fd, position)
         files.fdatasync(fd)
-    files.sync_folder(path.rpartition("/")[0])  # the copy's name must be durable before the original loses the bytes
+    files.sync_folder(kept_path.rpartition("/")[0])  # the copy's name must be durable before the original loses bytes

@@ -223,7 +223,7 @@ class PartitionFolder:
         """Segment id and generation of each log that isn't empty, starting at ``first``. Raises OSError."""
         found = []
         for name in self._files.listdir(self.path):
-            parsed = _parse_file_name(name)
+            parsed = parse_file_name(name)
             is_log = parsed is not None and parsed[2] == LOG and parsed[:2] >= first
             if parsed is not None and is_log and self._files.size_of(f"{self.path}/{name}"):
                 found.append(parsed[:2])
@@ -234,7 +234,7 @@ class PartitionFolder:
         found: dict[int, dict[int, int]] = {}
         with suppress(FileNotFoundError):
             for name in self._files.listdir(self.path):
-                if (parsed := _parse_file_name(name)) is not None:
+                if (parsed := parse_file_name(name)) is not None:
                     sizes = found.setdefault(parsed[0], {})
                     if parsed[2] == LOG:
                         sizes[parsed[1]] = self._files.size_of(f"{self.path}/{name}") or 0
@@ -242,7 +242,7 @@ class PartitionFolder:
 
     def segment_ids(self) -> set[int]:
         """The segments that have any file. Raises OSError."""
-        return {parsed[0] for name in self._files.listdir(self.path) if (parsed := _parse_file_name(name)) is not None}
+        return {parsed[0] for name in self._files.listdir(self.path) if (parsed := parse_file_name(name)) is not None}
 
     def rename_log(self, segment_id: int, generation: int, requested: int) -> None:
         """Give a segment's log the number of another generation; its indexes are rebuilt. Raises OSError."""
@@ -273,7 +273,7 @@ class PartitionFolder:
             path = f"{self.path}/{name}"
             if name.endswith(UNFINISHED):
                 self._files.unlink(path)
-            parsed = _parse_file_name(name)
+            parsed = parse_file_name(name)
             if parsed is None:
                 continue
             segment_id, generation, suffix = parsed
@@ -303,8 +303,12 @@ class PartitionFolder:
         """Remove all files of these segments (id, generation) that are there. Raises OSError."""
         for segment_id, generation in segments:
             self.remove_log(segment_id, generation)
-            for suffix in OF_A_SEGMENT:
-                self.remove_file(segment_id, suffix)
+            self.remove_companions(segment_id)
+
+    def remove_companions(self, segment_id: int) -> None:
+        """Remove the files that all generations of a segment share. Raises OSError."""
+        for suffix in OF_A_SEGMENT:
+            self.remove_file(segment_id, suffix)
 
     def remove_empty(self, segment_ids: Iterable[int]) -> None:
         """Remove the files of each listed segment whose log of generation 0 is empty or missing. Raises OSError."""
@@ -327,7 +331,7 @@ class PartitionFolder:
         remove_if_present(self._files, self.file(segment_id, suffix, generation))
 
 
-def _parse_file_name(name: str) -> tuple[int, int, str] | None:
+def parse_file_name(name: str) -> tuple[int, int, str] | None:
     """Segment id, generation and suffix of a segment's file; None for any other file."""
     numbers, _, suffix = name.partition(".")
     found = re.fullmatch(r"([0-9]{10})(?:-([1-9][0-9]*))?", numbers)

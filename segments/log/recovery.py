@@ -69,11 +69,6 @@ class Recovery:
     rebuilt: list[str] = field(default_factory=list)
     """Files that were missing or wrong and have been rebuilt from the log."""
 
-    @property
-    def has_lost(self) -> bool:
-        """Whether synced entries are missing."""
-        return self.verdict.is_loss
-
     def __str__(self) -> str:
         parts = [f"{self.scanned_bytes} bytes scanned"]
         if self.damaged_bytes:
@@ -158,7 +153,7 @@ class LogRecovery:
         self.scan()
         if floor <= log.end_offset:
             return
-        if not self.recovery.has_lost:
+        if not self.recovery.verdict.is_loss:
             self.recovery.verdict = Verdict.SHORT
             self._folder.allow_gaps(segment.id)
             logger.error(
@@ -187,9 +182,9 @@ class LogRecovery:
                 self._load_producers()
             else:
                 self._begin_at(point, read)
-            begin = log.position
-            self._scan_from_here(read, end)
-            damage = self._damage(read, end)
+            begin, place = log.position, self._place(end)
+            self._scan_from_here(read, place)
+            damage = find_damage(read, log.position, end, log.end_offset, place)
             is_followed = bool(damage) and not self._may_be_torn(read, damage[0])
             if not damage and self._misplaced_last(read, end) is not None:
                 is_followed = not self._may_be_torn(read, ByteRange(log.position, log.position + HEADER_BYTES))
@@ -242,13 +237,6 @@ class LogRecovery:
         """Remove the checkpoint and the indexes, because they describe bytes that the log no longer has."""
         for suffix in (CHECKPOINT, *INDEXES):
             self._folder.remove_file(self._log.segment.id, suffix)
-
-    def _damage(self, read: Read, end: int) -> list[ByteRange]:
-        """Find the bad ranges after the scan's end that are followed by intact batches."""
-        log = self._log
-        if log.position == end:
-            return []
-        return find_damage(read, log.position, end, log.end_offset, self._place(end))
 
     def _place(self, size_bytes: int) -> LogPlace:
         segment = self._log.segment
@@ -325,7 +313,7 @@ class LogRecovery:
         self._log_start_offset = sys.maxsize  # the mark that allows the new gaps may be missing on a full disk
         with opened(files, self._path) as fd:
             size = files.size(fd)
-            self._scan_from_here(partial(files.pread, fd), size)
+            self._scan_from_here(partial(files.pread, fd), self._place(size))
             self._finish(fd, begin, size)
         recovery.damaged_bytes = sum(batch_range.end - batch_range.start for batch_range in damage)
         logger.error(
@@ -344,16 +332,12 @@ class LogRecovery:
         )
 
     def _finish(self, fd: int, begin: int, size: int) -> None:
-        """Cut a torn tail, and sync what was found at or after `begin`."""
-        if self._log.position < size:
-            self._files.ftruncate(fd, self._log.position)
-        self._make_durable(fd, begin)
-
-    def _make_durable(self, fd: int, begin: int) -> None:
-        """Sync what was found at or after `begin`. If an earlier sync failed, rewrite the data first.
+        """Cut a torn tail, and sync what was found at or after `begin`. If an earlier sync failed, rewrite that first.
 
         After a failed sync, the kernel marks the pages as clean, so the next sync would succeed without writing them.
         """
+        if self._log.position < size:
+            self._files.ftruncate(fd, self._log.position)
         segment_id = self._log.segment.id
         has_failed = self._folder.is_unsynced(segment_id)
         if has_failed:
@@ -425,11 +409,11 @@ class LogRecovery:
             self.recovery.rebuilt.append("aborted transactions")
         transactions.aborts = aborts
 
-    def _scan_from_here(self, read: Read, end: int) -> None:
+    def _scan_from_here(self, read: Read, place: LogPlace) -> None:
         log, recovery = self._log, self.recovery
-        begin = log.position
+        begin, end = log.position, place.size_bytes
         try:
-            for position, header in scan_log(read, begin, end, log.end_offset, self._place(end)):
+            for position, header in scan_log(read, begin, end, log.end_offset, place):
                 marker = marker_at(read, position, header)
                 if not position:
                     log.started_ms = started_ms(header.max_timestamp, self._now_ms)

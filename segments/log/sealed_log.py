@@ -10,13 +10,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaStorageError
-from walrusmq.protocol.records.scan import DamagedLog, Read
+from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import opened
@@ -220,7 +220,8 @@ class SealedLog:
         lacks_aborts = self.segment.abort_count and indexes.aborts is None
         finder = AbortFinder(self.segment.crossing_aborts)
         try:
-            with self._reading() as read:
+            with opened(self._files, self.file.path) as fd:  # not the loop's descriptor, which may be closed meanwhile
+                read = partial(self._files.pread, fd)
                 for position, header in scan_log(read, begin, place.size_bytes, offset, place):
                     indexes.add_batch(header.base_offset, position, header.max_timestamp)
                     if lacks_aborts:
@@ -249,7 +250,8 @@ class SealedLog:
         runs: list[Run] = []
         place, pace, missing = LogPlace.of_sealed(self.segment, indexes.gaps), Pace(), "the whole segment"
         if size:
-            with self._reading() as read:
+            with opened(self._files, self.file.path) as fd:
+                read = partial(self._files.pread, fd)
                 for position, header in scan_intact(read, size, place):
                     self._yield_to_loop(pace)
                     first_offset = header.base_offset
@@ -268,12 +270,6 @@ class SealedLog:
     def _yield_to_loop(self, pace: Pace) -> None:
         if self._is_rebuilding:  # otherwise this is the loop's own thread
             pace.step()
-
-    @contextmanager
-    def _reading(self) -> Iterator[Read]:
-        """Open the log with a separate descriptor, so that any thread can read it."""
-        with opened(self._files, self.file.path) as fd:
-            yield partial(self._files.pread, fd)
 
     def _apply_rebuild(self, rebuilt: _Rebuilt) -> SegmentIndexes | None:
         if rebuilt.damage is not None:

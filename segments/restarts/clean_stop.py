@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import dataclasses
 import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import opened
 from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, leave_marker
-from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
@@ -29,8 +29,7 @@ class CleanStop:
         """``unopened`` has the ends that the previous shutdown recorded for the logs that weren't opened since."""
         self._now_ms = now_ms
         self._points = unopened
-        self._blocks: list[tuple[IndexFiles, IndexBlocks]] = []
-        self._with_aborts: list[OpenLog] = []
+        self._index_writes: list[Callable[[], None]] = []
 
     def add(self, key: PartitionKey, log: OpenLog, producers: Producers, unloaded: RecoveryPoint | None = None) -> None:
         """Record where an open log ends, if that is certain.
@@ -42,11 +41,10 @@ class CleanStop:
         if point is not None:
             self._points[key] = point
             if log.transactions.aborts:
-                self._with_aborts.append(log)
+                self._index_writes.append(partial(log.write_aborts, log.position, log.end_offset))
             if unloaded is None and log.index_files.are_behind(log.position):
-                self._blocks.append(
-                    (log.index_files, log.index_files.next_blocks(log.indexes, log.position, log.end_offset))
-                )
+                blocks = log.index_files.next_blocks(log.indexes, log.position, log.end_offset)
+                self._index_writes.append(partial(log.index_files.write, blocks))
 
     def write(self, files: Files, data_folder: str, unrecovered: Iterable[PartitionFolder]) -> None:
         """Write the indexes, and then the marker.
@@ -56,10 +54,8 @@ class CleanStop:
         try:
             for folder in unrecovered:
                 _sync_last_log(files, folder)
-            for index_files, block in self._blocks:
-                index_files.write(block)
-            for log in self._with_aborts:
-                log.write_aborts(log.position, log.end_offset)
+            for write in self._index_writes:
+                write()
             leave_marker(files, data_folder, self._points)
         except OSError as error:
             logger.warning("couldn't record where the logs end, so the next start scans them: %s", error)

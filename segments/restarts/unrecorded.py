@@ -11,23 +11,22 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
 from walrusmq.protocol.records.legacy import MIN_BATCH_LENGTH
-from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import opened
 from walrusmq.segments.leader.sealing import finish, max_timestamp_offset
-from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.offset_floors import raise_floor, read_floor
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CHECKPOINT, LOG, PartitionFolder
 from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.log.scanner import header_at
-from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, OpenTransaction, SealedSegment, place_of
+from walrusmq.segments.resources import StoreResources
+from walrusmq.segments.segment import NO_TIMESTAMP, Holds, OpenSegment, OpenTransaction, SealedSegment, place_of
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -51,14 +50,11 @@ def set_aside_later_logs(firsts: Iterable[tuple[PartitionFolder, tuple[int, int]
 class FoundSegments:
     """Compares the logs in one partition's folder with the metadata. Call the methods that do I/O on a thread."""
 
-    def __init__(
-        self, files: Files, handles: HandlePool, folder: PartitionFolder, now_ms: int,
-        holds: Callable[[SealedSegment], bool],
-    ) -> None:  # fmt: skip
-        self._files = files
-        self._handles = handles
+    def __init__(self, resources: StoreResources, folder: PartitionFolder, holds: Holds) -> None:
+        self._files = resources.files
+        self._resources = resources
         self._folder = folder
-        self._now_ms = now_ms
+        self._now_ms = resources.clock.now_ms()
         self._holds = holds
         self._listed: list[tuple[int, int]] | None = None
         self._generations: dict[int, list[int]] = {}
@@ -203,7 +199,6 @@ class FoundSegments:
     def _scan(
         self, segment: OpenSegment, generation: int, sealed: Sequence[SealedSegment]
     ) -> tuple[OpenLog, Producers]:
-        file = LogFile(self._handles, self._folder.file(segment.id, LOG, generation))
-        log, producers = OpenLog(segment, self._folder, file, self._files), Producers()
+        log, producers = self._resources.make_log(self._folder, segment, generation), Producers()
         LogRecovery(self._files, log, producers, sealed, self._now_ms).scan()
         return log, producers

@@ -11,15 +11,16 @@ from typing import NamedTuple
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.scan import DamagedLog
-from walrusmq.runtime.background import Background, Pace
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.background import Pace
 from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.log.indexes import OffsetIndex
+from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.log.scanner import LogPlace, read_from, scan_log
 from walrusmq.segments.log.sealed_log import IndexBeingRebuilt, SealedLog
 from walrusmq.segments.reads.committed_reads import cut_sealed_committed
 from walrusmq.segments.reads.lookups import search_sealed
 from walrusmq.segments.reads.reading import OffsetInGap, cut_sealed
+from walrusmq.segments.resources import StoreResources
 from walrusmq.segments.segment import Abort, SealedSegment
 
 MAX_OPEN = 256
@@ -58,17 +59,19 @@ class LocalSegments:
     It is called on the event loop, and reads on the search thread.
     """
 
-    def __init__(self, files: Files, searches: Background) -> None:
-        self._files = files
-        self._searches = searches
+    def __init__(self, resources: StoreResources, folder_of: Callable[[str, bytes, int], PartitionFolder]) -> None:
+        self._resources = resources
+        self._files = resources.files
+        self._searches = resources.searches
+        self._folder_of = folder_of
         self._logs: OrderedDict[Key, SealedLog] = OrderedDict()
 
-    async def read(self, key: Key, make_log: Callable[[], SealedLog], offset: int, max_bytes: int) -> BatchRange:
+    async def read(self, held: LocalSegment, offset: int, max_bytes: int) -> BatchRange:
         """Intact batches, starting with the one that holds `offset`. Empty if there are none at or after it.
 
         Raises KafkaStorageError, IndexBeingRebuilt, OSError.
         """
-        log = self._log(key, make_log)
+        log = self._log(held)
         index, place = log.indexes().offsets, log.place()
         try:
             region = cut_sealed(self._files, log, offset, max_bytes, minimum_one=True)
@@ -104,11 +107,9 @@ class LocalSegments:
             return BatchRange(cut.records, cut.end_offset)
         return batch_range._replace(aborts=() if cut is None else cut.aborts)
 
-    async def first_since(
-        self, key: Key, make_log: Callable[[], SealedLog], timestamp: int, start_offset: int
-    ) -> tuple[int, int] | None:
+    async def first_since(self, held: LocalSegment, timestamp: int, start_offset: int) -> tuple[int, int] | None:
         """See `lookups.search_sealed`."""
-        return await search_sealed(self._files, self._searches, self._log(key, make_log), timestamp, start_offset)
+        return await search_sealed(self._files, self._searches, self._log(held), timestamp, start_offset)
 
     def forget(self, key: Key) -> None:
         """Close a segment's log, because the segment has changed or was removed."""
@@ -122,10 +123,11 @@ class LocalSegments:
             log.close()
         self._logs.clear()
 
-    def _log(self, key: Key, make_log: Callable[[], SealedLog]) -> SealedLog:
-        log = self._logs.get(key)
+    def _log(self, held: LocalSegment) -> SealedLog:
+        log = self._logs.get(key := held.key)
         if log is None:
-            log = self._logs[key] = make_log()
+            folder = self._folder_of(held.topic, held.topic_id, held.index)
+            log = self._logs[key] = self._resources.make_sealed_log(folder, held.segment)
             if len(self._logs) > MAX_OPEN:
                 self._logs.popitem(last=False)[1].close()
         else:

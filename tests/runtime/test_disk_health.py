@@ -33,9 +33,8 @@ def reported() -> list[str]:
 
 @pytest.fixture
 async def health(disk: CrashDisk, tmp_path: Path, reported: list[str]) -> AsyncIterator[DiskHealth]:
-    health = DiskHealth(
-        disk, str(tmp_path), (), lambda: TIMEOUT_LOOKS * CHECK_S, on_unreadable=lambda path, _: reported.append(path)
-    )
+    health = DiskHealth(disk, str(tmp_path), (), lambda: TIMEOUT_LOOKS * CHECK_S)
+    health.on_unreadable = lambda path, _: reported.append(path)
     yield health
     await health.stop()
 

@@ -60,31 +60,20 @@ class DiskHealth:
         folder: The folder whose disk is monitored.
         inner: The folders in ``folder`` that are probed too, since they may be on other disks.
         timeout_s: Returns how long a call may take before it counts as hanging.
-        on_fault: Called when the disk becomes sick.
-        on_recovery: Called when the disk is healthy again.
-        on_unreadable: Called with the path and the reason when a file on a healthy disk can't be read.
-        is_log_failing: Returns whether the metadata log can't be written, even if only for lack of space.
     """
 
-    def __init__(
-        self,
-        files: Files,
-        folder: str,
-        inner: Sequence[str],
-        timeout_s: Callable[[], float],
-        *,
-        on_fault: Callable[[], None] = lambda: None,
-        on_recovery: Callable[[], None] = lambda: None,
-        on_unreadable: Callable[[str, str], None] = lambda path, reason: None,
-        is_log_failing: Callable[[], bool] = lambda: False,
-    ) -> None:
+    def __init__(self, files: Files, folder: str, inner: Sequence[str], timeout_s: Callable[[], float]) -> None:
         self.files = WatchedFiles(files)
         self.folder = folder
         self.fault: DiskFault | None = None
-        self._on_fault = on_fault
-        self._on_recovery = on_recovery
-        self._on_unreadable = on_unreadable
-        self._is_log_failing = is_log_failing
+        # The disk's users are built after it, and each sets its own hook when it is ready.
+        self.on_fault: Callable[[], None] = lambda: None
+        self.on_recovery: Callable[[], None] = lambda: None
+        """Called when the disk becomes sick, and when it is healthy again."""
+        self.on_unreadable: Callable[[str, str], None] = lambda path, reason: None
+        """Called with the path and the reason when a file on a healthy disk can't be read."""
+        self.is_log_failing: Callable[[], bool] = lambda: False
+        """Returns whether the metadata log can't be written, even if only for lack of space."""
         self.check_count = 0
         self.timeout_s = timeout_s
         self._probed = [folder, *(os.path.join(folder, name) for name in inner)]
@@ -170,7 +159,7 @@ class DiskHealth:
         self.check_count += 1
         hung, failed, probed = self._hung_call(), self._failed_call(), self._pop_probe_result()
         fault = hung or failed or probed
-        if fault is None and self._is_log_failing():
+        if fault is None and self.is_log_failing():
             fault = DiskFault("pwrite", LOG_FAILS)
         if fault is not None:
             self._last_fault_check = self.check_count
@@ -196,10 +185,10 @@ class DiskHealth:
             self.fault = fault
             if fault is None:
                 logger.warning("the disk of %s works again", self.folder)
-                self._on_recovery()
+                self.on_recovery()
             else:
                 logger.error("%s", self.problem)
-                self._on_fault()
+                self.on_fault()
 
     def _hung_call(self) -> DiskFault | None:
         for each in self.files.under_way.copy().values():
@@ -222,7 +211,7 @@ class DiskHealth:
                 self._unreadable.clear()
                 fault = fault or DiskFault(name, f"{text}, as have reads of {MAX_UNREADABLE_FILES - 1} other files")
         for path, reason in unreadable.items() if not (fault or self.fault) else ():
-            self._on_unreadable(path, reason)
+            self.on_unreadable(path, reason)
         return fault
 
     def _record_unreadable(self, path: str) -> int:

@@ -63,7 +63,7 @@ def stands_in(context: Context, topic: TopicKey, index: int) -> bool:
     return (
         node.led.moves.has_led(known.id, index)
         or node.led.leads(partition)
-        or node.store.was_offered(known.id, index, partition.open.id + 1)
+        or node.store.offers.has((known.id, index), partition.open.id + 1)
     )
 
 

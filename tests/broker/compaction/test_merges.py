@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import shutil
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from support.metadata.image_check import check_image
 from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire
-from support.nodes.sealed_copies import flip
+from support.nodes.sealed_copies import content, flip
 from support.waiting import until
 from support.wire.producing import put_batch
 
@@ -21,6 +22,7 @@ from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequ
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch, offset_for_timestamp
 from walrusmq.segments.sealed import merging
+from walrusmq.segments.sealed.compacted_files import salvage
 
 BY_HAND = {"log_cleaner_backoff_ms": 10**7, "scrub_bytes_per_second": 0, "log_segment_delete_delay_ms": 0}
 BATCH_BYTES = 70
@@ -204,10 +206,25 @@ async def test_gathered_pieces_add_no_record_that_a_failover_has_dropped(tmp_pat
         await nodes.pop(1).stop()
         for path in tmp_path.glob("1/topics/*-0/*-*"):
             path.unlink()
-        for path, content in pieces.items():
-            path.write_bytes(content)
+        for path, data in pieces.items():
+            path.write_bytes(data)
         await nodes.start(1)
         assert await nodes.read() == table(b"abcde")
+
+
+async def test_an_interrupted_salvage_of_a_merged_log_does_not_hide_the_loss(tmp_path, caplog):
+    async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
+        await nodes.create(1, cleanup_policy="compact")
+        await write(nodes, b"abcde", new_epochs=b"b")
+        await merge(nodes)
+        await until(lambda: len(logs(nodes, 1)) == 3)
+        store, whole, path = nodes[1].store, nodes.partition().sealed[0], logs(nodes, 1)[0]
+        flip(path, BATCH_BYTES + 66)
+        damaged, folder = content(path), nodes[1].led.get("t", 0).log.folder
+        salvage(store.files, folder, whole, whole.generation, whole.generation + 1)  # a crash has left it unrecorded
+        assert await nodes.read() == {offset: key for offset, key in table(b"abcde").items() if offset != 1}
+        await until(lambda: "Consumers of t-0 skip offset 1." in caplog.text)
+        assert [content(Path(store.folder, name)) for name in store.names_set_aside()] == [damaged]
 
 
 async def test_an_old_piece_mends_a_merged_log_and_revives_no_deleted_key(tmp_path):

@@ -102,7 +102,7 @@ async def test_row_reboot_takes_a_hole_for_a_torn_write(folder, end):
     log.write_bytes(batch + bytes(len(batch)) + (2).to_bytes(8) + batch[8:])
     await folder.run()
     assert (Finding.REBOOT in folder.found) == (end == "power loss")
-    assert folder.node.led.get("t", 0).recovery.has_lost == (end == "kill")
+    assert folder.node.led.get("t", 0).recovery.verdict.is_loss == (end == "kill")
 
 
 async def test_row_copied_metadata_skips_offsets_and_epochs(folder):

@@ -18,12 +18,12 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.record_bytes import pack, unpack
 from walrusmq.segments.follower import follower_log
 from walrusmq.segments.follower.follower_log import FollowerLog
-from walrusmq.segments.follower.follower_logs import FollowerCallbacks
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.segment import OpenSegment
-from walrusmq.segments.store import NodeCallbacks, SegmentStore
+from walrusmq.segments.store import SegmentStore
 from walrusmq.segments.sync.commit import settles
 
 KEY = TOPIC_ID, 0
@@ -48,8 +48,8 @@ class Follower:
             self.losses.append(self.path.stat().st_size if self.path.exists() else 0)
             return only is None
 
-        store = a_store(self.folder, self.disk, callbacks=NodeCallbacks(follower=FollowerCallbacks(report_loss)))
-        store.set_node_id(2)
+        store = a_store(self.folder, self.disk, callbacks=NodeCallbacks(report_loss=report_loss))
+        store.node_id = 2
         return store
 
     @property

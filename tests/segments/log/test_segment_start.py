@@ -23,8 +23,8 @@ from walrusmq.segments.log.producer_files import read_producers
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot
 from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.segment import OpenSegment
-from walrusmq.segments.store import NodeCallbacks
 
 SHARING = NodeCallbacks(journals_starts=lambda: True)
 

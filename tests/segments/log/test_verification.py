@@ -30,9 +30,9 @@ from walrusmq.segments.leader.partition_lookups import offset_for_timestamp
 from walrusmq.segments.log import scanner, verification
 from walrusmq.segments.log.verification import BATCH_COST_BYTES, FRESH_S
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import OpenSegment
-from walrusmq.segments.store import NodeCallbacks
 
 NEVER = LogConfig(durability=Durability.NEVER)
 SIZE = len(batch("0"))
@@ -233,7 +233,7 @@ async def first_read_for_another_node(partition, store, offset):
     held = LocalSegment("t", partition.topic_id, 0, partition.chain.sealed[0])
     store.held.forget(held.key)
     try:
-        return next(decode_batches((await store.read_held(held, offset, 3000)).records))
+        return next(decode_batches((await store.held.read(held, offset, 3000)).records))
     except KafkaStorageError:
         return None
 

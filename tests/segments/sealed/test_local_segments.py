@@ -29,7 +29,7 @@ async def test_a_batch_with_a_damaged_header_is_not_sent(tmp_path: Path) -> None
     data[second + LENGTH_AT + 1] ^= 0x10
     log.write_bytes(data)  # noqa: ASYNC240
 
-    stretch = await store.read_held(LocalSegment("t", TOPIC_ID, 0, sealed), 0, 1 << 20)
+    stretch = await store.held.read(LocalSegment("t", TOPIC_ID, 0, sealed), 0, 1 << 20)
 
     assert stretch.records == data[:second]
     assert stretch.next_offset == first.end_offset

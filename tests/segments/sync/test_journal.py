@@ -395,7 +395,7 @@ async def test_a_crash_while_a_file_is_cleared_is_no_damage(node, caplog):
 
 async def follow(node, *indexes):
     """Followers that have acknowledged two batches each, and their bytes."""
-    node.store.set_node_id(2)
+    node.store.node_id = 2
     segment = OpenSegment(1, 1, 0, 0, (1, 2), is_synced=True)
     followers = [node.store.follow("t", (TOPIC_ID, index), segment, LogConfig()) for index in indexes]
     batches = [

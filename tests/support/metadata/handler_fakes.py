@@ -133,7 +133,7 @@ class FakeNode:
         self.store: Any = SimpleNamespace(
             resources=SimpleNamespace(lease=SimpleNamespace(is_valid=True, valid_until_s=0))
         )
-        self.store.was_offered = lambda *_: False
+        self.store.offers = SimpleNamespace(has=lambda *_: False)
         self.disconnected: set[int] = set()
         self.failovers = FailoverWaits(
             self.image, lambda node_id: node_id not in self.disconnected, self.slicer, time.monotonic

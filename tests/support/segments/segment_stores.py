@@ -19,6 +19,7 @@ from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log.checkpoint import MARKER_FILE
 from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.restarts.folder_use import is_new_boot, record_use
 from walrusmq.segments.restarts.verdict import Evidence, judge
 from walrusmq.segments.segment import OpenSegment, OpenTransaction, SealedSegment
@@ -68,10 +69,12 @@ def a_store(
     clock: StillClock | None = None,
     *,
     is_restored: bool = False,
+    callbacks: NodeCallbacks | None = None,
     **settings: object,
 ) -> SegmentStore:
     """A store that has started."""
     store = SegmentStore(str(folder), files or OsFiles(), clock or StillClock(), **settings)  # type: ignore[arg-type]
+    store.resources.callbacks = callbacks or NodeCallbacks()
     start_store(store, is_restored=is_restored)
     record_use(store.files, store.folder)
     return store

@@ -51,5 +51,5 @@ async def test_small_segments_on_another_node_are_read_ahead(tmp_path):
         await roll(list(nodes.values()), "t", 2)
         assert nodes.partition().sealed[0].holders == (1,)
         assert (await fetched(nodes, 0, max_wait_ms=10_000))[0] == EVERYTHING[0]
-        await until(lambda: not len(nodes[2].partitions._remote_reads._pending))
+        await until(lambda: not len(nodes[2].partitions.remote_reads._pending))
         assert await fetched(nodes, 1) == EVERYTHING[1:]
