@@ -167,7 +167,9 @@ class Mending:
             logs = set(folder.logs() if files.exists(folder.path) else ())
             logs -= {(open_id, 0), *((each.id, each.generation) for each in sealed)}
             found = sources_of(held.segment, stray_logs(files, folder, sorted(logs)))
-            return found and found + stray_logs(files, folder, [(held.segment.id, held.segment.generation)])
+            own = stray_logs(files, folder, [(held.segment.id, held.segment.generation)]) if found else []
+            # An interrupted salvage begins again from the damaged log.
+            return [] if own and all(each.is_rewrite_of(held.segment) for each in found) else found + own
 
         return await self._transfers.run(name_of(held), find)
 
@@ -180,7 +182,8 @@ class Mending:
         held, (new,) = await write_generation(
             self._changes, held, lambda generation: gather(files, folder, [(old, generation)], sources), taken
         )
-        is_whole = any(each.includes(old) and each.generation != old.generation for each in sources)
+        others = (each for each in sources if each.generation != old.generation and not each.is_rewrite_of(old))
+        is_whole = any(each.includes(old) for each in others)
         if not (new.size_bytes or is_whole):
             return False
         await self._record(held, new, confirmed, old.generation, is_damaged=not is_whole)

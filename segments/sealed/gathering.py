@@ -44,6 +44,11 @@ class StrayLog(NamedTuple):
             return segment.first_offset <= self.first_offset < segment.end_offset
         return self.first_offset < segment.end_offset
 
+    def is_rewrite_of(self, segment: SealedSegment) -> bool:
+        """Whether this is a later generation with the segment's bounds. An interrupted salvage leaves such a log."""
+        has_bounds = self.segment_id == segment.id and self.first_offset >= segment.first_offset
+        return has_bounds and self.generation > segment.generation
+
     def includes(self, segment: SealedSegment) -> bool:
         """Whether this is a complete log of the segment, or of a merged segment of which it is a piece."""
         return self.is_complete and self.first_offset <= segment.first_offset and self.segment_id >= segment.id

@@ -212,18 +212,23 @@ async def test_gathered_pieces_add_no_record_that_a_failover_has_dropped(tmp_pat
         assert await nodes.read() == table(b"abcde")
 
 
-async def test_an_interrupted_salvage_of_a_merged_log_does_not_hide_the_loss(tmp_path, caplog):
+@pytest.mark.parametrize(("has_piece", "line"), [(False, "t-0 skip offset 1."), (True, "skip what those lack")])
+async def test_an_interrupted_salvage_of_a_merged_log_does_not_hide_the_loss(tmp_path, caplog, has_piece, line):
     async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         await write(nodes, b"abcde", new_epochs=b"b")
+        piece = logs(nodes, 1)[0]
+        first_batch = content(piece)
         await merge(nodes)
         await until(lambda: len(logs(nodes, 1)) == 3)
         store, whole, path = nodes[1].store, nodes.partition().sealed[0], logs(nodes, 1)[0]
         flip(path, BATCH_BYTES + 66)
         damaged, folder = content(path), nodes[1].led.get("t", 0).log.folder
+        if has_piece:
+            piece.write_bytes(first_batch)
         salvage(store.files, folder, whole, whole.generation, whole.generation + 1)  # a crash has left it unrecorded
         assert await nodes.read() == {offset: key for offset, key in table(b"abcde").items() if offset != 1}
-        await until(lambda: "Consumers of t-0 skip offset 1." in caplog.text)
+        await until(lambda: line in caplog.text)
         assert [content(Path(store.folder, name)) for name in store.names_set_aside()] == [damaged]
 
 
