@@ -158,7 +158,7 @@ class StoreResources:
         file = LogFile(self.handles, folder.file(segment.id, LOG, segment.generation))
         return SealedLog(
             segment, file, folder, self.files, self.index_cache, self.file_thread(folder), self.report_damage,
-            is_suspect=is_suspect,
+            must_verify=is_suspect,
         )  # fmt: skip
 
     def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:

@@ -28,7 +28,7 @@ class Proposer:
     """Proposes commands to the metadata log. Used on the event loop."""
 
     log: MetadataLog
-    """Set by `attach_log`. Until then, ``has_log`` is false."""
+    """Set by `attach_log`."""
     shares: ReserveShares
     """Set by `attach_log` too."""
 
@@ -46,11 +46,6 @@ class Proposer:
         """Call this before any proposal. The log is built late: it needs the node's id, which only startup finds."""
         self.log = log
         self.shares = ReserveShares(log.reserve, self._image, lifecycle)
-
-    @property
-    def has_log(self) -> bool:
-        """Whether `attach_log` has been called."""
-        return hasattr(self, "log")
 
     @property
     def controller_id(self) -> int:

@@ -12,6 +12,7 @@ import logging
 from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
@@ -60,61 +61,29 @@ class Run(NamedTuple):
     end_position: int
 
 
-class _Rebuilt(NamedTuple):
-    indexes: SegmentIndexes
-    damage: str | None = None
-    """Describes the damage that stopped the rebuild, if any."""
-    runs: list[Run] | None = None
-    """What is left of a damaged log."""
-
-
+@dataclass(slots=True, eq=False, repr=False)
 class SealedLog:
-    """Opens a sealed segment's log and indexes on demand. With `is_suspect`, the first use verifies the whole log.
+    """Opens a sealed segment's log and indexes on demand.
 
-    It is called on the event loop's thread, except for rebuilds.
+    It is called on the event loop's thread. A long rebuild runs on another, and reads are refused until it has ended.
     """
 
-    __slots__ = (
-        "_background",
-        "_cache",
-        "_damage",
-        "_files",
-        "_folder",
-        "_is_closed",
-        "_is_rebuilding",
-        "_is_suspect",
-        "_must_verify",
-        "_report_damage",
-        "_runs",
-        "_skips_damage",
-        "file",
-        "segment",
-    )
-
-    def __init__(
-        self,
-        segment: SealedSegment,
-        file: LogFile,
-        folder: PartitionFolder,
-        files: Files,
-        cache: IndexCache,
-        background: Background,
-        report_damage: ReportDamage,
-        *,
-        is_suspect: bool = False,
-    ) -> None:
-        self.segment = segment
-        self.file = file
-        self._folder = folder
-        self._files = files
-        self._cache = cache
-        self._background = background
-        self._report_damage = report_damage
-        self._damage: str | None = None
-        self._skips_damage = False
-        self._runs: list[Run] | None = None
-        self._must_verify = is_suspect
-        self._is_closed = self._is_rebuilding = self._is_suspect = False
+    segment: SealedSegment
+    file: LogFile
+    _folder: PartitionFolder
+    _files: Files
+    _cache: IndexCache
+    _background: Background
+    _report_damage: ReportDamage
+    must_verify: bool = False
+    """Whether the next use verifies the whole log."""
+    _damage: str | None = None
+    _skips_damage: bool = False
+    """Set once no repair is coming."""
+    _runs: list[Run] | None = None
+    _is_suspect: bool = False
+    _is_rebuilding: bool = False
+    _is_closed: bool = False
 
     def indexes(self) -> SegmentIndexes:
         """Load the indexes, and the aborted transactions.
@@ -155,13 +124,13 @@ class SealedLog:
     def mark_suspect(self) -> None:
         """A read found invalid data, so verify the whole log at the next read. This happens only once."""
         if not self._is_suspect:
-            self._is_suspect = self._must_verify = True
+            self._is_suspect = self.must_verify = True
             self._cache.remove(self)
 
     def repair(self) -> None:
         """After a scan has found damage, verify the whole log and request its repair. Raises OSError."""
         if not (self._is_rebuilding or self._is_closed):
-            self._must_verify = True
+            self.must_verify = True
             self._cache.remove(self)
             with suppress(IndexBeingRebuilt):
                 self.indexes()
@@ -192,7 +161,7 @@ class SealedLog:
             self._skips_damage = True
         index_files = IndexFiles(files, self._folder, segment.id, segment.generation)
         indexes, covered = SegmentIndexes(segment.first_offset), 0
-        if not (self._must_verify or self._skips_damage):
+        if not (self.must_verify or self._skips_damage):
             end = segment.size_bytes, segment.end_offset
             aborts = read_aborts(files, self._aborts_path(), *end) if segment.abort_count else None
             lacks_aborts = segment.abort_count and aborts is None
@@ -211,10 +180,10 @@ class SealedLog:
             self._is_rebuilding = True
             self._background.run(rebuild).add_done_callback(self._rebuild_ended)
             raise IndexBeingRebuilt(f"the index of {self.file.path} is being rebuilt")
-        return self._apply_rebuild(rebuild()) or self._load()
+        return rebuild() or self._load()
 
-    def _rebuild(self, index_files: IndexFiles, indexes: SegmentIndexes) -> _Rebuilt:
-        """Verify and index the rest of the log, and write its index files. Any thread may call this. Raises OSError."""
+    def _rebuild(self, index_files: IndexFiles, indexes: SegmentIndexes) -> SegmentIndexes | None:
+        """Verify and index the rest of the log, and write its index files. None if it is damaged. Raises OSError."""
         place, pace = LogPlace.of_sealed(self.segment, indexes.gaps), Pace()
         offset, begin = indexes.offsets.floor_position(place.size_bytes)
         lacks_aborts = self.segment.abort_count and indexes.aborts is None
@@ -228,7 +197,8 @@ class SealedLog:
                         finder.observe(header, marker_at(read, position, header))
                     self._yield_to_loop(pace)
         except DamagedLog as damage:
-            return _Rebuilt(indexes, str(damage))
+            self._damage = str(damage)
+            return None
         try:
             if lacks_aborts:
                 indexes.aborts = finder.aborts
@@ -237,13 +207,14 @@ class SealedLog:
                 index_files.write(index_files.next_blocks(indexes, place.size_bytes, place.end_offset))
         except OSError as error:
             logger.warning("%s: its index couldn't be written: %s", self.file.path, error)
-        return _Rebuilt(indexes)
+        self.must_verify = False
+        return indexes
 
     def _aborts_path(self) -> str:
         return self._folder.file(self.segment.id, ABORTS, self.segment.generation)
 
-    def _find_runs(self, indexes: SegmentIndexes) -> _Rebuilt:
-        """Index the intact batches of a damaged log, in memory only. Any thread may call this. Raises OSError."""
+    def _find_runs(self, indexes: SegmentIndexes) -> SegmentIndexes:
+        """Index the intact batches of a damaged log, in memory only. Raises OSError."""
         size = min(self._files.size_of(self.file.path) or 0, self.segment.size_bytes)
         if size < self.segment.size_bytes:  # releases up to 0.5.0 cut damage out of a log, which left further gaps
             indexes.gaps = None
@@ -265,27 +236,21 @@ class SealedLog:
         if self._runs != runs:
             text, folder = "%s is damaged (%s). Consumers of %s-%d skip %s.", self._folder
             logger.error(text, self.file.path, self._damage, folder.topic, folder.index, missing)
-        return _Rebuilt(indexes, runs=runs)
+        self._runs = runs
+        return indexes
 
     def _yield_to_loop(self, pace: Pace) -> None:
         if self._is_rebuilding:  # otherwise this is the loop's own thread
             pace.step()
 
-    def _apply_rebuild(self, rebuilt: _Rebuilt) -> SegmentIndexes | None:
-        if rebuilt.damage is not None:
-            self._damage = rebuilt.damage
-            return None
-        self._runs, self._must_verify = rebuilt.runs, False
-        return rebuilt.indexes
-
-    def _rebuild_ended(self, future: asyncio.Future[_Rebuilt]) -> None:
+    def _rebuild_ended(self, future: asyncio.Future[SegmentIndexes | None]) -> None:
         self._is_rebuilding = False
         if future.cancelled():
             return
         error = future.exception()
         if error is not None:
             logger.error("%s: its index couldn't be rebuilt: %s", self.file.path, error)
-        elif (indexes := self._apply_rebuild(future.result())) is not None:
+        elif (indexes := future.result()) is not None:
             self._cache.put(self, indexes)
         else:
             try:

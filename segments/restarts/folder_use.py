@@ -35,12 +35,6 @@ def record_use(files: Files, folder: str, boot_id: str | None = None) -> None:
         write_whole(files, f"{folder}/{USE_FILE}", " ".join(use).encode())
 
 
-def is_new_boot(files: Files, folder: str) -> bool:
-    """Whether the machine may have restarted since the last `record_use`. Raises OSError."""
-    boot_id, last_use = files.boot_id(), _last_use(files, folder)
-    return not boot_id or last_use is None or last_use[0] != boot_id
-
-
 def _last_use(files: Files, folder: str) -> tuple[str, str] | None:
     content = read_whole(files, f"{folder}/{USE_FILE}")
     if content is None:
@@ -72,7 +66,7 @@ class FolderStamps:
             lacks_topics=lacks_topics,
             was_used=last_use is not None,
             is_swapped=last_use is not None and is_other_id(last_use[1], files.folder_id(self._topics)),
-            is_new_boot=is_new_boot(files, folder),
+            is_new_boot=not (boot_id := files.boot_id()) or last_use is None or last_use[0] != boot_id,
             had_lock=had_lock,
             was_clean=files.exists(f"{folder}/{MARKER_FILE}"),
         )

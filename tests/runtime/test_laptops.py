@@ -35,7 +35,7 @@ from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.streams import run_server
 from walrusmq.segments.log.checkpoint import MARKER_FILE
-from walrusmq.segments.restarts.folder_use import is_new_boot
+from walrusmq.segments.restarts.folder_use import FolderStamps
 from walrusmq.testing import Broker
 
 pytestmark = [pytest.mark.laptop, pytest.mark.slow]
@@ -86,7 +86,7 @@ def test_the_fixture_serves_many_clients_with_a_limit_of_256_files():
 def test_a_kill_does_not_count_as_a_power_loss(serve):
     broker = serve()
     broker.kill()
-    assert not is_new_boot(OsFiles(), str(broker.data))
+    assert not FolderStamps(OsFiles(), str(broker.data)).gather(had_lock=True).is_new_boot
 
 
 async def test_a_restart_does_not_count_as_a_restore(tmp_path):

@@ -17,10 +17,9 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.leader.validation import Appended
-from walrusmq.segments.log.checkpoint import MARKER_FILE
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.resources import NodeCallbacks
-from walrusmq.segments.restarts.folder_use import is_new_boot, record_use
+from walrusmq.segments.restarts.folder_use import FolderStamps, record_use
 from walrusmq.segments.restarts.verdict import Evidence, judge
 from walrusmq.segments.segment import OpenSegment, OpenTransaction, SealedSegment
 from walrusmq.segments.stamps import Stamp
@@ -82,13 +81,9 @@ def a_store(
 
 def start_store(store: SegmentStore, *, is_restored: bool = False) -> None:
     """Start a store that has no node, and so no stamps."""
-    store.files.mkdir(store.folders.path)
-    store.files.sync_folder(store.folder)
-    found = Evidence(
-        topics=Stamp.VOID if is_restored else Stamp.OWN,
-        is_new_boot=is_new_boot(store.files, store.folder),
-        was_clean=store.files.exists(f"{store.folder}/{MARKER_FILE}"),
-    )
+    seen = FolderStamps(store.files, store.folder).gather(had_lock=True)
+    topics = Stamp.VOID if is_restored else Stamp.OWN
+    found = Evidence(topics=topics, is_new_boot=seen.is_new_boot, was_clean=seen.was_clean)
     has_lost_journal = store.opener.start(store.folder, judge(found))
     store.opener.adopt(judge(found._replace(has_lost_journal=has_lost_journal)))
 
