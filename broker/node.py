@@ -148,9 +148,9 @@ class Node:
             max_open_files=settings.max_open_files,
             fsync_interval_ms=settings.fsync_interval_ms,
             slicer=self.slicer,
-            clients_now_ms=clients_now_ms,
             paused_s=self.awake.paused_s,
         )
+        self.store.resources.clients_now_ms = clients_now_ms
         self.disk.on_recovery = self.store.resources.refused_writes.clear
         self.store.appends.limit_memory(buffered_bytes(settings))
         self.metrics = new_metrics()
@@ -240,8 +240,6 @@ class Node:
         #: Runs only while requests are waiting, so it doesn't wake an idle node.
         self._deadline_timer: asyncio.TimerHandle | None = None
         self._was_started = False
-        #: Whether the partitions are open. From then on, a changed setting is applied as soon as it is committed.
-        self._has_opened = False
         #: Closes the client ports after the cluster has removed this node.
         self._withdrawing: asyncio.Task[None] | None = None
         #: The shutdown. It is created once, and every call of `stop` waits for the same task.
@@ -328,7 +326,6 @@ class Node:
         """Recover the partitions, and then start the components that read them or keep their state in topics."""
         settings = self.settings
         await self.partitions.open(verdict, self._startup.folder, self._opened)
-        self._has_opened = True
         self.partitions.follow_image()
         if self.object_store is not None:
             self.object_store.start()
@@ -512,7 +509,8 @@ class Node:
             if self.services.logins is not None:
                 self.services.logins.revoke_removed()
             self._ports.follow_rules(has_new_quotas=True)
-        if self._has_opened and (is_for_me or isinstance(command, ImageReplaced | RemoveNode)):
+        # Until the partitions are open, `_start` applies the settings.
+        if self.partitions.follows_image and (is_for_me or isinstance(command, ImageReplaced | RemoveNode)):
             self.apply_changed_settings()
         elif isinstance(command, ChangeAcls | SetQuotas):
             self._ports.follow_rules(has_new_quotas=isinstance(command, SetQuotas))

@@ -101,14 +101,13 @@ class StoreResources:
         *,
         counters: StoreCounters,
         slow_writes: SlowWriting,
-        clients_now_ms: Callable[[], int] | None,
     ) -> None:
         self.files = files
         self.clock = clock
-        self.clients_now_ms = clients_now_ms
+        self.clients_now_ms: Callable[[], int] | None = None
         """A second clock against which record timestamps are accepted.
 
-        The test kit passes it, because tests may freeze their clients' time.
+        A node sets it for the test kit, because tests may freeze their clients' time.
         """
         self.callbacks = NodeCallbacks()
         """A node replaces these, once it has built the components that need the store."""

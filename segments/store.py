@@ -44,7 +44,6 @@ class SegmentStore:
     - `max_open_files` limits how many logs are open at once.
     - `fsync_interval_ms` is the time between syncs for topics with ``fsync=interval``.
     - `slicer` limits how long queued work may hold the event loop.
-    - `clients_now_ms` is described at `StoreResources.clients_now_ms`.
     - `paused_s` returns the sum of this process's pauses, as `AwakeClock.paused_s` does.
     """
 
@@ -57,7 +56,6 @@ class SegmentStore:
         max_open_files: int | None = None,
         fsync_interval_ms: int = 1000,
         slicer: TimeSlicer | None = None,
-        clients_now_ms: Callable[[], int] | None = None,
         paused_s: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self.folder = folder
@@ -67,7 +65,7 @@ class SegmentStore:
         self.slow_writes = SlowWrites(files, self.counters, self._partitions.values())
         self.resources = resources = StoreResources(
             files, clock, max_open_files, fsync_interval_ms, slicer, counters=self.counters,
-            slow_writes=self.slow_writes, clients_now_ms=clients_now_ms,
+            slow_writes=self.slow_writes,
         )  # fmt: skip
         self.background = resources.background
         self.appends = AppendQueue(clock.now_ms, self.slow_writes, slicer)

@@ -121,9 +121,8 @@ class StartupRepair:
         self.lacks_floors = self._image.feature_level < EXPLICIT_EPOCHS_LEVEL
         if self.lacks_floors:
             count = SKIPPED_PRODUCER_IDS + random.SystemRandom().randrange(SKIPPED_PRODUCER_IDS)
-            await self._propose(
-                lambda: AllocateProducerIds(node_id=me.node_id, incarnation=me.incarnation, count=count)
-            )
+            command = AllocateProducerIds(node_id=me.node_id, incarnation=me.incarnation, count=count)
+            await self._propose(lambda: command)
             return
         now_ms = self._clock.now_ms()
         # A restored node becomes the controller only if most voters were restored. Otherwise the original cluster is

@@ -11,6 +11,7 @@ import asyncio
 import logging
 from bisect import bisect_left, bisect_right
 from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
@@ -55,22 +56,20 @@ PAUSES = Pauses(0.25, 30.0)
 URGENT, USUAL = 0, 1
 
 
+@dataclass(slots=True)
 class _Findings:
     """The state of a segment whose files don't match the metadata yet."""
 
-    __slots__ = ("damage", "may_be_put_back", "may_be_unknown", "unneeded_since_s")
+    unneeded_since_s: dict[int, float | None] = field(default_factory=dict)
+    """For each generation that may have a log here: since when it has been unneeded, or None while it is needed."""
+    damage: dict[int, str] = field(default_factory=dict)
+    may_be_put_back: bool = False
+    """Whether an older generation may be a backup's file, which the operator has put back after a salvage."""
+    may_be_unknown: bool = False
+    """Whether the metadata may lack this segment only because it was restored from an older backup.
 
-    def __init__(self) -> None:
-        self.unneeded_since_s: dict[int, float | None] = {}
-        """For each generation that may have a log here: since when it has been unneeded, or None while it is needed."""
-        self.damage: dict[int, str] = {}
-        self.may_be_put_back = False
-        """Whether an older generation may be a backup's file, which the operator has put back after a salvage."""
-        self.may_be_unknown = False
-        """Whether the metadata may lack this segment only because it was restored from an older backup.
-
-        The log is then set aside instead of deleted.
-        """
+    The log is then set aside instead of deleted.
+    """
 
 
 class Inventory:

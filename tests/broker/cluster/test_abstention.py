@@ -110,7 +110,7 @@ async def test_doctor_doesnt_advise_starting_a_node_that_runs_and_abstains(tmp_p
         copy = Node(settings(tmp_path / "3", internal_listen=three.settings.internal_listen))
         starting = asyncio.create_task(copy.start())
         try:
-            await until(lambda: copy.proposer.has_log and others(two).peers.transport.is_up(3))
+            await until(lambda: hasattr(copy.proposer, "log") and others(two).peers.transport.is_up(3))
             cluster = await described(admin)
         finally:
             starting.cancel()

@@ -216,7 +216,7 @@ async def test_gathered_pieces_add_no_record_that_a_failover_has_dropped(tmp_pat
 async def test_an_interrupted_salvage_of_a_merged_log_does_not_hide_the_loss(tmp_path, caplog, has_piece, line):
     async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
-        await write(nodes, b"abcde", new_epochs=b"b")
+        await seal_each(nodes, b"abcde", new_epochs=b"b")
         piece = logs(nodes, 1)[0]
         first_batch = content(piece)
         await merge(nodes)

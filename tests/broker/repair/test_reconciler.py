@@ -163,7 +163,7 @@ async def test_a_single_node_runs_none_of_it(tmp_path):
     async with running_node(tmp_path) as node:
         await create([node])
         await write_segment([node])
-        assert node.partitions._sealed is None
+        assert node.partitions.loaded_sealed is None
 
 
 async def test_before_the_upgrade_is_complete_a_spread_partition_is_gathered_and_compacted(tmp_path):

@@ -232,7 +232,7 @@ async def test_a_replay_does_not_create_an_older_log_that_is_missing(node):
     path.unlink()
     node.start()
     assert not path.exists()
-    assert node[0].recovery.has_lost
+    assert node[0].recovery.verdict.is_loss
 
 
 @pytest.mark.parametrize("has_flushed", [True, False])
