@@ -163,7 +163,7 @@ class Node:
         # A cycle: replication sends batches through the cluster, and the cluster hands it those that arrive.
         callbacks = ClusterCallbacks(
             partial(holdings, self.image, self.store, self.slicer), leases.lasts_until,
-            self._withdraw, self._expelled, self._turn_clients_away, lambda: self.partitions.stream_handler(),
+            self._withdraw, self._expelled, self._turn_clients_away, lambda: self.partitions.replication.streamed,
         )  # fmt: skip
         self.cluster: Cluster = Cluster(parts, run, callbacks)
         waits = FailoverWaits(self.image, self.cluster.is_connected, self.slicer, self.clock.monotonic)
@@ -241,7 +241,7 @@ class Node:
         self._deadline_timer: asyncio.TimerHandle | None = None
         self._was_started = False
         #: Closes the client ports after the cluster has removed this node.
-        self._withdrawing: asyncio.Task[None] | None = None
+        self._withdrawing: asyncio.Future[list[None]] | None = None
         #: The shutdown. It is created once, and every call of `stop` waits for the same task.
         self._stopping: asyncio.Task[None] | None = None
         #: The loop time at which a shutdown stops waiting for clients. All its waits share this one deadline.
@@ -450,7 +450,7 @@ class Node:
         logger.warning("%s", RemovedFromCluster(self.node_id))
         self.lifecycle.is_serving, self.lifecycle.is_withdrawn = False, True
         self.services.end_waits()
-        self._withdrawing = asyncio.get_running_loop().create_task(self._close_ports(), name="withdrawing")
+        self._withdrawing = asyncio.gather(*(listener.stop(STOP_GRACE_S) for listener in self._ports.listeners))
 
     def hang_up_without_lease(self) -> None:
         """Disconnect all clients if the lease has expired, so that they look for the new leaders.
@@ -464,9 +464,6 @@ class Node:
     def _turn_clients_away(self, is_aside: bool) -> None:
         for listener in self._ports.listeners:
             listener.turn_all_away(is_aside)
-
-    async def _close_ports(self) -> None:
-        await asyncio.gather(*(listener.stop(STOP_GRACE_S) for listener in self._ports.listeners))
 
     def _expelled(self) -> None:
         """Signal that the node is no longer a member, so that its owner stops it."""

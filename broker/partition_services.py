@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from contextlib import AsyncExitStack
 
-    from walrusmq.broker.cluster.peer_handlers import PeerHandler, StreamHandler
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.repair.assembly import RepairServices
     from walrusmq.broker.replication.assembly import ReplicationServices
@@ -61,7 +61,7 @@ class PartitionServices:
         self._store = store
         self._cluster = cluster
         self.leases = leases
-        self.rollovers = Rollovers(parts, store.appends, cluster.call, seals=lambda: self._replication_parts().seals)
+        self.rollovers = Rollovers(parts, store.appends, cluster.call, seals=lambda: self.replication.seals)
         earlier = EarlierBatches(image, settings, clock, cluster.request, parts.awake)
         self.hand_overs = HandOvers(image, cluster.request, earlier, is_failing_over, parts.awake)
         self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs, self._replicate)
@@ -69,10 +69,10 @@ class PartitionServices:
         self.loaded_sealed: RepairServices | None = None
         """Like `sealed`, but None on a node that hasn't needed it."""
         self.requested_rollovers = RequestedRollovers(
-            parts, self.led, self.rollovers, cluster.call, lambda: self._replication_parts().failover
+            parts, self.led, self.rollovers, cluster.call, lambda: self.replication.failover
         )
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
-        self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention, store)
+        self._monitor = Monitor(parts, self.led, self.rollovers, self.retention, store)
         self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
         self.cleaner = Cleaner(parts, lambda: self.sealed.changes, store, self.led)
         self._scrubber = Scrubber(parts, store, lambda: self.sealed.transfers)
@@ -87,7 +87,7 @@ class PartitionServices:
             mender=self._report_damage,
             journals_starts=lambda: image.feature_level >= AGEING_LEVEL,
             report_loss=cluster.report_loss,
-            on_failed_sync=lambda: self._replication_parts().report_failed_sync(),
+            on_failed_sync=lambda: self.replication.report_failed_sync(),
         )
 
     def start_store(self, verdict: FolderVerdict, opened: AsyncExitStack) -> bool:
@@ -124,16 +124,14 @@ class PartitionServices:
         self.follows_image = True
         image = self._parts.image
         if self._replication is not None or len(image.nodes) > 1 or image.removed_nodes:
-            self._replication_parts().start()
-
-    def stream_handler(self) -> StreamHandler:
-        """Return the handler of the batches that leaders replicate to this node."""
-        return self._replication_parts().streamed
+            self.replication.start()
 
     def _replicate(self, partition: Partition) -> None:
-        self._replication_parts().stream.replicate(partition)
+        self.replication.stream.replicate(partition)
 
-    def _replication_parts(self) -> ReplicationServices:
+    @property
+    def replication(self) -> ReplicationServices:
+        """The components that replicate open segments. They are created on first use."""
         if self._replication is None:
             from walrusmq.broker.replication.assembly import ReplicationServices
 
@@ -223,6 +221,6 @@ class PartitionServices:
 
         reads = PeerRequests(self._parts, self._store, self.led, self._cluster.has_applied)
         handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.sealed.peer_handlers()}
-        handlers |= self._replication_parts().peer_handlers()
+        handlers |= self.replication.peer_handlers()
         copy_reads = CopyReads(self._store, self._cluster.call)
         return {**handlers, ReadCopyRequest: copy_reads.answer}

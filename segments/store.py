@@ -11,7 +11,6 @@ from functools import partial
 
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.chain import Chain
@@ -285,13 +284,6 @@ class SegmentStore:
         self.resources.producer_expiration_ms = expiration_ms
         for partition in self._partitions.values():
             partition.producers.expiration_ms = expiration_ms
-
-    def is_disk_full(self) -> bool:
-        """Whether space is so short that files are removed without ``file.delete.delay.ms``."""
-        try:
-            return DiskSpace.of(self.files, self.folder).is_full
-        except OSError:  # the writes report a disk that fails
-            return False
 
     def write_failures(self) -> list[str]:
         """The partitions that can't be written now and why, one line each."""

@@ -9,15 +9,12 @@ import math
 from typing import Any
 
 from walrusmq.broker.metadata.commands import COPIES_LEVEL, MoveLogStart, SetConfigs, SetFeatureLevel
-from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.members import USUAL_COPIES
-from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.retention import Retention
 from walrusmq.broker.partitions.rollovers import Rollovers
-from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.store import SegmentStore
 
@@ -35,24 +32,17 @@ class Monitor:
     """Checks all partitions every ``monitor.check.ms``, and retention every ``log.retention.check.interval.ms``."""
 
     def __init__(
-        self,
-        settings: Settings,
-        clock: Clock,
-        image: ClusterImage,
-        proposer: Proposer,
-        led: LedPartitions,
-        rollovers: Rollovers,
-        retention: Retention,
-        store: SegmentStore,
+        self, parts: NodeParts, led: LedPartitions, rollovers: Rollovers, retention: Retention, store: SegmentStore
     ) -> None:
-        self._settings = settings
-        self._clock = clock
-        self._image = image
-        self._proposer = proposer
+        self._settings = parts.settings
+        self._clock = parts.clock
+        self._image = parts.image
+        self._proposer = parts.proposer
         self._led = led
         self._rollovers = rollovers
         self._retention = retention
         self._store = store
+        self._disk = parts.disk
         self._is_urgent = False
         self._urgent_until_s = -math.inf
         self._tasks = Tasks(logger)
@@ -108,7 +98,7 @@ class Monitor:
             )
 
     async def _check_retention(self) -> None:
-        is_full, now_s = self._store.is_disk_full(), self._clock.monotonic()
+        is_full, now_s = self._disk.is_full(), self._clock.monotonic()
         is_due = now_s - self._last_retention_s >= self._settings.log_retention_check_interval_ms / 1000
         if is_due:
             self._last_retention_s, self._urgent_until_s = now_s, now_s + URGENT_FOR_S

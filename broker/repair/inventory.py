@@ -105,10 +105,8 @@ class Inventory:
 
     async def stop(self) -> None:
         """Abandon the work. The next start finds what is left."""
-        await self._measurings.stop()
-        await self._listings.stop()
-        await self._checks.stop()
-        await self._relistings.stop()
+        for queue in (self._measurings, self._listings, self._checks, self._relistings):
+            await queue.stop()
         await self._tasks.end()
 
     @property
@@ -180,13 +178,11 @@ class Inventory:
     async def _measure_new(self, _: None) -> None:
         """Check only those new segments whose logs have a wrong size. A failover seals thousands at once."""
         new, self._new = self._new, []
-        size_of = self._store.files.size_of
-        sizes: list[int | None] = [None] * len(new)
+        size_of, run = self._store.files.size_of, self._store.resources.searches.run
         with suppress(OSError):  # each segment's own check then reports it
-            sizes = await self._store.resources.searches.run(lambda: [size_of(path) for _, _, path in new])
-        for (command, segment, _path), size in zip(new, sizes, strict=True):
-            if size != segment.size_bytes:
-                self._changed(command, [segment])
+            new = await run(lambda: [(seal, each, log) for seal, each, log in new if size_of(log) != each.size_bytes])
+        for command, segment, _log in new:
+            self._changed(command, [segment])
 
     async def _dropped(self, command: MoveLogStart, segments: Iterable[SealedSegment]) -> None:
         async for segment in self._parts.slicer.each(segments):
@@ -376,7 +372,7 @@ class Inventory:
             ):
                 findings.unneeded_since_s[generation] = None
                 return None
-            elif not (self._is_leaving() or self._store.is_disk_full()):  # a leaving node may be gone after the delay
+            elif not (self._is_leaving() or self._parts.disk.is_full()):  # a leaving node may be gone after the delay
                 now_s = asyncio.get_running_loop().time()
                 since_s = findings.unneeded_since_s[generation] = findings.unneeded_since_s[generation] or now_s
                 if (wait_s := since_s + config.file_delete_delay_ms / 1000 - now_s) > 0:

@@ -209,7 +209,7 @@ class Failover:
         """Return how many members try to close the segment before this node, or None if this node shouldn't try."""
         order = closers(self._image, members_of(self._image, partition), int.from_bytes(key[0][:4]) + key[1])
         me = self._parts.me.node_id
-        if me not in order and self._store.is_disk_full():
+        if me not in order and self._parts.disk.is_full():
             order.append(me)
         return order.index(me) if me in order and not self._parts.lifecycle.is_stopping else None
 
@@ -301,7 +301,7 @@ class Failover:
                 return
             except NotEnoughReplicas as error:
                 failure = error
-        if not (self._store.is_disk_full() and await self._apply_retention(seal, log)):
+        if not (self._parts.disk.is_full() and await self._apply_retention(seal, log)):
             raise failure
         await self._seals.record(seal.discarding())
 

@@ -80,37 +80,29 @@ class Recovery:
         return ", ".join(parts)
 
 
+@dataclass(eq=False, repr=False)
 class LogRecovery:
-    """Recovers one open log, and fills `producers`. `sealed` lists the partition's earlier segments."""
+    """Recovers one open log, and fills its producer state."""
 
-    def __init__(
-        self,
-        files: Files,
-        log: OpenLog,
-        producers: Producers,
-        sealed: Sequence[SealedSegment],
-        now_ms: int,
-        *,
-        has_lost_power: bool = False,
-        synced_bytes: int = 0,
-        log_start_offset: int = sys.maxsize,
-    ) -> None:
-        """With `has_lost_power`, unsynced writes may have reached the disk only in part, and out of order.
+    _files: Files
+    _log: OpenLog
+    _producers: Producers
+    _sealed: Sequence[SealedSegment]
+    """The partition's earlier segments."""
+    _now_ms: int
+    has_lost_power: bool = False
+    """Whether unsynced writes may have reached the disk only in part, and out of order."""
+    synced_bytes: int = 0
+    """How much of the log was synced, according to the journal or the last shutdown."""
+    log_start_offset: int = sys.maxsize
+    """The log may have skipped ahead to this offset.
 
-        `synced_bytes` is how much of the log was synced, according to the journal or the last shutdown. The log may
-        have skipped ahead to `log_start_offset`. Any other gap before its last batch is damage, unless
-        `PartitionFolder.allows_gaps` is true for the log.
-        """
-        self._log_start_offset = log_start_offset
-        self._synced_bytes = synced_bytes
-        self._files = files
-        self._has_lost_power = has_lost_power
-        self._folder = log.folder
-        self._log = log
-        self._producers = producers
-        self._sealed = sealed
-        self._now_ms = now_ms
-        self._path = log.file.path
+    Any other gap before its last batch is damage, unless `PartitionFolder.allows_gaps` is true for the log.
+    """
+
+    def __post_init__(self) -> None:
+        self._folder = self._log.folder
+        self._path = self._log.file.path
         self._synced_offset = 0
         """The offsets below this are known to have been used. They are never reused, even if their records are lost."""
         self.recovery = Recovery(was_clean=False)
@@ -134,17 +126,17 @@ class LogRecovery:
         segment = self._log.segment
         point = read_checkpoint(self._files, self._folder, segment.id, segment.first_offset)
         if point is not None:
-            self._synced_bytes, self._synced_offset = max(self._synced_bytes, point.position), point.end_offset
+            self.synced_bytes, self._synced_offset = max(self.synced_bytes, point.position), point.end_offset
         if self._path == self._folder.file(segment.id, LOG):  # a compacted log has indexes of its own
-            self._synced_bytes = max(self._synced_bytes, self._log.index_files.synced_bytes())
+            self.synced_bytes = max(self.synced_bytes, self._log.index_files.synced_bytes())
         return point
 
     def _judge(self, size: int | None, intact: int, *, is_followed: bool = False) -> Verdict:
         segment_id = self._log.segment.id
         # The first log and the file with the topic's name are created without a sync. After a power loss, the name file
         # therefore doesn't prove that the log existed.
-        has_existed = size is None and (segment_id > 1 or not self._has_lost_power) and self._folder.had_log(segment_id)
-        return judge(size, intact, synced_bytes=self._synced_bytes, has_existed=has_existed, is_followed=is_followed)
+        has_existed = size is None and (segment_id > 1 or not self.has_lost_power) and self._folder.had_log(segment_id)
+        return judge(size, intact, synced_bytes=self.synced_bytes, has_existed=has_existed, is_followed=is_followed)
 
     def recover(self) -> None:
         """`scan` a partition's last log, and skip the offsets that an earlier start has found lost. Raises OSError."""
@@ -212,7 +204,7 @@ class LogRecovery:
         if self.recovery.verdict.is_loss or self._folder.is_unsynced(log.segment.id):
             return True
         left = self.recovery.cut_bytes
-        if left < HEADER_BYTES or self._has_lost_power:
+        if left < HEADER_BYTES or self.has_lost_power:
             return False
         # A killed process leaves only a partial batch, so a bad one of full length counts as a loss.
         with opened(self._files, self._path) as fd:
@@ -243,7 +235,7 @@ class LogRecovery:
         place = LogPlace.of_open(segment, segment.first_offset + MAX_RELATIVE_OFFSET + 1, size_bytes)
         if segment.is_replicated or self._folder.allows_gaps(segment.id):
             return place
-        return place._replace(max_last_gap_offset=self._log_start_offset)
+        return place._replace(max_last_gap_offset=self.log_start_offset)
 
     def _misplaced_last(self, read: Read, end: int) -> BatchHeader | None:
         """The log's last batch, if the scan has stopped there only because of its offset or epoch."""
@@ -256,7 +248,7 @@ class LogRecovery:
 
         Disks write unsynced sectors in any order, so intact batches may follow a hole.
         """
-        return self._has_lost_power and bad.start >= self._synced_bytes and may_be_unwritten(read, bad)
+        return self.has_lost_power and bad.start >= self.synced_bytes and may_be_unwritten(read, bad)
 
     def _unusable(self, read: Read, damage: list[ByteRange], end: int) -> list[ByteRange]:
         """The ranges to set aside. If the last one reaches the end, the offsets in it won't be used again.
@@ -307,10 +299,10 @@ class LogRecovery:
         damaged_at, last_offset, reason = log.position, log.end_offset - 1, recovery.cut_reason
         reaches_end = damage[-1].end == files.size_of(self._path)
         remove_ranges(files, self._path, damage, kept_path)
-        if damaged_at < self._synced_bytes:
+        if damaged_at < self.synced_bytes:
             self._remove_proofs()
         recovery.cut_bytes, recovery.cut_reason = 0, ""
-        self._log_start_offset = sys.maxsize  # the mark that allows the new gaps may be missing on a full disk
+        self.log_start_offset = sys.maxsize  # the mark that allows the new gaps may be missing on a full disk
         with opened(files, self._path) as fd:
             size = files.size(fd)
             self._scan_from_here(partial(files.pread, fd), self._place(size))
@@ -326,7 +318,7 @@ class LogRecovery:
             recovery.damaged_bytes,
             kept_path,
             "what followed them may not have been synced before the power loss, and is kept there too"
-            if self._has_lost_power and reaches_end and recovery.verdict is Verdict.TORN
+            if self.has_lost_power and reaches_end and recovery.verdict is Verdict.TORN
             else f"consumers skip {missing}",
             DELETE_ADVICE,
         )
@@ -360,10 +352,10 @@ class LogRecovery:
             return
         self._prepare_gap(max(self._log.end_offset, self._synced_offset) + UNKNOWN_ENTRIES)
         if self._synced_offset:
-            what = f"has {size} bytes, and {self._synced_bytes} were synced: at least the entries up to offset "
+            what = f"has {size} bytes, and {self.synced_bytes} were synced: at least the entries up to offset "
             what += f"{self._synced_offset - 1} are lost"
         elif verdict is Verdict.SHORT:
-            what = f"has {size} bytes, and at least {self._synced_bytes} were synced: its last records are lost"
+            what = f"has {size} bytes, and at least {self.synced_bytes} were synced: its last records are lost"
         else:
             what = f"is gone, with all its records from offset {self._log.segment.first_offset} on"
         logger.error("%s (%s) %s. If there is a copy of the file, keep it", self._path, self._folder.topic, what)

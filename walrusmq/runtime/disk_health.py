@@ -136,6 +136,13 @@ class DiskHealth:
                 self._space = DiskSpace.of(self.files, self.folder)
         return self._space
 
+    def is_full(self) -> bool:
+        """Whether space is so short that files are removed without ``file.delete.delay.ms``."""
+        try:
+            return DiskSpace.of(self.files, self.folder).is_full
+        except OSError:  # the writes report a disk that fails
+            return False
+
     def start(self) -> None:
         """Check the disk every `CHECK_S`."""
         self.space()

@@ -60,7 +60,7 @@ async def test_the_longest_copy_counts_and_a_retried_batch_is_stored_once(tmp_pa
         sending = asyncio.create_task(nodes.send(b"unanswered", producer=Producer(8, 0, 1)))
         await until(lambda: nodes.end_offset(4 - behind) == 3)
         sending.cancel()
-        nodes[behind].cluster.streamed = nodes[behind].partitions.stream_handler()
+        nodes[behind].cluster.streamed = nodes[behind].partitions.replication.streamed
         await nodes.kill(2)
         await nodes.has_members(1, 3)
         assert nodes.log_path(1, 2).read_bytes() == nodes.log_path(3, 2).read_bytes()
@@ -317,7 +317,7 @@ async def test_a_witness_whose_file_has_lost_what_it_remembers_does_not_block_th
         sending = asyncio.create_task(nodes.send(b"unanswered"))
         await until(lambda: nodes.end_offset(3) == 2)
         sending.cancel()
-        nodes[1].cluster.streamed = nodes[1].partitions.stream_handler()
+        nodes[1].cluster.streamed = nodes[1].partitions.replication.streamed
         nodes.log_path(3).write_bytes(nodes.log_path(3).read_bytes().replace(b"unanswered", b"unAnswered"))
         await nodes.kill(2)
         await nodes.has_members(1, 3)
