@@ -242,7 +242,7 @@ OPEN_SEGMENTS = (
         (
             Edit("broker.replication.close_requests:CloseRequests._send", "if response.has_advanced:", "if False:"),
             Edit(f"{CLOSE_HANDLER}._begin", "(segment, closer, work)", "object()"),
-            Edit("segments.follower.offers:Offers.accept", "if snapshot and self", "if False and self"),
+            Edit("segments.follower.offers:Offers.accept", "if snapshot and latest", "if False and latest"),
             Edit("broker.partitions.rollovers:Rollovers.__init__", "CLOSES_AT_ONCE", "10_000"),
         ),
     ),
