@@ -133,8 +133,8 @@ class Comparison:
 
     def _loads(self, loads: Sequence[Load], *targets: Target) -> None:
         for load in loads:
-            turns = [partial(load.measure, target, self._options.scale) for target in targets]
-            self.rows(load.name, load.keys, partial(one_round, measures=turns), self._options.runs)
+            measures = [partial(load.measure, target, self._options.scale) for target in targets]
+            self.rows(load.name, load.keys, partial(one_round, measures=measures), self._options.runs)
 
     def rows(self, name: str, keys: Sequence[str], measure: Callable[[int], Round], count: int) -> None:
         """Measure ``count`` rounds, and print a row for each key."""

@@ -14,7 +14,7 @@ from benchmarks.requests import VALUE_BYTES, produce_one, produce_to_each
 from benchmarks.target import PATIENCE_S, Target
 from benchmarks.throughput import Figure, consume, produce
 
-TURN_S = 1.0
+RUN_S = 1.0
 #: With its defaults, librdkafka pauses for a second whenever its queue is full.
 EAGER = {"fetch.queue.backoff.ms": 1}
 #: So many records fill a small batch, and the Java client has so many batches in flight.
@@ -65,7 +65,7 @@ def _requests(connections: int, partitions: int, configs: Mapping[str, str] | No
     def measure(target: Target, scale: float) -> Figure:
         with _used_topic(target, partitions, configs) as (leader, topic):
             requests = [produce_one(topic, index, ACKS_ALL) for index in range(partitions)]
-            return repeat(leader, requests, connections, TURN_S * scale)
+            return repeat(leader, requests, connections, RUN_S * scale)
 
     return measure
 
@@ -81,7 +81,7 @@ def _produce(bulk: Bulk, *, tls: bool = False) -> Measure:
 def _raw_small_batches(target: Target, scale: float) -> Figure:
     with _used_topic(target) as (leader, topic):
         request = produce_to_each(topic, [0], ACKS_ALL, SMALL_BATCH_RECORDS)
-        figure = repeat(leader, [request], IN_FLIGHT, TURN_S * scale)
+        figure = repeat(leader, [request], IN_FLIGHT, RUN_S * scale)
     cpu_us = figure["broker_cpu_us_per_request"]
     assert cpu_us is not None
     return {"broker_cpu_s_per_gb": cpu_us * 1000 / (SMALL_BATCH_RECORDS * VALUE_BYTES)}

@@ -7,9 +7,9 @@ of any one partition.
 librdkafka waits for a frozen leader until its own request times out, whatever the cluster does. So for a frozen node,
 the figure is the time until other nodes accept records for all partitions that it led.
 
-The second table has large failovers. In each *turn*, one producer writes a record to every partition. Once all replicas
-are in sync, a node that isn't the controller is killed between two turns. The table shows how long both turns took.
-Apache Kafka needs minutes to create thousands of partitions.
+The second table has large failovers. In each *sweep*, one producer writes a record to every partition. Once all
+replicas are in sync, a node that isn't the controller is killed between two sweeps. The table shows how long both
+sweeps took. Apache Kafka needs minutes to create thousands of partitions.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ TOPIC = "failover"
 FAULTS = {"killed": signal.SIGKILL, "frozen": signal.SIGSTOP}
 VICTIMS = {"a node": 3, "the controller": 1}
 RECORDS_PER_S = 2000
-SHORTEST_TURN_S = 0.005
+SHORTEST_SWEEP_S = 0.005
 CALM_S = 1.0
 """How long the producers write to all partitions before the fault, and again after it."""
 LARGE = "a large failover"
@@ -95,14 +95,14 @@ class Writer:
 
 def write_until_calm(writers: Sequence[Writer]) -> None:
     """Write until every partition has acknowledged a record that is sent `CALM_S` from now."""
-    turn_s = max(SHORTEST_TURN_S, sum(len(writer.last_sent_s) for writer in writers) / RECORDS_PER_S)
+    sweep_s = max(SHORTEST_SWEEP_S, sum(len(writer.last_sent_s) for writer in writers) / RECORDS_PER_S)
     calm_s = time.monotonic() + CALM_S
     while any(min(writer.last_sent_s.values()) < calm_s for writer in writers):
         if time.monotonic() > calm_s + PATIENCE_S:
             raise RuntimeError("some partition takes no records")
         for writer in writers:
             writer.write()
-        time.sleep(turn_s)
+        time.sleep(sweep_s)
 
 
 def time_to_new_leaders_s(nodes: Sequence[LocalNode], partitions: Sequence[int]) -> float:
@@ -116,7 +116,7 @@ def time_to_new_leaders_s(nodes: Sequence[LocalNode], partitions: Sequence[int])
             while not any(is_taken(link, request) for link in links):
                 if time.monotonic() > began_s + PATIENCE_S:
                     raise RuntimeError(f"no node has taken over partition {partition}")
-                time.sleep(SHORTEST_TURN_S)
+                time.sleep(SHORTEST_SWEEP_S)
     return time.monotonic() - began_s
 
 
@@ -171,7 +171,7 @@ def large_failover(cluster: Cluster, partitions: int) -> LargeFailover:
         target = nodes[0].target
         nodes[0].create([NewTopic(TOPIC, partitions)])
         writer = Writer(",".join(node.target.bootstrap for node in nodes), range(partitions))
-        writer.write_all()  # this turn waits for the partitions' files
+        writer.write_all()  # this sweep waits for the partitions' files
         until_s = time.monotonic() + LARGE_PATIENCE_S
         while True:
             before_s = writer.write_all()

@@ -14,7 +14,7 @@ from benchmarks.one_in_flight import repeat
 from benchmarks.requests import fetch_at, produce_one
 from benchmarks.restarts import rolling_restart
 from benchmarks.rollovers import forwarded_reads, gaps_with, rolling_throughput, send_with_java, send_with_librdkafka
-from benchmarks.stalls import longest_turns
+from benchmarks.stalls import longest_iterations
 from benchmarks.starting import start_figure
 from benchmarks.target import Target
 from benchmarks.throughput import Figure, consume, produce
@@ -165,7 +165,7 @@ BENCHMARKS = (
     Benchmark("20,000 idle partitions on 3 nodes", _on_nodes(many_partitions), needs_walrusmq=True),
     Benchmark("100 rollovers on 3 nodes, librdkafka", _on_nodes(gaps_with(send_with_librdkafka)), needs_walrusmq=True),
     Benchmark("100 rollovers on 3 nodes, Java", _on_nodes(gaps_with(send_with_java)), needs_walrusmq=True),
-    Benchmark("10,000 topics on 3 nodes, 100 roll over at once", _on_nodes(longest_turns), needs_walrusmq=True),
+    Benchmark("10,000 topics on 3 nodes, 100 roll over at once", _on_nodes(longest_iterations), needs_walrusmq=True),
     Benchmark("consume a segment that another node holds", _on_nodes(forwarded_reads), needs_walrusmq=True),
     Benchmark("rolling restart of 3 nodes", _on_nodes(rolling_restart), needs_walrusmq=True),
     Benchmark("bulk produce with a rollover each second", _on_nodes(rolling_throughput), needs_walrusmq=True),

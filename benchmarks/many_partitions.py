@@ -2,10 +2,10 @@
 
 Every partition has records of an idempotent librdkafka producer. A node that isn't the controller is killed, and later
 started again. After each, the producer writes one record to every partition, three times. The pause is the longest of
-these turns. The CPU is that of the other two nodes, until they are idle again.
+these sweeps. The CPU is that of the other two nodes, until they are idle again.
 
 In a new cluster, all segments then reach ``segment.ms`` together, while the producer writes to 20 of the partitions.
-That pause is its longest turn.
+That pause is its longest sweep.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from benchmarks.report import machine
 from walrusmq.cli.state import partitions_of
 from walrusmq.client import Admin
 
-TURNS = 3
+SWEEPS = 3
 IDLE_CPU_S = 0.06
 """A node counts as idle if it uses less CPU than this in a second."""
 WATCHED_PARTITIONS = 20
-TURN_S = 0.05
+SWEEP_S = 0.05
 LOOK_EVERY_S = 5.0
 
 
@@ -70,7 +70,7 @@ def kill_and_return(partitions: int, program: Sequence[str] = ()) -> list[tuple[
         def measure(event: Callable[[], object]) -> tuple[float, float]:
             before_s = _cpu_when_idle_s(others)
             event()
-            pause_s = max(writer.write_all() for _ in range(TURNS))
+            pause_s = max(writer.write_all() for _ in range(SWEEPS))
             return pause_s, _cpu_when_idle_s(others) - before_s
 
         return [measure(event) for event in (lambda: None, kill, victim.start)]
@@ -92,13 +92,13 @@ def coming_of_age_s(partitions: int, program: Sequence[str] = ()) -> float:
         _filled(nodes, partitions, {"segment.ms": str(10_000 + 10 * partitions)}).close()
         watched = range(0, partitions, max(1, partitions // WATCHED_PARTITIONS))
         writer = Writer(",".join(node.target.bootstrap for node in nodes), watched)
-        writer.write_all()  # this turn waits for the connections
+        writer.write_all()  # this sweep waits for the connections
         pause_s, until_s = 0.0, time.monotonic() + LARGE_PATIENCE_S
         with ThreadPoolExecutor(1) as thread:
             rolling = thread.submit(asyncio.run, _wait_for_rollovers(nodes[0], until_s))
             while not rolling.done():
                 pause_s = max(pause_s, writer.write_all())
-                time.sleep(TURN_S)
+                time.sleep(SWEEP_S)
             rolling.result()
         return pause_s
 

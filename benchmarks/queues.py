@@ -40,7 +40,7 @@ group.share.assignment.interval.ms=0
 RECORD = bytes(100)
 PRODUCE_VERSION = 9
 REQUESTS_AT_ONCE = 100
-WARM_UP_TURN_S = 15.0
+WARM_UP_RUN_S = 15.0
 KEYS = ("records_per_s", "broker_cpu_us_per_record")
 
 
@@ -91,7 +91,7 @@ def members() -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def turn(java: subprocess.Popen[str], target: Target, topic: str, load: Load, seconds: float) -> Figure:
+def run_once(java: subprocess.Popen[str], target: Target, topic: str, load: Load, seconds: float) -> Figure:
     """Measure a new share group while it reads the topic."""
     words = target.bootstrap, topic, load.records, *load[2:], round(seconds * 1000)
     print(*words, file=java.stdin, flush=True)
@@ -110,13 +110,13 @@ def turn(java: subprocess.Popen[str], target: Target, topic: str, load: Load, se
     return dict(zip(KEYS, (records / usage.wall_s, usage.broker_s / records * 1e6), strict=True))
 
 
-def warm_up(turns: Sequence[Callable[[float], Figure]], seconds: float) -> None:
+def warm_up(measures: Sequence[Callable[[float], Figure]], seconds: float) -> None:
     """Let Java compile its hot code. On one busy core, that takes minutes."""
     until_s = time.monotonic() + seconds
-    for each in itertools.cycle(turns):
+    for each in itertools.cycle(measures):
         if (left_s := until_s - time.monotonic()) <= 0:
             return
-        each(min(left_s, WARM_UP_TURN_S))
+        each(min(left_s, WARM_UP_RUN_S))
 
 
 def main(arguments: list[str]) -> None:
@@ -147,13 +147,13 @@ def main(arguments: list[str]) -> None:
                 names.append(running.enter_context(target.topic()))
                 fill(target, names[-1], *contents)
         java = running.enter_context(members())
-        turns = {
-            name: [partial(turn, java, *place, load) for place in zip(targets, topics[load[:2]], strict=True)]
+        measures = {
+            name: [partial(run_once, java, *place, load) for place in zip(targets, topics[load[:2]], strict=True)]
             for name, load in loads.items()
         }
-        warm_up([kafkas for _, kafkas in turns.values()], options.warm_up)
+        warm_up([kafkas for _, kafkas in measures.values()], options.warm_up)
         for index in range(options.runs):
-            for name, pair in turns.items():
+            for name, pair in measures.items():
                 rounds[name].append(one_round(index, [partial(each, 2 * options.scale) for each in pair]))
     print(f"{machine()}. WalrusMQ has fsync={options.fsync}. Medians of {options.runs} rounds.\n")
     print("| figure | unit | WalrusMQ | Kafka | ratio |\n|---|---|---|---|---|")

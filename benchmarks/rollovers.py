@@ -35,7 +35,7 @@ SEGMENT_ENTRIES = 150
 """A segment is sealed immediately when it reaches twice this many entries."""
 NO_ROLLOVERS = 1_000_000_000
 VOLUME_BYTES = 500_000_000
-TURNS = 4
+RUNS = 4
 RECORD_BYTES = 1000
 BATCHES: dict[str, Any] = {"batch.size": 1_000_000, "batch.num.messages": 1_000_000}
 KAFKA_CLIENTS = "4.4.0"
@@ -131,12 +131,12 @@ def rolling_throughput(scale: float) -> Figure:
 
         took_s()  # warms up
         steady_s = rolling_s = 0.0
-        for _ in range(TURNS):
+        for _ in range(RUNS):
             steady_s += took_s()
             with _rolled_over_each_second(nodes[0]):
                 rolling_s += took_s()
     return {
-        "records_per_s": TURNS * volume_bytes / RECORD_BYTES / rolling_s,
+        "records_per_s": RUNS * volume_bytes / RECORD_BYTES / rolling_s,
         "percent_of_steady": steady_s / rolling_s * 100,
     }
 
@@ -155,7 +155,7 @@ def forwarded_reads(scale: float) -> Figure:
             # by default, librdkafka pauses for a second whenever its queue is full
             return consume(target, TOPIC, count, {"fetch.queue.backoff.ms": 5})["mb_per_s"] or 0.0
 
-        forwarded, local = map(statistics.median, zip(*[(mb_per_s(2), mb_per_s(1)) for _ in range(TURNS)], strict=True))
+        forwarded, local = map(statistics.median, zip(*[(mb_per_s(2), mb_per_s(1)) for _ in range(RUNS)], strict=True))
     return {"mb_per_s": forwarded, "percent_of_local": forwarded / local * 100}
 
 

@@ -27,7 +27,7 @@ from walrusmq.cli.state import partitions_of
 from walrusmq.client import Admin
 
 PARTITIONS = 6
-TURN_S = 0.2
+SWEEP_S = 0.2
 WATCHED_SYNCS = 15
 """A case is watched for as long as this many syncs take, and then until every partition has acknowledged a record."""
 SEGMENT_S = 12.0
@@ -91,7 +91,7 @@ def _write_for(writer: Writer, seconds: float) -> None:
         if time.monotonic() > until_s + GIVE_UP_S:
             raise RuntimeError("some partition takes no records")
         writer.write()
-        time.sleep(TURN_S)
+        time.sleep(SWEEP_S)
 
 
 async def _have_rolled_over(node: LocalNode) -> bool:

@@ -26,7 +26,7 @@ SEGMENT_ENTRIES = 5
 TIMED_NODE = (sys.executable, "-m", "benchmarks.timed_node")
 
 
-def longest_turns(scale: float) -> Figure:
+def longest_iterations(scale: float) -> Figure:
     """Measure the longest event loop iteration on any node, during each topic's first write and during rollovers."""
     names = [f"topic-{number}" for number in range(max(ROLLING, int(TOPICS * scale)))]
     with local_cluster(TIMED_NODE) as nodes:
@@ -34,11 +34,11 @@ def longest_turns(scale: float) -> Figure:
         for start in range(0, len(names), TOPICS_PER_REQUEST):
             nodes[0].create([NewTopic(name, 1, 1, config=config) for name in names[start : start + TOPICS_PER_REQUEST]])
         bootstrap = nodes[0].target.bootstrap
-        _turns_s(nodes)
+        _iterations_s(nodes)
         asyncio.run(_write(bootstrap, names, 1, 1))
-        first_writes_s = _turns_s(nodes)
+        first_writes_s = _iterations_s(nodes)
         asyncio.run(_write(bootstrap, names[:ROLLING], 2 * SEGMENT_ENTRIES, max(2, int(ROUNDS * scale))))
-        rolling_s = _turns_s(nodes)
+        rolling_s = _iterations_s(nodes)
         rollovers = asyncio.run(_rollovers(bootstrap, names[:ROLLING]))
     return {
         "turn_max_ms": max(rolling_s) * 1000,
@@ -58,15 +58,15 @@ async def _rollovers(bootstrap: str, topics: list[str]) -> int:
         return sum([(await partitions_of(topic, admin))[0].segments[-1].segment_id - 1 for topic in topics])
 
 
-def _turns_s(nodes: list[LocalNode]) -> list[float]:
+def _iterations_s(nodes: list[LocalNode]) -> list[float]:
     """Return the durations of all nodes' loop iterations since the last call, except those that wrote a report."""
-    turns_s = []
+    iterations_s = []
     deadline = time.monotonic() + PATIENCE_S
     for node in nodes:
-        path = node.folder / "turns.json"
+        path = node.folder / "iterations.json"
         os.kill(node.target.pid, signal.SIGUSR1)
         while not path.exists() and time.monotonic() < deadline:
             time.sleep(POLL_S)
-        turns_s += json.loads(path.read_text())[1:]
+        iterations_s += json.loads(path.read_text())[1:]
         path.unlink()
-    return turns_s
+    return iterations_s

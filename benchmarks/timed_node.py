@@ -1,6 +1,6 @@
-"""Runs ``walrusmq`` and times each iteration (*turn*) of its event loop.
+"""Runs ``walrusmq`` and times each iteration of its event loop.
 
-SIGUSR1 writes the durations since the previous signal to the file ``turns.json`` beside the ready file.
+SIGUSR1 writes the durations since the previous signal to the file ``iterations.json`` beside the ready file.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import Path
 
 from walrusmq.cli import main
 
-turns_s = array("d")
+iterations_s = array("d")
 
 
 class TimedSelector(selectors.DefaultSelector):
@@ -24,17 +24,17 @@ class TimedSelector(selectors.DefaultSelector):
     began_s = 0.0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        turns_s.append(time.thread_time() - self.began_s)
+        iterations_s.append(time.thread_time() - self.began_s)
         ready = super().select(timeout)
         self.began_s = time.thread_time()
         return ready
 
 
 def report(*_: object) -> None:
-    path = Path(sys.argv[sys.argv.index("--ready-file") + 1]).with_name("turns")
-    path.write_text(json.dumps(turns_s.tolist()))
+    path = Path(sys.argv[sys.argv.index("--ready-file") + 1]).with_name("iterations")
+    path.write_text(json.dumps(iterations_s.tolist()))
     path.rename(path.with_suffix(".json"))
-    del turns_s[:]
+    del iterations_s[:]
 
 
 if __name__ == "__main__":

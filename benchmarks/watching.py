@@ -24,7 +24,7 @@ SCRAPE_INTERVAL_S = 15
 
 async def measure(node: Node) -> None:
     def write() -> None:
-        """Write in one turn of the event loop, so that the next sample finds all partitions changed."""
+        """Write in one iteration of the event loop, so that the next sample finds all partitions changed."""
         now_ms = node.clock.now_ms()
         batch = encode_batch([Record(0, now_ms, None, b"x")])
         for topic in TOPICS:

@@ -164,8 +164,8 @@ class DataFolder:
 
     def _check_restore(self, stored: NodeIdentity | None, url: str | None) -> None:
         """Delete the remains of an interrupted restore, and check that the folder suits the restore's ``url``."""
-        marker = str(self.path / RESTORING_NAME)
-        if stored is None and self._files.exists(marker):
+        flag = str(self.path / RESTORING_NAME)
+        if stored is None and self._files.exists(flag):
             if url is None:
                 raise FolderFormatError(
                     f"the restore into {self.path} was interrupted: start the node with --restore again, or empty the "
@@ -174,7 +174,7 @@ class DataFolder:
             for name in DATA_NAMES:
                 self._files.remove_tree(str(self.path / name))
             self._files.sync_folder(str(self.path))
-            self._files.unlink(marker)
+            self._files.unlink(flag)
         if stored is None or url is None or stored.has_joined:
             return
         if not f"{stored.restored_from}/".startswith(f"{url.rstrip('/')}/"):

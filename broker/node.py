@@ -349,7 +349,7 @@ class Node:
         self.lifecycle.is_serving = True
 
     async def drain(self) -> None:
-        """Before `stop`, hand over all partitions and wait until the cluster can do without this node.
+        """Before `stop`, move all partitions away, and wait until the cluster can do without this node.
 
         This takes at most ``drain.on.stop.ms``.
         """

@@ -269,10 +269,10 @@ class DurableLog:
     def _check_tail(self, path: str, size_bytes: int, scan: Scan, synced_end: int | None) -> None:
         """Raise MetadataDamaged if a confirmed entry is missing. Without a mark, any entry may have been confirmed."""
         if judge(size_bytes, scan.end, synced_bytes=size_bytes if synced_end is None else synced_end).is_loss:
-            proof = "so is its sync marker" if synced_end is None else f"the file was synced up to byte {synced_end}"
+            proof = "so is its position mark" if synced_end is None else f"the file was synced up to byte {synced_end}"
             raise MetadataDamaged(path, f"{self._describe(scan)}, and {proof}")
         if synced_end is None:
-            logger.warning("%s: the sync marker is damaged, but the entries are intact", path)
+            logger.warning("%s: the position mark is damaged, but the entries are intact", path)
 
     def _open_last(self, path: str, header: LogFileHeader, data: bytes, scan: Scan) -> None:
         """Cut off a torn tail, sync what may not have been synced, and append to this file from now on."""
@@ -345,4 +345,4 @@ class DurableLog:
             write_exactly(self._files, self._fd, encode_mark(self._first_indexes[-1], self._end), MARK_POSITION)
         except OSError as error:
             self._needs_new_file = True
-            logger.warning("%s: can't write the sync marker (%s)", self._path(self._first_indexes[-1]), error)
+            logger.warning("%s: can't write the position mark (%s)", self._path(self._first_indexes[-1]), error)

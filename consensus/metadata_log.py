@@ -1,6 +1,6 @@
 """Runs this node's member of the Raft group on the event loop. The broker proposes every metadata change here.
 
-The Raft *core* (``raft``) decides, but has no I/O and no clock. `MetadataLog` is its driver. One task runs a *turn*
+The Raft *core* (``raft``) decides, but has no I/O and no clock. `MetadataLog` is its driver. One task runs a *pass*
 whenever something has happened: it gives the core the new messages and proposals, and carries out the core's decisions.
 
 A command goes through these steps:
@@ -86,7 +86,7 @@ class MetadataLog:
         config: The node's id, the founding members and Raft's timing. The default is a single node.
         peers: Sends messages to the other members.
         on_failure: Called with a fatal error. The node must then stop.
-        on_change: Called with the time after each turn, when the leader, the members or the state may have changed.
+        on_change: Called with the time after each pass, when the leader, the members or the state may have changed.
         monotonic: The clock, in seconds.
         slicer: Limits how long applying entries holds the event loop.
         snapshot_every_entries: The number of small entries between two snapshots of a small state.
@@ -141,19 +141,19 @@ class MetadataLog:
         self._machine = StateMachine(apply, take_snapshot, restore, self._proposals.decided, self._slicer)
         """Its applied index never passes the core's commit index."""
         self._inbox: list[Message] = []
-        """The messages for the next turn, in order of arrival. At most `MAX_INBOX_MESSAGES`."""
+        """The messages for the next pass, in order of arrival. At most `MAX_INBOX_MESSAGES`."""
         self._crashed_leader = NOBODY
-        """The node whose crash the next turn reports to the core."""
+        """The node whose crash the next pass reports to the core."""
         self._next_expiry_s = 0.0
         self._wake = asyncio.Event()
-        """Set when a turn is needed. It is cleared before the turn, so a wake-up during a turn is never lost."""
+        """Set when a pass is needed. It is cleared before the pass, so a wake-up during a pass is never lost."""
         self._writer = LogWriter(self._storage, snapshot_every_entries, self._wake.set)
         self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
         """One item for each running call of `wait_until`."""
         self._is_running = False
         """Whether proposals are accepted: from the end of `start` until `stop` or a fatal error."""
         self._driver: asyncio.Task[None] | None = None
-        """The only task that runs turns after `start`."""
+        """The only task that runs passes after `start`."""
         self._timer: asyncio.TimerHandle | None = None
         self._forwarding = Forwarding(self._config.node_id, self, peers, self._proposals, monotonic)
 
@@ -198,7 +198,7 @@ class MetadataLog:
         try:
             await self._recover()
             while self.failure is None and self.is_alone and self.applied_index < self.core.log.last_index:
-                self._turn()
+                self._run_pass()
                 await self._slicer.next()
             if self.failure is not None:
                 raise self.failure
@@ -310,7 +310,7 @@ class MetadataLog:
         self._wake.set()
         await response
 
-    async def hand_over(self, among: Collection[int], timeout_s: float) -> None:
+    async def transfer_leadership(self, among: Collection[int], timeout_s: float) -> None:
         """If this node leads, transfer leadership to a voter ``among`` these, and wait for it to take over.
 
         Nothing changes if there is no such voter, or none takes over within ``timeout_s``.
@@ -320,7 +320,7 @@ class MetadataLog:
             await self.wait_until(lambda: self.leader not in (NOBODY, self.core.node_id), timeout_s)
 
     def give_way(self, among: Collection[int]) -> None:
-        """Like `hand_over`, but without waiting. A leader calls this when its disk hangs or fails."""
+        """Like `transfer_leadership`, but without waiting. A leader calls this when its disk hangs or fails."""
         core, now_s = self.core, self._monotonic()
         # A leader sends no entries while a membership change is unsynced. No successor could catch up, so it resigns.
         is_change_unsynced = core.configuration_index > core.log.persisted_index
@@ -341,7 +341,7 @@ class MetadataLog:
 
         A follower that syncs the entry has shown that its disk works.
         """
-        if (leadership := self.core.leadership) is None or leadership.is_handed_over:
+        if (leadership := self.core.leadership) is None or leadership.is_transferring:
             return None
         self._wake.set()
         with contextlib.suppress(TooMuchUncommitted):
@@ -391,10 +391,10 @@ class MetadataLog:
         return None
 
     async def _drive(self) -> None:
-        """Run a turn whenever there is something to do."""
+        """Run a pass whenever there is something to do."""
         while True:
             self._wake.clear()
-            self._turn()
+            self._run_pass()
             if self.failure is not None or self._is_finished():
                 return
             if self._machine.has_work:
@@ -423,11 +423,11 @@ class MetadataLog:
             wait_s = self._config.heartbeat_s / 2 if until_s is None else max(until_s - self._monotonic(), MIN_WAIT_S)
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._wake.set)
 
-    def _turn(self) -> None:
+    def _run_pass(self) -> None:
         """Give the core everything that has happened, and carry out its decisions. This never waits."""
         now_s = self._monotonic()
         try:
-            # A finished write comes first: it may commit entries, and it frees the disk for this turn's proposals.
+            # A finished write comes first: it may commit entries, and it frees the disk for this pass's proposals.
             if (written := self._writer.pop_written()) is not None:
                 self._finish_write(written, now_s)
             for message in filter(self._guard.admits, self._drain_inbox()):
@@ -445,7 +445,7 @@ class MetadataLog:
                 self._next_expiry_s = now_s + EXPIRY_EVERY_S
                 self._proposals.expire(now_s)
             self._snapshot_if_due()
-            # The write begins only now, so that one sync covers the whole turn.
+            # The write begins only now, so that one sync covers the whole pass.
             for message in self._writer.start_write(self.core.log, now_s):
                 self._send(message)
             if not self.is_alone:
@@ -495,7 +495,7 @@ class MetadataLog:
             self._writer.add(ready)
             self._guard.record(ready)
             self._machine.add(ready.committed)
-            # The next turn applies more, so that a long backlog doesn't hold the event loop.
+            # The next pass applies more, so that a long backlog doesn't hold the event loop.
             if ready.committed:
                 break
         if self._machine.has_work:
@@ -552,7 +552,7 @@ class MetadataLog:
         self._transfer(self.core.configuration.voters, now_s)  # a leader that can't write would hold up all proposals
 
     def _transfer(self, among: Collection[int], now_s: float) -> bool:
-        """If this node leads, hand over to the voter with the longest log. Returns whether that has begun."""
+        """If this node leads, transfer leadership to the voter with the longest log. Returns whether that has begun."""
         leadership = self.core.leadership
         voters = (self.core.configuration.voters & set(among)) - {self.core.node_id}
         if leadership is None or not voters:

@@ -1,4 +1,4 @@
-"""Applies committed entries, in their order, and takes and restores snapshots: one thing at a time, in short turns.
+"""Applies committed entries, in their order, and takes and restores snapshots: one thing at a time, in short passes.
 
 A large snapshot or a long command delays later entries, but doesn't block the event loop.
 """

@@ -1,6 +1,6 @@
 """Opens the logs that the last run has left, as the verdict on the data folder demands.
 
-A log's end is known if the *clean marker* of the last shutdown lists it, or if its segment was offered in this run.
+A log's end is known if the *clean shutdown file* lists it, or if its segment was offered in this run.
 Any other log is scanned. A *copy* is this node's replica of an open segment that a failover is about to seal.
 """
 
@@ -15,7 +15,7 @@ from walrusmq.runtime.recovery_table import Verdict, judge
 from walrusmq.segments.folders import PartitionFolders
 from walrusmq.segments.follower.follower_logs import StoredCopy
 from walrusmq.segments.follower.offers import Offers
-from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, read_marker, remove_marker
+from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, read_clean_shutdown, remove_clean_shutdown
 from walrusmq.segments.log.offset_floors import keep_end_of_short_log
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder, parse_folder_name
@@ -58,33 +58,35 @@ class LogOpener:
         self._expected = resources.commit.journal.expected
         self.verdict = FolderVerdict()
         self.clean_points: Points = {}
-        """The ends that the clean marker has recorded, until each log is opened."""
+        """The ends that the clean shutdown file has recorded, until each log is opened."""
         self._unsettled_points: Points = {}
         """The ends that an unfinished start must write back: of missing folders, or all of a move not yet confirmed."""
         self.unscanned: set[str] = set()
         """The folders that were here at a start after a crash."""
 
     def start(self, data_folder: str, verdict: FolderVerdict) -> bool:
-        """Replay the journal, and consume the clean marker. Returns whether the journal had lost entries.
+        """Replay the journal, and consume the clean shutdown file. Returns whether the journal had lost entries.
 
         Raises OSError.
         """
         files, folders, journal = self._files, self._folders, self._resources.commit.journal
         self.verdict = verdict
         is_clean, is_restored = not verdict.demands(Action.SCAN), verdict.demands(Action.SKIP_OFFSETS)
-        # A clean shutdown removes the journal. If the clean marker and a journal both exist, a release without a
+        # A clean shutdown removes the journal. If the clean shutdown file and a journal both exist, a release without a
         # journal has run in between, and the journal is outdated.
         has_lost_journal = journal.start(
             folders.path, is_outdated=is_clean, is_copy=is_restored, on_loss=self._record_lost_journal,
             has_lost_power=verdict.demands(Action.EXPECT_HOLES),
         )  # fmt: skip
-        self.clean_points = {} if is_restored else read_marker(files, data_folder)
+        self.clean_points = {} if is_restored else read_clean_shutdown(files, data_folder)
         for key, point in self.clean_points.items():
             keep_end_of_short_log(files, folders.folder_of("", *key), point)
         folders.list_all()
         missing = {key: point for key, point in self.clean_points.items() if not folders.has(key)}
-        self._unsettled_points = read_marker(files, data_folder) if verdict.demands(Action.ALLOW_MOVE) else missing
-        remove_marker(files, data_folder)
+        self._unsettled_points = (
+            read_clean_shutdown(files, data_folder) if verdict.demands(Action.ALLOW_MOVE) else missing
+        )
+        remove_clean_shutdown(files, data_folder)
         self.unscanned = set() if is_clean else set(folders.names)
         return has_lost_journal
 

@@ -103,7 +103,7 @@ class SegmentStore:
             if follower.log.synced_position < follower.log.position:
                 follower.sync_soon()
         if await resources.commit.stop():
-            await self._leave_marker()
+            await self._write_clean_shutdown()
         for partition in self:
             partition.leave()
         for key, _ in self.followed:
@@ -111,7 +111,7 @@ class SegmentStore:
         self.held.close()
         await resources.stop()
 
-    async def _leave_marker(self) -> None:
+    async def _write_clean_shutdown(self) -> None:
         stop = CleanStop(self.resources.clock.now_ms(), self.opener.unopened_points())
         unopened = self.opener.unscanned & self.folders.names
         for key, partition in self._partitions.items():

@@ -32,7 +32,7 @@ logger = logging.getLogger("walrusmq.node")
 CHECK_EVERY_S = 0.25
 NO_MAJORITY_S = 5.0
 """A node stops draining after this long without a lease, since it can't serve anyway. An election takes less."""
-HAND_OVER_PATIENCE_S = 20.0
+MOVE_PATIENCE_S = 20.0
 """If no partition has moved for this long, the remaining ones fail over when the node stops."""
 LONGEST_PAUSE_S = 4.0
 """The longest pause between two attempts to move a partition, while the other nodes take none."""
@@ -125,7 +125,7 @@ class Drain:
         clock = self._parts.awake
         warn_at_s, until_s = clock.monotonic(), clock.monotonic() + limit_s
         await self._mark_draining()
-        await self._hand_over()
+        await self._move_partitions()
         while obstacle := await self._find_obstacle():
             self._obstacle = obstacle
             if clock.monotonic() >= warn_at_s:
@@ -157,7 +157,7 @@ class Drain:
                 logger.debug("the drain isn't recorded yet, retrying: %s", error)
                 await asyncio.sleep(CHECK_EVERY_S)
 
-    async def _hand_over(self) -> None:
+    async def _move_partitions(self) -> None:
         """Each attempt seals a segment. So while none moves its partition, only one is tried, at growing pauses."""
         clock, rollovers = self._parts.awake, self._partitions.rollovers
         fewest, progress_s, backoff = float("inf"), clock.monotonic(), Backoff(CHECK_EVERY_S, LONGEST_PAUSE_S)
@@ -167,14 +167,14 @@ class Drain:
             if len(led) < fewest:
                 fewest, progress_s = len(led), clock.monotonic()
                 backoff.reset()
-            elif clock.monotonic() - progress_s > rollovers.patience_s(HAND_OVER_PATIENCE_S):
+            elif clock.monotonic() - progress_s > rollovers.patience_s(MOVE_PATIENCE_S):
                 return
             else:
                 led = [led[attempt % len(led)]]
             for some in batches(led, ROLLOVERS_AT_ONCE):
                 partitions = [self._partitions.led.get(topic.id, index) for topic, index, _ in some]
                 if begun := [rollovers.begin(each, "drain") for each in partitions if each is not None]:
-                    await asyncio.wait(begun, timeout=HAND_OVER_PATIENCE_S)
+                    await asyncio.wait(begun, timeout=MOVE_PATIENCE_S)
             await asyncio.sleep(
                 backoff.advance_s() if self._image.led_counts[self._node_id] >= fewest else CHECK_EVERY_S
             )

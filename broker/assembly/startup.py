@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.assembly import logins
 from walrusmq.broker.cluster.founding import listening_time_s
 from walrusmq.broker.cluster.lost_metadata import rejoin_if_lost
-from walrusmq.broker.cluster.outvoted import OutvotedMarker, set_aside_if_outvoted
+from walrusmq.broker.cluster.outvoted import OutvotedFlag, set_aside_if_outvoted
 from walrusmq.broker.cluster.registration import end_draining
 from walrusmq.broker.data_folder import DataFolder, MetadataMissing
 from walrusmq.broker.metadata.feature_levels import FeatureLevels
@@ -58,7 +58,7 @@ class Startup:
         #: Frees reserved space if the disk is full, so that a starting node can always write its few small files.
         self._urgent_files = Reserve(self._metadata, files).files
         self.folder = DataFolder(store.folder, self._urgent_files)
-        self._outvoted = OutvotedMarker(store.folder, self._urgent_files)
+        self._outvoted = OutvotedFlag(store.folder, self._urgent_files)
 
     async def open_folder(self, object_store: ObjectStore | None) -> None:
         """Lock the data folder, and read the node's identity. With a new folder, join, found or restore a cluster."""
@@ -177,5 +177,7 @@ class Startup:
             try:
                 self._outvoted.write()
             except OSError as refusal:
-                logger.error("the next start will fail in the same way, since the disk refuses a marker: %s", refusal)
+                logger.error(
+                    "the next start will fail in the same way, since the disk refuses a flag file: %s", refusal
+                )
         self._parts.lifecycle.fail(error)

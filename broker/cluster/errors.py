@@ -63,7 +63,7 @@ class LastVoter(KafkaError):
 
 
 class DecommissionInProgress(KafkaError):
-    """The node is handing over its data. Once that is done, the next removal request succeeds."""
+    """The node is moving its data away. Once that is done, the next removal request succeeds."""
 
     code = ErrorCode.REASSIGNMENT_IN_PROGRESS
 

@@ -42,7 +42,7 @@ class Held(NamedTuple):
 
 
 def held_by(image: ClusterImage, node_id: int) -> Steps[Held]:
-    """Count the partitions and segments that a live node must hand over before it is removed."""
+    """Count the partitions and segments that a live node must move away before it is removed."""
     led = followed = sealed = size_bytes = 0
     for _, _, partition in list(image.partitions()):
         led += partition.open.leader == node_id

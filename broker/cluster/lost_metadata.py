@@ -14,7 +14,7 @@ import logging
 import os
 from collections.abc import Awaitable, Callable
 
-from walrusmq.broker.cluster.outvoted import OutvotedMarker
+from walrusmq.broker.cluster.outvoted import OutvotedFlag
 from walrusmq.broker.data_folder import DataFolder, NodeIdentity
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.errors import MetadataDamaged
@@ -36,8 +36,8 @@ async def rejoin_if_lost(
     wait_for_call: Callable[[float], Awaitable[Address | None]],
 ) -> None:  # fmt: skip
     """Check the metadata log before anything uses it. Raises NewerFormat, DataFolderError, OSError."""
-    marker = OutvotedMarker(str(folder.path), files)
-    is_outvoted = marker.read() == ""
+    flag = OutvotedFlag(str(folder.path), files)
+    is_outvoted = flag.read() == ""
     has_had_peers = me.has_joined or files.exists(os.path.join(folder.path, TOPICS_FOLDER, RUN_FILE))
     if not (has_had_peers or is_outvoted) and (not settings.join or settings.join_or_found):
         return
@@ -57,7 +57,7 @@ async def rejoin_if_lost(
         logger.warning("%s. Waiting %g s for another node of this cluster to call", what, CALL_WAIT_S)
         if (caller := await wait_for_call(CALL_WAIT_S)) is None:
             if is_outvoted:  # The log is compared again when the node next meets a controller.
-                marker.remove()
+                flag.remove()
             return
         settings.join = (caller,)
     me.has_joined = True  # Otherwise the node would found a new cluster with its empty log.
@@ -66,7 +66,7 @@ async def rejoin_if_lost(
     folder.stamps.mark_as_restored()
     kept = "" if damage is None else storage.set_aside()
     if is_outvoted:
-        marker.write(kept)
+        flag.write(kept)
     logger.error(
         "%s. This node gets the metadata from the other nodes, and doesn't vote until it has caught up%s",
         what, kept and f". Its own files are kept in {kept}",

@@ -1,10 +1,10 @@
 """Saves a node's records when it is *outvoted*: the majority has gone back to an older state, such as a disk snapshot.
 
-1. The metadata log detects the conflict (``consensus/history.py``). The node writes a marker file, and stops.
-2. The next start moves the old metadata into a subfolder, and writes that folder's name into the marker. The node then
-   gets the cluster's metadata (``lost_metadata``).
+1. The metadata log detects the conflict (``consensus/history.py``). The node writes a flag file, and stops.
+2. The next start moves the old metadata into a subfolder, and writes that folder's name into the flag file. The node
+   then gets the cluster's metadata (``lost_metadata``).
 3. Before the node registers, it moves aside each segment that the cluster doesn't know, since the cluster may have
-   reused the segment's id. Then it removes the marker.
+   reused the segment's id. Then it removes the flag file.
 
 After a crash, the next start repeats the step that was interrupted.
 """
@@ -48,8 +48,8 @@ def outvoted_problems(store: SegmentStore) -> list[str]:
     return [outvoted_problem(f"{store.folder}/{name}") for name in names]
 
 
-class OutvotedMarker:
-    """The marker file, which records across restarts which step is next. All calls may raise OSError."""
+class OutvotedFlag:
+    """The flag file, which records across restarts which step is next. All calls may raise OSError."""
 
     def __init__(self, folder: str, files: Files) -> None:
         self._folder = folder
@@ -57,23 +57,23 @@ class OutvotedMarker:
         self._files = files
 
     def read(self) -> str | None:
-        """The name of the folder with the old metadata. It is empty before step 2, and None without a marker."""
+        """The name of the folder with the old metadata. It is empty before step 2, and None without a flag file."""
         content = read_whole(self._files, self._path)
         return None if content is None else content.decode(errors="replace")
 
     def write(self, old_metadata: str = "") -> None:
-        """Create or replace the marker."""
+        """Create or replace the flag file."""
         write_durably(self._files, self._path, os.path.basename(old_metadata).encode())
 
     def remove(self) -> None:
-        """Remove the marker durably."""
+        """Remove the flag file durably."""
         self._files.unlink(self._path)
         self._files.sync_folder(self._folder)
 
 
-async def set_aside_if_outvoted(parts: NodeParts, store: SegmentStore, marker: OutvotedMarker) -> None:
+async def set_aside_if_outvoted(parts: NodeParts, store: SegmentStore, flag: OutvotedFlag) -> None:
     """Carry out step 3, if it is due. This waits for a controller. Raises OSError, and the node's fatal errors."""
-    if not (old_metadata := marker.read()):
+    if not (old_metadata := flag.read()):
         return
     log, image, run = parts.proposer.log, parts.image, store.background.run
     old = await run(partial(_old_image, store, old_metadata, has_zero_epochs=parts.me.has_zero_epochs))
@@ -96,7 +96,7 @@ async def set_aside_if_outvoted(parts: NodeParts, store: SegmentStore, marker: O
         logger.error("%s", outvoted_problem(target))
     else:
         logger.warning("this node has the cluster's metadata now, and has found no records that the cluster lacks")
-    await run(marker.remove)
+    await run(flag.remove)
 
 
 def _old_image(store: SegmentStore, name: str, *, has_zero_epochs: bool) -> ClusterImage:

@@ -207,9 +207,9 @@ class Registration:
             self.renew()
 
     async def end(self, timeout_s: float) -> None:
-        """End the node's session in the log, then hand over to another live node if this one is the controller.
+        """End the node's session in the log, then transfer the controller's role to a live node, if this one has it.
 
-        The others then don't have to wait for a session to expire or for an election. The command and the handover take
+        The others then don't have to wait for a session to expire or for an election. The command and the transfer take
         a few milliseconds each. If no majority answers within ``timeout_s``, the others have to notice that this node
         is silent.
         """
@@ -227,7 +227,7 @@ class Registration:
             why = str(error) or f"there was no answer within {timeout_s:g} s"
             logger.info("couldn't announce the shutdown, so the other nodes will have to detect it: %s", why)
             return
-        await log.hand_over({live.id for live in self._image.live_nodes}, max(0.0, until_s - now_s()))
+        await log.transfer_leadership({live.id for live in self._image.live_nodes}, max(0.0, until_s - now_s()))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(until_s):
                 await self._proposer.others_have_applied()  # or they would warn that they can't reach this node

@@ -41,8 +41,8 @@ REMOVE_TIMEOUT_S = 15.0
 RETRY_S = 0.05
 NOTIFY_TIMEOUT_MS = 500
 """How long a removed node gets to see its removal in the log. After that, it has to ask."""
-HAND_OVER_TIMEOUT_S = 2.0
-"""Longer than an election. After this, the handover is retried."""
+TRANSFER_TIMEOUT_S = 2.0
+"""Longer than an election. After this, the leadership transfer is retried."""
 
 
 def check_removable(node_id: int, image: ClusterImage, members: Configuration, reached: Set[int]) -> None:
@@ -293,7 +293,7 @@ class Removal:
         if others:
             self._tasks.run(self._remove_member(others[0]), f"removing node {others[0]} from the membership")
         else:
-            self._tasks.run(self._hand_over(), "handing over")
+            self._tasks.run(self._transfer_leadership(), "transferring leadership")
 
     async def _remove_member(self, node_id: int) -> None:
         try:
@@ -313,13 +313,13 @@ class Removal:
         except TransportError as error:
             logger.debug("couldn't tell node %d in time that it was removed, so it will ask: %s", node_id, error)
 
-    async def _hand_over(self) -> None:
+    async def _transfer_leadership(self) -> None:
         """Transfer leadership to another voter, because the controller itself is leaving."""
         try:
             log = self._proposer.log
             if log.core.leadership is not None:
                 heirs = (log.core.configuration.voters & self._reached()) - self._image.removed_nodes
-                await log.hand_over(heirs, HAND_OVER_TIMEOUT_S)
+                await log.transfer_leadership(heirs, TRANSFER_TIMEOUT_S)
         finally:
             self._is_changing = False
 

@@ -67,11 +67,11 @@ class SteppingAside:
         return self._disk.problem
 
     def check_disk(self) -> None:
-        """Hand over the controller's role, or return to service, as the disk requires. Called before each heartbeat."""
+        """Transfer the controller's role, or return to service, as the disk requires. Called before each heartbeat."""
         now_s = self._parts.clock.monotonic()
         if self._disk.fault is not None:
             self._last_sick_s = now_s
-            self._hand_over()
+            self._transfer_leadership()
         if not self._lifecycle.is_aside:
             return
         if now_s <= self._last_sick_s + self._rest_s or self._disk.fault is not None:
@@ -109,7 +109,7 @@ class SteppingAside:
         self._registration.pause()
         self._turn_clients_away(True)
 
-    def _hand_over(self) -> None:
+    def _transfer_leadership(self) -> None:
         log = self._parts.proposer.log
         if log.core.leadership is not None:
             self._sick_nodes.heard(self._parts.me.node_id, self._disk.problem)

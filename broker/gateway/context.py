@@ -40,11 +40,11 @@ class NodeSession:
 class Relayed:
     """The gateway's sessions with the nodes, for one client's share session.
 
-    ``turn`` rotates which node is asked first.
+    ``shift`` rotates which node is asked first.
     """
 
     nodes: dict[int, NodeSession] = field(default_factory=dict)
-    turn: int = 0
+    shift: int = 0
 
 
 @dataclass(slots=True, kw_only=True)

@@ -50,15 +50,15 @@ logger = logging.getLogger("walrusmq.gateway")
 
 #: Smaller pieces of requests are joined, and sent in one system call. Larger ones aren't copied.
 JOINED_BYTES = 1 << 16
-#: The most that one link sends in one turn of the event loop.
-MAX_SENT_PER_TURN_BYTES = 1 << 21
+#: The most that one link sends in one iteration of the event loop.
+MAX_SENT_PER_ITERATION_BYTES = 1 << 21
 #: The size limit for the first response. A non-Kafka server may announce any size.
 MAX_GREETING_BYTES = 1 << 16
 #: Later responses may have any size that a frame allows. ``response_memory.py`` limits their total.
 MAX_RESPONSE_BYTES = LARGEST_FRAME_BYTES
 #: Responses up to this size are read without reserving memory.
 MAX_UNCOUNTED_BYTES = 1 << 15
-#: How much is read at a time, except for the rest of a long answer. One turn handles all answers in a read.
+#: How much is read at a time, except for the rest of a long answer. One iteration handles all answers in a read.
 RECEIVE_BYTES = 1 << 15
 #: The rate limit for log lines about one node.
 LINES_PER_S = 1
@@ -198,7 +198,7 @@ class Link(asyncio.BufferedProtocol):
                 assert self._transport is not None
                 self._transport.write(b"".join((_SIZE.pack(size), *parts)))
                 return
-            self._loop.call_soon(self._flush)  # the client is pipelining, so more may follow in this turn
+            self._loop.call_soon(self._flush)  # the client is pipelining, so more may follow in this loop iteration
         unsent.append(_SIZE.pack(size))
         unsent.extend(parts)
 
@@ -266,7 +266,7 @@ class Link(asyncio.BufferedProtocol):
         self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        unsent, transport, budget = self._unsent, self._transport, MAX_SENT_PER_TURN_BYTES
+        unsent, transport, budget = self._unsent, self._transport, MAX_SENT_PER_ITERATION_BYTES
         assert transport is not None
         while unsent and not self._is_paused and not transport.is_closing():
             if budget <= 0:
@@ -280,9 +280,9 @@ class Link(asyncio.BufferedProtocol):
         unsent = self._unsent
         if len(unsent[0]) > JOINED_BYTES:
             large = memoryview(unsent.popleft())
-            if len(large) > MAX_SENT_PER_TURN_BYTES:
-                unsent.appendleft(large[MAX_SENT_PER_TURN_BYTES:])
-            return large[:MAX_SENT_PER_TURN_BYTES]
+            if len(large) > MAX_SENT_PER_ITERATION_BYTES:
+                unsent.appendleft(large[MAX_SENT_PER_ITERATION_BYTES:])
+            return large[:MAX_SENT_PER_ITERATION_BYTES]
         small, size = [], 0
         while unsent and size < 4 * JOINED_BYTES and len(unsent[0]) <= JOINED_BYTES:
             size += len(unsent[0])

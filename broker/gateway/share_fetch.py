@@ -44,7 +44,7 @@ from walrusmq.runtime.time_slicer import Steps
 
 #: A fetch for fewer records than there are leaders can't ask all leaders at once, or it might get too many records. It
 #: waits this long for each leader in turn.
-TURN_MS = 50
+WAIT_PER_LEADER_MS = 50
 
 
 async def forward(request: ShareRequest, context: GatewayContext) -> Any:
@@ -141,10 +141,12 @@ class _Relay:
         else:
             asked = 0
             while asked < len(leaders) or (now_s() < until_s and not self._has_failed):
-                turn_ms = 0 if asked < len(leaders) else min(TURN_MS, round((until_s - now_s()) * 1000) + 1)
-                chosen = [leaders[(own.turn + place) % len(leaders)] for place in range(request.max_records)]
-                own.turn += len(chosen)
-                await self._ask(others | dict.fromkeys(chosen, 1), turn_ms)
+                leader_wait_ms = (
+                    0 if asked < len(leaders) else min(WAIT_PER_LEADER_MS, round((until_s - now_s()) * 1000) + 1)
+                )
+                chosen = [leaders[(own.shift + place) % len(leaders)] for place in range(request.max_records)]
+                own.shift += len(chosen)
+                await self._ask(others | dict.fromkeys(chosen, 1), leader_wait_ms)
                 asked, others = asked + len(chosen), {}
                 if self._has_news or self._session.is_closed:
                     break
@@ -155,9 +157,9 @@ class _Relay:
     def _divide(self, leaders: list[int]) -> dict[int, int]:
         """Divide ``max_records`` among the leaders. The remainder goes to different leaders each time."""
         total, own = max(self._request.max_records, 0), self._session.own
-        own.turn += 1
+        own.shift += 1
         count = len(leaders)
-        shares = {node_id: (total + (own.turn + place) % count) // count for place, node_id in enumerate(leaders)}
+        shares = {node_id: (total + (own.shift + place) % count) // count for place, node_id in enumerate(leaders)}
         return {node_id: max(share, min(total, 1)) for node_id, share in shares.items()}
 
     async def _ask(self, max_records: dict[int, int], wait_ms: int) -> None:

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Collection
 
 from walrusmq.broker.coordination.effects import Reply, Write
 from walrusmq.broker.coordination.shards import Shards
-from walrusmq.broker.groups.assigned.turns import Request
+from walrusmq.broker.groups.assigned.rounds import Request
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.classic.group_messages import stored_value
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup

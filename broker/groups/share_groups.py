@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.groups.assigned.assignors import PartitionId
-from walrusmq.broker.groups.assigned.turns import Request
+from walrusmq.broker.groups.assigned.rounds import Request
 from walrusmq.broker.groups.shard import GroupShard
 from walrusmq.broker.groups.share.share_group import Removed, ShareGroup
 from walrusmq.broker.groups.share.share_state import Claim, ShareState, Update

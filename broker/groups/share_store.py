@@ -108,7 +108,7 @@ class ShareStore:
         self._coordinator = coordinator
         self._sequences = count(1)
         self._gathered: dict[str, list[tuple[PartitionId, Claim | Update, Changed]]] = defaultdict(list)
-        """By group: the changes that will be passed on in the next turn of the loop."""
+        """By group: the changes that will be passed on in the next iteration of the loop."""
         self._batcher = NodeBatcher(self._request, MAX_CHANGES, MAX_REQUESTS)
         self._tasks = Tasks(logger)
         self._is_stopped = False

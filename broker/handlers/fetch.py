@@ -64,7 +64,7 @@ def fetch(request: FetchRequest, context: Context) -> Answer | Deferred:
 
 
 @handles_long(FetchRequest)
-async def fetch_in_turns(request: FetchRequest, context: Context) -> FetchResponse:
+async def fetch_in_slices(request: FetchRequest, context: Context) -> FetchResponse:
     """Answer a fetch that names thousands of partitions."""
     response = await Fetch(request, context).answer_in_slices()
     await context.slicer.run(_free_entries(request))

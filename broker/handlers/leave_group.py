@@ -12,7 +12,7 @@ from walrusmq.runtime.time_slicer import batches
 
 FIRST_VERSION_WITH_SEVERAL = 3
 #: How many members are removed together, so that they cause only one rebalance.
-MEMBERS_PER_TURN = 1000
+MEMBERS_PER_REBALANCE = 1000
 
 
 @handles(LeaveGroupRequest, needs=on_group(READ))
@@ -25,7 +25,7 @@ async def leave_group(request: LeaveGroupRequest, context: Context) -> LeaveGrou
             (code,) = await coordinator.remove_members(request.group_id, [(request.member_id, None)])
             return LeaveGroupResponse(error_code=code)
         members = []
-        async for leaving in context.slicer.each(batches(request.members, MEMBERS_PER_TURN)):
+        async for leaving in context.slicer.each(batches(request.members, MEMBERS_PER_REBALANCE)):
             identities = [(member.member_id, member.group_instance_id) for member in leaving]
             for member in leaving:
                 coordinator.history.explain(request.group_id, member.member_id, member.reason, Cause.LEFT)

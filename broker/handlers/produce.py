@@ -9,7 +9,7 @@ A request has one batch for each partition, and each batch has an outcome of its
 The response goes out when every batch has its outcome, or when the request times out (`PendingProduce`). With acks=0
 there is no response, and an error closes the connection. A connection's batches reach a partition in the order sent.
 
-The dispatcher calls `produce`, or `produce_in_turns` for a long request. After `produce`, it calls
+The dispatcher calls `produce`, or `produce_in_slices` for a long request. After `produce`, it calls
 `produce_fast_path_of`, so that further single-batch requests for the same topic skip decoding and this module.
 
 Versions 3 to 13 are served. Version 7 adds zstd (KIP-110), 10 the address of a new leader (KIP-951), 12 joins the
@@ -94,7 +94,7 @@ def produce(request: ProduceRequest, context: Context) -> ProduceOutcome | Corou
     led = context.node.led
     if led.hand_overs.forwarded and led.must_wait(context.connection.sender):
         copy_batches(request)  # the batches must wait, so that they don't overtake earlier, forwarded ones
-        return produce_in_turns(request, context)
+        return produce_in_slices(request, context)
     response = PendingProduce(request, context)
     for _ in append_each(request, response, context):
         pass
@@ -102,7 +102,7 @@ def produce(request: ProduceRequest, context: Context) -> ProduceOutcome | Corou
 
 
 @handles_long(ProduceRequest)
-async def produce_in_turns(request: ProduceRequest, context: Context) -> ProduceOutcome:
+async def produce_in_slices(request: ProduceRequest, context: Context) -> ProduceOutcome:
     """Wait for forwarded batches if need be, and append in slices: each new partition needs a folder and two files."""
     led, sender = context.node.led, context.connection.sender
     if led.must_wait(sender):
@@ -395,7 +395,7 @@ class PendingProduce:
 
     def _close_after_error(self, outcome: Unanswered) -> None:
         if outcome is CLOSE_CONNECTION:
-            self._context.connection.close_in_turn(None)
+            self._context.connection.close_in_order(None)
 
     def _time_out(self) -> None:
         """Withdraw the queued batches. The outcome of the others is unknown."""

@@ -29,6 +29,6 @@ async def sasl_authenticate(
         return CLOSE_CONNECTION
     except KafkaError as error:
         if login.is_under_way or not login.is_valid:
-            context.connection.close_in_turn(None)
+            context.connection.close_in_order(None)
         return SaslAuthenticateResponse(error_code=error.code, error_message=str(error))
     return SaslAuthenticateResponse(error_message=None, auth_bytes=answer, session_lifetime_ms=lifetime_ms)

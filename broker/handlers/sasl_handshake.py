@@ -29,7 +29,7 @@ def sasl_handshake(request: SaslHandshakeRequest, context: Context) -> Outcome:
 
 async def _before_closing(response: SaslHandshakeResponse, context: Context) -> SaslHandshakeResponse:
     """Respond, then close. A coroutine runs after its response's slot is reserved, so the close comes second."""
-    context.connection.close_in_turn(None)
+    context.connection.close_in_order(None)
     return response
 
 

@@ -36,7 +36,7 @@ TRANSACTIONS_LEVEL = SECURITY_LEVEL = 4
 STORE_LEVEL = 4
 """From this level on, the object store can hold segments."""
 TURNS_LEVEL = 5
-"""From this level on, a cluster writes ownership markers into the object store, which fence clones of the cluster."""
+"""From this level on, a cluster writes turns into the object store, which fence clones of the cluster."""
 SHARED_HAND_OVERS_LEVEL = 5
 """From this level on, a request that forwards batches to a new leader may cover several partitions."""
 SNAPSHOTS_LEVEL = 5
@@ -50,7 +50,7 @@ AGEING_LEVEL = 6
 AUTO_COPIES = 0
 """As a replication factor, this means three replicas, or one on each node of a smaller cluster."""
 MAX_BATCHED = 100
-"""The limit on the commands of one `CommandBatch`. They are applied in one turn of the event loop."""
+"""The limit on the commands of one `CommandBatch`. They are applied in one iteration of the event loop."""
 DERIVED_EPOCH = -1
 """As a leader epoch, this tells the image to derive the epoch, as in version 0 of the command."""
 

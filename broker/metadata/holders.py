@@ -107,8 +107,8 @@ def wanted_holders(
     if is_safe or len(live_holders(image, segment)) >= min_insync(image, partition, config):
         awaited = [each for each in (*staying, *likely) if not image.is_live(each) and each not in given_up]
     chosen = list(dict.fromkeys([*first, *live, *awaited]))[:count]
-    turn = segment.id % len(willing) if willing else 0  # so that the nodes take turns
-    others = [each for each in likely if each in willing] + willing[turn:] + willing[:turn]
+    shift = segment.id % len(willing) if willing else 0  # so that the nodes take turns
+    others = [each for each in likely if each in willing] + willing[shift:] + willing[:shift]
     chosen = with_racks_apart(image, chosen, dict.fromkeys(others), count)
     chosen = with_racks_apart(image, chosen, able, count)
     if not first and (config.rotates_leader or not _is_one_rack(image, partition.assigned)):

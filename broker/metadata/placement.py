@@ -110,7 +110,7 @@ def next_in_ring(image: ClusterImage, node_id: int) -> list[int]:
 
 
 def spread_over_others(image: ClusterImage, node_id: int, topic_id: bytes, index: int) -> list[int]:
-    """The candidates to take over a partition from a node that is handing over many, best first.
+    """The candidates to take over a partition from a node that is giving up many, best first.
 
     Each partition gets a different order. Otherwise all of them would go to the next node.
     """

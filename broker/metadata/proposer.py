@@ -18,8 +18,8 @@ from walrusmq.runtime.batcher import Batcher
 from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
 
-#: How many commands are proposed in one turn of the event loop, since checking and writing one takes about 50 µs.
-COMMANDS_PER_TURN = 50
+#: How many commands are proposed in one iteration of the event loop, since checking and writing one takes about 50 µs.
+COMMANDS_PER_ITERATION = 50
 #: The usual size of a command in a batch. Until the batch is proposed, its commands count with this size.
 BATCHED_BYTES = 128
 
@@ -100,11 +100,11 @@ async def propose_each(
     loop = asyncio.get_running_loop()
     until_s = loop.time() + timeout_ms / 1000
     tasks: list[asyncio.Task[Any]] = []
-    for batch in batches(commands, COMMANDS_PER_TURN):
+    for batch in batches(commands, COMMANDS_PER_ITERATION):
         if tasks:
             await slicer.next()
         tasks += [loop.create_task(propose(command)) for command in batch]
-    async for batch_of_tasks in slicer.each(batches(tasks, COMMANDS_PER_TURN)):
+    async for batch_of_tasks in slicer.each(batches(tasks, COMMANDS_PER_ITERATION)):
         for task in batch_of_tasks:
             task.add_done_callback(_retrieve_error)
         await asyncio.wait(batch_of_tasks, timeout=max(0.0, until_s - loop.time()))

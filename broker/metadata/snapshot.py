@@ -284,7 +284,7 @@ def _saved_image(image: ImageState) -> Steps[SavedImage]:
         decoy_key=image.users.decoy_key,
         store_owner=image.store.owner,
         store_folder=image.store.folder,
-        store_floor=image.store.floor,
+        store_floor=image.store.cutoff_index,
         store_snapshot_index=image.store.snapshot_index,
         store_turn=image.store_lineage.turn,
         store_writer=image.store_lineage.writer,

@@ -1,6 +1,6 @@
 """The metadata about the object store: the folder in which the cluster writes, and the keys of its segments.
 
-A *turn* is a numbered ownership marker in that folder, which keeps a cluster and its clone from both using the folder
+A *turn* is a numbered object in that folder, which keeps a cluster and its clone from both using the folder
 (see ``object_store.turns``).
 """
 
@@ -25,30 +25,32 @@ class StoreClaim(NamedTuple):
     """The cluster may use a store only if the object named ``owner`` in it contains this text."""
     folder: str = ""
     """The only folder of the store in which the cluster writes and deletes."""
-    floor: int = 0
+    cutoff_index: int = 0
     """Uploads that began before this index of the metadata log are refused: their objects may have been deleted."""
     snapshot_index: int = 0
     """A restore finds the tails that were recorded up to this index of the metadata log. See `RecordSnapshot`."""
 
     def admits(self, key: str) -> bool:
         """Whether the metadata may begin to refer to this object."""
-        return is_in_folder(key, self.folder) and begun_at(key) >= self.floor
+        return is_in_folder(key, self.folder) and begun_at(key) >= self.cutoff_index
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class ClaimStore:
-    """Choose the owner if there is none, replace the folder if it is ``replaced_folder``, and raise the floor."""
+    """Choose the owner if there is none, replace the folder if it is ``replaced_folder``, and raise the cutoff."""
 
     owner: str = field(String, "0+")
     folder: str = field(String, "0+")
     replaced_folder: str = field(String, "0+")
     floor: int = field(Int64, "0+")
+    """The new `StoreClaim.cutoff_index`. This stored field, like the snapshot's ``store_floor``, has an older name."""
 
 
 def claimed(claim: StoreClaim, command: ClaimStore) -> StoreClaim:
     """The claim after the command."""
     folder = command.folder if command.folder and command.replaced_folder == claim.folder else claim.folder
-    return claim._replace(owner=claim.owner or command.owner, folder=folder, floor=max(claim.floor, command.floor))
+    cutoff_index = max(claim.cutoff_index, command.floor)
+    return claim._replace(owner=claim.owner or command.owner, folder=folder, cutoff_index=cutoff_index)
 
 
 class StoreLineage(NamedTuple):
@@ -57,7 +59,7 @@ class StoreLineage(NamedTuple):
     turn: int = 0
     """The number of the last turn that was begun in the folder: see ``object_store.turns``."""
     writer: str = ""
-    """The random text that this cluster writes into that turn's marker."""
+    """The random text that this cluster writes into that turn's object."""
     missed_by: tuple[int, ...] = ()
     """The nodes that have found the folder empty since that turn."""
     former_folder: str = ""
@@ -71,7 +73,7 @@ class StoreLineage(NamedTuple):
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class BeginTurn:
-    """The cluster is about to write this turn's marker. Ignored unless it is the next turn in the current folder."""
+    """The cluster is about to write this turn's object. Ignored unless it is the next turn in the current folder."""
 
     folder: str = field(String, "0+")
     turn: int = field(Int64, "0+")

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 EXPORTER_MODULE = "walrusmq.metrics.exporter"
 
 BeforeScrape = Callable[[], Awaitable[None]]
-"""Updates the metrics that take more than one turn of the event loop."""
+"""Updates the metrics that take more than one iteration of the event loop."""
 AccessOf = Callable[[str, str], Access]
 """Gives the rights of a principal at an address."""
 OPEN_PATHS = ("/healthz", "/readyz")
@@ -50,7 +50,7 @@ def endpoints(
 class MetricsPage:
     """Serves /metrics. The first scrape imports the exporter in a thread, since that takes tens of milliseconds.
 
-    All requests in one turn of the loop get the same text: many scrapers cost hardly more than one.
+    All requests in one iteration of the loop get the same text: many scrapers cost hardly more than one.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
 """Claims a folder of the object store for this cluster. The deletions of segments and snapshots go through here.
 
 The object ``owner`` names the cluster that may use the store's URL. That cluster writes and deletes only in its own
-folder, which has a random name. The *marker*, an object in the folder, shows that the URL leads to the right store. A
+folder, which has a random name. The *label*, an object in the folder, shows that the URL leads to the right store. A
 *clone* is a cluster that runs on copies of this cluster's disks. Taking a *turn* fences such clones (see ``turns``).
 """
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.store")
 
 OWNER = "owner"
-MARKER = "cluster"
+LABEL = "cluster"
 MAX_OWNER_BYTES = 200
 MAX_MADE = 200_000
 """The limit on remembered uploads, for a store without conditional writes.
@@ -58,7 +58,7 @@ class Claim:
         self._made: OrderedDict[str, None] = OrderedDict()
         """The keys that were stored since this node started. Kept only if the store may lack conditional writes."""
         self._on_emptied = on_emptied
-        """Called when the folder's marker was missing, because other objects may then be missing too."""
+        """Called when the folder's label was missing, because other objects may then be missing too."""
 
     async def stop(self) -> None:
         await self._work.end()
@@ -158,7 +158,7 @@ class Claim:
         if image.feature_level < STORE_LEVEL:
             raise StoreError(f"it needs feature level {STORE_LEVEL}, and the cluster is at {image.feature_level}")
         try:
-            while not ((folder := image.store.folder) and await self._has_marker(folder)):
+            while not ((folder := image.store.folder) and await self._has_label(folder)):
                 await (self._mark_again(folder) if folder else self._make_folder(""))
         except KafkaError as error:
             self._checked = ""
@@ -166,15 +166,15 @@ class Claim:
         self._checked = folder
         return folder
 
-    async def _has_marker(self, folder: str) -> bool:
+    async def _has_label(self, folder: str) -> bool:
         try:
-            await self._bucket.get(f"{folder}/{MARKER}")  # A GET, because the error response to a HEAD has no reason.
+            await self._bucket.get(f"{folder}/{LABEL}")  # A GET, because the error response to a HEAD has no reason.
         except ObjectMissing:
             return False
         return True
 
     async def _mark_again(self, folder: str) -> None:
-        """Write the folder's missing marker again, unless the URL seems to lead to the wrong store."""
+        """Write the folder's missing label again, unless the URL seems to lead to the wrong store."""
         image, url = self._image, self._parts.settings.remote_storage_url
         slicer, has_objects, is_all_held = self._parts.slicer, False, True
         async for some in self._bucket.list(f"{folder}/{SEGMENTS}"):
@@ -186,13 +186,13 @@ class Claim:
                     is_all_held = False
             if not (is_all_held and await self._do_all_miss_it()):
                 raise StoreError(
-                    f"{url} lacks {folder}/{MARKER}, so it isn't where this cluster has stored its segments. All nodes "
+                    f"{url} lacks {folder}/{LABEL}, so it isn't where this cluster has stored its segments. All nodes "
                     "need the same bucket, or the same shared folder. If it is the right place, and its objects are "
                     "lost for good, create that object, with any content"
                 )
             await self._check_owner()
-        await self._bucket.put(f"{folder}/{MARKER}", f"{self._parts.me.cluster_id}\n".encode())
-        logger.error("%s had lost %s/%s. What else it lacks is stored again from the nodes", url, folder, MARKER)
+        await self._bucket.put(f"{folder}/{LABEL}", f"{self._parts.me.cluster_id}\n".encode())
+        logger.error("%s had lost %s/%s. What else it lacks is stored again from the nodes", url, folder, LABEL)
         self._confirmed = "", -1
         self._on_emptied()
         if await self._owner() is None:
@@ -235,10 +235,10 @@ class Claim:
         if not image.store.owner:
             await parts.proposer.propose(ClaimStore(owner=name))
         await self._check_owner()
-        await bucket.put(f"{name}/{MARKER}", f"{parts.me.cluster_id}\n".encode())
+        await bucket.put(f"{name}/{LABEL}", f"{parts.me.cluster_id}\n".encode())
         await parts.proposer.propose(ClaimStore(folder=name, replaced_folder=replaced))
         if image.store.folder != name:  # another node was first
-            await bucket.delete([f"{name}/{MARKER}"])
+            await bucket.delete([f"{name}/{LABEL}"])
         elif former := image.store_lineage.former_folder:
             logger.warning(
                 "this cluster stores its segments in %s/%s from now on, and uploads them all again. It is a copy, or "

@@ -38,7 +38,7 @@ class Description(NamedTuple):
     """The line at the start of a snapshot. Snapshots of earlier releases lack it."""
 
     writer: str
-    """The content of the cluster's latest ownership marker (see ``turns``)."""
+    """The content of the cluster's latest turn (see ``turns``)."""
     parent: str
     """The key of the previous snapshot in the same folder, if any."""
     former_folder: str

@@ -97,7 +97,7 @@ def encode_snapshot(
 class SnapshotDecoder:
     """Takes a snapshot's bytes in order. Only `end` verifies them.
 
-    With ``on_keys``, it hands over the keys as they come, and drops the image. Otherwise it keeps only the image.
+    With ``on_keys``, it passes the keys on as they come, and drops the image. Otherwise it keeps only the image.
     """
 
     def __init__(self, key: str, on_keys: Callable[[list[str]], object] | None = None) -> None:

@@ -21,7 +21,7 @@ SLOW_BYTES_PER_S = 4 << 20
 CHECKS_PER_PATIENCE = 4
 
 
-class Turn(NamedTuple):
+class Rank(NamedTuple):
     """This node's position among the holders of a segment that isn't uploaded yet."""
 
     before: tuple[int, ...]
@@ -33,7 +33,7 @@ class StandIns:
     """Tracks how long this node has waited for other holders to upload each of the segments that it holds too."""
 
     def __init__(self) -> None:
-        self._since_s: dict[SegmentName, tuple[Turn, float]] = {}
+        self._since_s: dict[SegmentName, tuple[Rank, float]] = {}
         """The watched segments, oldest first, each with the time when the wait began."""
         self.taken: set[SegmentName] = set()
         """The segments for which this node has stopped waiting, and which it uploads itself."""
@@ -41,23 +41,23 @@ class StandIns:
     def check_s(self) -> float:
         return PATIENCE_S / CHECKS_PER_PATIENCE
 
-    def watch(self, name: SegmentName, turn: Turn, now_s: float) -> None:
-        self._since_s.setdefault(name, (turn, now_s))
+    def watch(self, name: SegmentName, rank: Rank, now_s: float) -> None:
+        self._since_s.setdefault(name, (rank, now_s))
 
-    def overdue(self, turn_of: Callable[[SegmentName], Turn | None], now_s: float) -> Steps[list[SegmentName]]:
+    def overdue(self, rank_of: Callable[[SegmentName], Rank | None], now_s: float) -> Steps[list[SegmentName]]:
         """The segments that this node has waited for long enough, and should upload itself.
 
-        ``turn_of`` gives None for a segment that is no longer this node's concern.
+        ``rank_of`` gives None for a segment that is no longer this node's concern.
         """
         working: set[tuple[int, ...]] = set()
         found = []
-        for name, (turn, since_s) in list(self._since_s.items()):
-            if (now := turn_of(name)) is None or not now.before:
+        for name, (rank, since_s) in list(self._since_s.items()):
+            if (now := rank_of(name)) is None or not now.before:
                 del self._since_s[name]
-                working.add(turn.before)
-            elif now != turn or turn.before in working:
+                working.add(rank.before)
+            elif now != rank or rank.before in working:
                 self._since_s[name] = now, now_s
-            elif now_s - since_s >= len(turn.before) * (PATIENCE_S + turn.size_bytes / SLOW_BYTES_PER_S):
+            elif now_s - since_s >= len(rank.before) * (PATIENCE_S + rank.size_bytes / SLOW_BYTES_PER_S):
                 found.append(name)
             yield
         return found

@@ -1,8 +1,8 @@
 """Garbage collection: deletes the objects that have been unreferenced for ``remote.storage.delete.delay.ms``.
 
 The controller does this. An unreferenced object may belong to an upload that is about to be recorded in the metadata.
-So the sweeper first raises `StoreClaim.floor`, which makes the metadata refuse such uploads. Only then does it check
-the references for the last time. Safety therefore doesn't depend on any clock.
+So the sweeper first raises `StoreClaim.cutoff_index`, which makes the metadata refuse such uploads. Only then does it
+check the references for the last time. Safety therefore doesn't depend on any clock.
 """
 
 from __future__ import annotations
@@ -127,8 +127,8 @@ class Sweeper:
     async def _delete(self, due: list[str]) -> None:
         slicer, image = self._parts.slicer, self._image
         if due := await self._unprotected(due):
-            floor = max([begun_at(key) async for key in slicer.each(due)]) + 1
-            await self._parts.proposer.propose(ClaimStore(floor=floor))
+            cutoff_index = max([begun_at(key) async for key in slicer.each(due)]) + 1
+            await self._parts.proposer.propose(ClaimStore(floor=cutoff_index))
             due = await self._unprotected(await slicer.run(unnamed_among(image, due)))
             await self._claim.delete(due, image.applied_index, self._count_deleted)
 

@@ -2,7 +2,7 @@
 
     FOLDER/turns/NUMBER     the random name of its writer
 
-A *turn* is such a numbered ownership marker. A cluster takes a turn by recording the next number and a new random name
+A *turn* is such a numbered object. A cluster takes a turn by recording the next number and a new random name
 in its metadata, and then creating the object with a conditional write. If a cluster and its clone both try, only one
 write succeeds. The loser finds a turn that its metadata doesn't know, and `Claim` moves it to a new folder. The same
 happens to a cluster whose disks were rolled back.
@@ -80,7 +80,7 @@ class Turns:
         raise StoreError("the cluster's folder or its turn keeps changing")
 
     async def begin(self, folder: str) -> None:
-        """Write the next ownership marker, which fences older clones. Raises OtherWriter if a clone wrote it first."""
+        """Write the next turn, which fences older clones. Raises OtherWriter if a clone wrote it first."""
         image, turn = self._image, self._image.store_lineage.turn + 1
         await self.verify(folder)
         if image.feature_level < TURNS_LEVEL:
@@ -106,7 +106,7 @@ class Turns:
     async def _is_by(self, folder: str, turn: int, writer: str) -> bool:
         try:
             return bytes(await self._bucket.get(_key(folder, turn))) == writer.encode()
-        except ObjectArchived:  # an archived marker can't prove ownership
+        except ObjectArchived:  # an archived turn can't prove ownership
             return False
         except ObjectMissing:
             if self._image.store_lineage.turn == turn:

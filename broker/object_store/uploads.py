@@ -26,7 +26,7 @@ from walrusmq.broker.metadata.store_claim import is_in_folder, segment_key
 from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, StoreError
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.objects import LogBlocks
-from walrusmq.broker.object_store.stand_ins import StandIns, Turn
+from walrusmq.broker.object_store.stand_ins import Rank, StandIns
 from walrusmq.broker.object_store.turns import random_name
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
@@ -98,7 +98,7 @@ class Uploads:
         """Upload the segments that other holders have failed to upload in time, if this node can reach the store."""
         stand_ins, slicer, clock = self.stand_ins, self._parts.slicer, self._parts.awake
         overdue = await slicer.run(
-            stand_ins.overdue(lambda name: self._turn(find_sealed(self._image, name)), clock.monotonic())
+            stand_ins.overdue(lambda name: self._rank(find_sealed(self._image, name)), clock.monotonic())
         )
         if not overdue:
             return
@@ -136,24 +136,24 @@ class Uploads:
             return False
         return bool(self._log_config(topic).is_stored)
 
-    def _turn(self, current: LocalSegment | None) -> Turn | None:
+    def _rank(self, current: LocalSegment | None) -> Rank | None:
         if current is None or not self._is_wanted(current):
             return None
         able = live_holders(self._image, current.segment)
         if not able and current.segment.stored_key:
             able = [self._image.partition(current.topic_id, current.index).open.leader]
         me = self._parts.me.node_id
-        return Turn(tuple(able[: able.index(me)]), current.segment.size_bytes) if me in able else None
+        return Rank(tuple(able[: able.index(me)]), current.segment.size_bytes) if me in able else None
 
     def _mine(self, name: SegmentName) -> LocalSegment | None:
         """The segment, if this node should upload it now. If other holders come first, start waiting for them."""
         current = find_sealed(self._image, name)
-        turn = self._turn(current)
-        if turn is None:
+        rank = self._rank(current)
+        if rank is None:
             self.stand_ins.taken.discard(name)
             return None
-        if turn.before and name not in self.stand_ins.taken:
-            self.stand_ins.watch(name, turn, self._parts.awake.monotonic())
+        if rank.before and name not in self.stand_ins.taken:
+            self.stand_ins.watch(name, rank, self._parts.awake.monotonic())
             return None
         return current
 

@@ -13,9 +13,9 @@ Each partition has a queue, called its *lane*. Four rules keep a lane in order w
 
 So no record is stored twice. If a leader dies with batches in flight, their clients decide whether to retry.
 
-The batches that a lane sends together are a *flight*. Flights from one turn of the event loop share a request if they
-have the same leader and the same senders. The response waits for the slowest flight, so mixing senders would let one
-client delay another.
+The batches that a lane sends together are a *flight*. Flights from one iteration of the event loop share a request if
+they have the same leader and the same senders. The response waits for the slowest flight, so mixing senders would let
+one client delay another.
 """
 
 from __future__ import annotations
@@ -123,7 +123,7 @@ class _Flight:
 
 @dataclass(slots=True, eq=False)
 class _Request:
-    """Flights of different lanes to one leader. More may join until it is sent, in the next turn of the loop."""
+    """Flights of different lanes to one leader. More may join until it is sent, in the next iteration of the loop."""
 
     flights: list[_Flight] = field(default_factory=list)
     batches: int = 0
@@ -248,7 +248,7 @@ class HandOvers:
         self.held_bytes += batch.size + BATCH_OVERHEAD_BYTES
         self.earlier.remember(*key, batch.batch)
         lane.waiting.append(batch)
-        if lane.timer is None:  # more may follow in this turn
+        if lane.timer is None:  # more may follow in this loop iteration
             lane.timer = asyncio.get_running_loop().call_soon(self._resume, lane)
 
     def forget_gaps(self, key: Key) -> None:

@@ -436,9 +436,9 @@ class LedPartitions:
         for partition in partitions[:PARTITIONS_AT_ONCE]:
             do(partition)
         if len(partitions) > PARTITIONS_AT_ONCE:
-            self._tasks.run(self._in_turns(partitions[PARTITIONS_AT_ONCE:], do), name)
+            self._tasks.run(self._in_slices(partitions[PARTITIONS_AT_ONCE:], do), name)
 
-    async def _in_turns(self, partitions: list[T], do: Callable[[T], None]) -> None:
+    async def _in_slices(self, partitions: list[T], do: Callable[[T], None]) -> None:
         async for partition in self._slicer.each(partitions):
             do(partition)
 

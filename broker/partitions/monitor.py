@@ -21,7 +21,7 @@ from walrusmq.segments.store import SegmentStore
 logger = logging.getLogger("walrusmq.monitor")
 
 #: How many partitions are checked before other work gets its turn: about a millisecond.
-PARTITIONS_PER_TURN = 500
+PARTITIONS_PER_ITERATION = 500
 #: Freeing a full disk takes several retention checks. So on such a disk, they come this often, for `URGENT_FOR_S` after
 #: a regular check, a change of configs, or a deletion of records.
 URGENT_RETENTION_S = 1.0
@@ -87,7 +87,7 @@ class Monitor:
         names = []
         for count, topic in enumerate(list(self._image.topics.values()), 1):
             names += [topic.name] if topic.partitions[0].copies == 1 else []
-            if count % PARTITIONS_PER_TURN == 0:
+            if count % PARTITIONS_PER_ITERATION == 0:
                 await asyncio.sleep(0)
         if names:
             logger.warning(
@@ -116,7 +116,7 @@ class Monitor:
                 reason = partition.rollover_due(now_ms)
                 if reason is not None:
                     self._rollovers.begin(partition, reason, can_wait=True)
-            if count % PARTITIONS_PER_TURN == 0:
+            if count % PARTITIONS_PER_ITERATION == 0:
                 await asyncio.sleep(0)
 
     async def _try_metadata_log(self) -> None:

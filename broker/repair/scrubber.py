@@ -66,11 +66,11 @@ class Scrubber:
 
         Each start of the node begins at another segment, since a pass may take days.
         """
-        image, turn = self._parts.image, self._parts.me.incarnation
-        for topic in _turned(list(image.topics.values()), turn):
-            for index in _turned(list(range(len(topic.partitions))), turn):
+        image, shift = self._parts.image, self._parts.me.incarnation
+        for topic in _shifted(list(image.topics.values()), shift):
+            for index in _shifted(list(range(len(topic.partitions))), shift):
                 yield None
-                for segment in _turned(topic.partitions[index].sealed, turn):
+                for segment in _shifted(topic.partitions[index].sealed, shift):
                     yield (topic.id, index, segment.id) if self._store.holds(segment) else None
 
     async def _scrub(self, topic_id: bytes, index: int, segment_id: int) -> None:
@@ -96,6 +96,6 @@ class Scrubber:
                 return
 
 
-def _turned(items: list[T], turn: int) -> list[T]:
-    place = turn * SPREAD % len(items) if items else 0
+def _shifted(items: list[T], shift: int) -> list[T]:
+    place = shift * SPREAD % len(items) if items else 0
     return items[place:] + items[:place]

@@ -288,8 +288,8 @@ class Transfers:
     def _sources(self, segment: SealedSegment) -> list[int]:
         """Return the live holders, in an order that differs by segment to spread the load."""
         live = live_holders(self._image, segment)
-        turn = (segment.id + self._parts.me.node_id) % len(live) if live else 0
-        return live[turn:] + live[:turn]
+        shift = (segment.id + self._parts.me.node_id) % len(live) if live else 0
+        return live[shift:] + live[:shift]
 
     def _keep(self, current: LocalSegment, generation: int) -> _Kept:
         kept = self._kept.setdefault(name_of(current), {}).setdefault(generation, _Kept(current.segment))

@@ -180,7 +180,7 @@ class Failover:
         urgency = self._urgency(key)
         try:
             while (partition := self._fenced(key, segment_id)) is not None:
-                changed, pause_s = self._changed, self._until_my_turn_s(key, partition, since_s)
+                changed, pause_s = self._changed, self._until_due_s(key, partition, since_s)
                 if pause_s <= 0:
                     is_spare = self._closer_rank(key, partition) and urgency is not Urgency.COORDINATOR
                     async with self._slots.hold(Urgency.SPARE if is_spare else urgency):
@@ -213,19 +213,19 @@ class Failover:
             order.append(me)
         return order.index(me) if me in order and not self._parts.lifecycle.is_stopping else None
 
-    def _until_my_turn_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
+    def _until_due_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
         if (place := self._closer_rank(key, partition)) is None:
             return LONGEST_RETRY_S
-        turn_s = self._parts.disk.patience_s(NEXT_CLOSER_S, steps=2) if place else 0.0
-        return max(since_s, self._progress_s) + place * turn_s - self._parts.awake.monotonic()
+        per_rank_s = self._parts.disk.patience_s(NEXT_CLOSER_S, steps=2) if place else 0.0
+        return max(since_s, self._progress_s) + place * per_rank_s - self._parts.awake.monotonic()
 
     async def _try_closing(self, key: PartitionKey, segment_id: int, since_s: float) -> str:
-        """Make one attempt, if it is this node's turn. Returns a problem to log, or an empty string."""
+        """Make one attempt, if it is due for this node's rank. Returns a problem to log, or an empty string."""
         partition = self._fenced(key, segment_id)
         if partition is None or not self._image.is_live(self._parts.me.node_id):
             return ""
         # Another closer may have made progress while this task waited for a slot.
-        if self._until_my_turn_s(key, partition, since_s) > 0:
+        if self._until_due_s(key, partition, since_s) > 0:
             return ""
         try:
             await self._close(key, partition)

@@ -115,13 +115,13 @@ def why_waiting(members: Members, answered: Container[int], unable: Container[in
     return f"the nodes that answer have restarted and may have lost records, so it waits for node {names}. {advice}"
 
 
-def closers(image: ClusterImage, members: Members, turn: int) -> list[int]:
+def closers(image: ClusterImage, members: Members, shift: int) -> list[int]:
     """The live members that may close the segment, in the order in which they try.
 
-    Only the most reliable kind of member is listed, because the next segment gets the closer's producer state. ``turn``
-    differs by partition, so that a dead node's partitions spread over the others.
+    Only the most reliable kind of member is listed, because the next segment gets the closer's producer state.
+    ``shift`` differs by partition, so that a dead node's partitions spread over the others.
     """
     for nodes in (members.witnesses, members.trusted, members.intact, members.registered):
         if live := sorted(filter(image.is_live, nodes)):
-            return live[turn % len(live) :] + live[: turn % len(live)]
+            return live[shift % len(live) :] + live[: shift % len(live)]
     return []

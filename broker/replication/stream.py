@@ -1,7 +1,7 @@
 """The leader's side of replication: pushes the batches of all replicated segments to their followers.
 
-The batches from one turn of the event loop go to a follower in one request, called a *frame*. A follower is *lost* for
-a segment if it refuses batches, is disconnected, or lags for longer than `Patience` allows. A lost follower still
+The batches from one iteration of the event loop go to a follower in one request, called a *frame*. A follower is *lost*
+for a segment if it refuses batches, is disconnected, or lags for longer than `Patience` allows. A lost follower still
 counts for the high watermark. So nothing more is acknowledged until a new segment opens without that follower.
 """
 
@@ -190,7 +190,7 @@ class Stream:
             self._give_up(follower, "it has stopped or restarted")
 
     def send_soon(self) -> None:
-        """Send the queued batches in the next turn of the event loop, so that more can join them."""
+        """Send the queued batches in the next iteration of the event loop, so that more can join them."""
         if not self._is_due:
             self._is_due = True
             self._loop.call_soon(self._send_all)

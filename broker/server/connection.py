@@ -11,8 +11,8 @@ Requests begin in the order of their arrival, and `ResponseWriter` sends the res
 request begins only when the previous one has its response, so it sees that request's effects. Produce is the exception:
 it may follow unanswered Produce requests once their batches are appended or queued, so that one sync covers many.
 
-A request also waits while the client doesn't read its responses, is over its quota, or has used up its *turn*: the time
-for which one connection may keep the event loop.
+A request also waits while the client doesn't read its responses, is over its quota, or has used up its *slice*: the
+time for which one connection may keep the event loop.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class Listening(Protocol):
 
     limits: ConnectionLimits
     max_frame_bytes: int
-    turn_s: float
+    slice_s: float
     clock: Clock
     loop: asyncio.AbstractEventLoop
     metrics: Metrics
@@ -253,7 +253,7 @@ class Connection(ClientSocket):
             view, outgoing = self.memory.receive_view, self.outgoing
             (size,) = _unpack_size(view)
             is_one_frame = size == count - PREFIX_BYTES and self.min_frame_bytes <= size <= self.max_frame_bytes
-            if not is_one_frame or outgoing.slots or outgoing.parts or outgoing.is_paused or outgoing.is_turn_due:
+            if not is_one_frame or outgoing.slots or outgoing.parts or outgoing.is_paused or outgoing.is_resume_due:
                 self._handle_frames(view, count)
                 if len(outgoing.slots) >= GATHER_FROM_REQUESTS and count < PACKET_BYTES:
                     self._gather_requests()
@@ -288,11 +288,11 @@ class Connection(ClientSocket):
         self.outgoing.pump()
         self.resume()
 
-    def _handle_frames(self, view: memoryview, end: int, *, has_turn: bool = False) -> None:
+    def _handle_frames(self, view: memoryview, end: int, *, has_queued: bool = False) -> None:
         """Handle each whole frame in ``view[:end]``. Move what is left to the backlog or the partial frame.
 
         While other connections wait for their turn, a connection that has sent several requests at once queues behind
-        them. ``has_turn`` says that it has already queued.
+        them. ``has_queued`` says that it has already queued.
         """
         outgoing = self.outgoing
         parts = outgoing.parts
@@ -308,13 +308,13 @@ class Connection(ClientSocket):
             frame_end = position + PREFIX_BYTES + size
             if frame_end > end:
                 break
-            if position:  # the dispatcher has just set last_request_at, so timing the turn needs no call of the clock
+            if position:  # the dispatcher has just set last_request_at, so timing the slice needs no call of the clock
                 began_s = began_s or self.last_request_at
-                if self.last_request_at - began_s > self._listener.turn_s:
+                if self.last_request_at - began_s > self._listener.slice_s:
                     outgoing.resume_later()
-            elif frame_end < end and not (self._listener.turn_s or has_turn):
+            elif frame_end < end and not (self._listener.slice_s or has_queued):
                 outgoing.resume_later()
-            is_busy = outgoing.slots or outgoing.is_paused or outgoing.is_turn_due or len(parts) >= FLUSH_AT_PARTS
+            is_busy = outgoing.slots or outgoing.is_paused or outgoing.is_resume_due or len(parts) >= FLUSH_AT_PARTS
             if (is_busy or self._mute) and not self._may_handle(view, position + PREFIX_BYTES):
                 self._stash(view[position:end])
                 self._is_parsing = False
@@ -352,7 +352,7 @@ class Connection(ClientSocket):
         outgoing = self.outgoing
         if len(outgoing.parts) >= FLUSH_AT_PARTS:
             outgoing.pump()
-        if outgoing.is_paused or outgoing.is_exclusive or outgoing.is_turn_due or self._mute:
+        if outgoing.is_paused or outgoing.is_exclusive or outgoing.is_resume_due or self._mute:
             return False
         if not outgoing.slots:
             return True
@@ -386,7 +386,7 @@ class Connection(ClientSocket):
             self._size_is_known(frame, view)
             return
         if len(frame) > LARGEST_POOLED_BYTES:
-            self.repeated = None  # skip the fast path: the handler serves a large batch in several turns
+            self.repeated = None  # skip the fast path: the handler serves a large batch in slices
         have, self._frame = self._frame_have, None
         self._frame_have = self._frame_need = 0
         self._handle_frames(view, have)
@@ -478,7 +478,7 @@ class Connection(ClientSocket):
         if len(view) >= PREFIX_BYTES + 2 and not self._may_handle(view, PREFIX_BYTES):
             return
         self._forget_backlog()  # first, because the requests that still can't begin become the new backlog
-        self._handle_frames(view, len(view), has_turn=True)
+        self._handle_frames(view, len(view), has_queued=True)
         if self._backlog is None:
             self._resume_reading()
 
@@ -517,11 +517,11 @@ class Connection(ClientSocket):
         """Call ``resume`` after the other connections have had their turn."""
         self._listener.schedule(resume)
 
-    def close_in_turn(self, slot: Slot | None) -> None:
+    def close_in_order(self, slot: Slot | None) -> None:
         """Close the connection once all earlier answers have been sent. Nothing more is read."""
         self._pause_reading()
         self._is_ending = True
-        self.outgoing.close_in_turn(slot)
+        self.outgoing.close_in_order(slot)
 
     @property
     def is_idle(self) -> bool:
@@ -539,7 +539,7 @@ class Connection(ClientSocket):
         """Log ``why`` this request can't be served, and close the connection without a response."""
         self._log_close(logging.WARNING, "closed", why)
         self._metrics.count_refusal("bad_request")
-        self.close_in_turn(slot)
+        self.close_in_order(slot)
 
     def cut_off(self, why: str) -> None:
         """Close the connection at once, to protect other clients, and log ``why``."""

@@ -1,7 +1,7 @@
 """Serves requests: decodes a frame, calls the handler, and encodes the answer.
 
 So handlers never deal with bytes, and connections never deal with decoded requests. A *long* request or response, one
-with many elements, is decoded or encoded over several turns of the event loop.
+with many elements, is decoded or encoded over several iterations of the event loop.
 """
 
 from __future__ import annotations
@@ -174,13 +174,13 @@ class Dispatcher:
         elif type(outcome) is Deferred:
             slot = slot or outgoing.reserve(request_bytes, route.is_produce)
             outcome.when_done(partial(self._respond, connection, slot, route, correlation_id, request_bytes))
-        elif type(outcome) is list:  # a frame that was encoded in turns
+        elif type(outcome) is list:  # a frame that was encoded in slices
             outgoing.add(outcome, slot)
         elif outcome is NO_RESPONSE:
             if slot is not None:
                 outgoing.add([], slot)
         elif outcome is CLOSE_CONNECTION:
-            connection.close_in_turn(slot)
+            connection.close_in_order(slot)
         elif type(outcome) is CoroutineType:
             # Block even Produce requests, whose batches could otherwise overtake this request's batches.
             slot = slot or outgoing.reserve(request_bytes, False)
@@ -189,7 +189,7 @@ class Dispatcher:
             try:
                 parts = self._encode(route, correlation_id, outcome)
             except LongMessage:
-                encoding = self._encode_in_turns(route, correlation_id, outcome)
+                encoding = self._encode_in_slices(route, correlation_id, outcome)
                 self._respond(connection, slot, route, correlation_id, request_bytes, encoding)
             except Exception:
                 self._failed(connection, route, slot)
@@ -292,7 +292,7 @@ class Dispatcher:
             count_errors(response, route.api_key, self._metrics)
         return _with_header(parts, route, correlation_id)
 
-    async def _encode_in_turns(self, route: Route, correlation_id: int, response: Any) -> list[Any]:
+    async def _encode_in_slices(self, route: Route, correlation_id: int, response: Any) -> list[Any]:
         if route.counts_errors:
             await self._slicer.run(errors_counted(response, route.api_key, self._metrics))
         parts: list[Any] = [b""]
@@ -308,7 +308,7 @@ class Dispatcher:
         frame: memoryview,
         position: int,
     ) -> None:
-        """Serve a request of many elements in several turns. The connection's next request waits."""
+        """Serve a request of many elements in slices. The connection's next request waits."""
         slot = connection.outgoing.reserve(len(frame), False)
         kept = connection.memory.keep(frame)
         elements = HeldElements(connection.memory.elements, connection.peer_host)
@@ -329,7 +329,7 @@ class Dispatcher:
                     outcome = await outcome
                 # hold the elements until the response is encoded
                 if elements.count and type(outcome) is route.response:
-                    return await self._encode_in_turns(route, correlation_id, outcome)
+                    return await self._encode_in_slices(route, correlation_id, outcome)
                 return outcome
             finally:
                 elements.release()
@@ -352,16 +352,16 @@ class Dispatcher:
         def done(task: asyncio.Task[FramedOutcome]) -> None:
             self._tasks.discard(task)
             if task.cancelled():
-                connection.close_in_turn(slot)
+                connection.close_in_order(slot)
                 return
             error = task.exception()
             if error is not None:
                 logger.error("a %s request failed", API_BY_KEY[route.api_key].name, exc_info=error)
-                connection.close_in_turn(slot)
+                connection.close_in_order(slot)
                 return
             outcome = task.result()
             if task is self._slicer.large_response.holder and type(outcome) is route.response:
-                encoding = self._encode_in_turns(route, correlation_id, outcome)
+                encoding = self._encode_in_slices(route, correlation_id, outcome)
                 self._slicer.large_response.pass_to(self._run(connection, slot, route, correlation_id, encoding))
                 return
             if type(outcome) is Deferred and route.is_produce:
@@ -374,7 +374,7 @@ class Dispatcher:
     def _failed(self, connection: Connection, route: Route, slot: Slot | None) -> None:
         """Log an exception that no handler should raise, and close the connection. The node keeps running."""
         logger.exception("a %s request failed", API_BY_KEY[route.api_key].name)
-        connection.close_in_turn(slot)
+        connection.close_in_order(slot)
 
     def forget_routes(self) -> None:
         """Drop the cached routes, so that they are rebuilt with the current ACLs and quotas."""

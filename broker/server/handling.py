@@ -27,8 +27,8 @@ SHARE_FETCH_KEY = 78
 HEADER_START_BYTES = 10
 _PLAIN_HEADER = Struct(">ii")
 _FLEXIBLE_HEADER = Struct(">iix")
-#: A message with more elements than this is *long*, and is decoded and encoded in several turns of the event loop. For
-#: Produce the limit is lower, since each partition may have to create its files, which takes 0.1 ms.
+#: A message with more elements than this is *long*, and is decoded and encoded in several iterations of the event loop.
+#: For Produce the limit is lower, since each partition may have to create its files, which takes 0.1 ms.
 SHORT_ELEMENTS = 1000
 SHORT_PRODUCE_ELEMENTS = 128
 ERROR_CODE = "error_code"

@@ -41,9 +41,9 @@ MAX_CONNECTIONS = 64
 #: A separate limit for connections whose login is being checked, because we delay the response to a wrong password.
 #: Over this limit, the IP address with the most pending logins loses its newest one.
 MAX_LOGGING_IN = 256
-#: How many connections are accepted in one turn of the event loop. The number is small, so that a probe's request is
-#: read before newer connections can evict it.
-ACCEPTS_PER_TURN = 8
+#: How many connections are accepted in one iteration of the event loop. The number is small, so that a probe's request
+#: is read before newer connections can evict it.
+ACCEPTS_PER_ITERATION = 8
 #: The limit on log lines per second about refusals.
 REFUSAL_LINES_PER_S = 1
 #: The time allowed from connecting to the end of the first request's head.
@@ -452,7 +452,7 @@ class HttpServer:
         create_server = partial(
             asyncio.get_running_loop().create_server,
             self._new_protocol if self._tls is None else self._tls.connection,
-            backlog=ACCEPTS_PER_TURN,
+            backlog=ACCEPTS_PER_ITERATION,
             start_serving=False,
         )
         if self._host in LOCALHOST_IN_IPV4:

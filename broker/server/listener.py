@@ -29,8 +29,8 @@ logger = logging.getLogger("walrusmq.listener")
 
 #: While memory is short, a client that has been sending one request for this long is disconnected.
 SHORT_MEMORY_TIMEOUT_S = 5.0
-#: How many turns of the event loop an aborted connection may take to close: it takes one or two.
-ABORT_TURNS = 10
+#: How many iterations of the event loop an aborted connection may take to close: it takes one or two.
+ABORT_ITERATIONS = 10
 #: The buffer size for each client's socket, if the kernel allows it. Large batches then cause fewer wake-ups.
 SOCKET_BUFFER_BYTES = 1 << 22
 #: How many closed connections that wrote a single record are remembered.
@@ -44,7 +44,7 @@ UNREAD_CHECK_S = 0.1
 #: After this time, a waiting request is dropped if its client has disconnected.
 HANG_UP_AFTER_S = 2.0
 #: While only one connection is busy, a response is sent at once if its request came more than this long after the last
-#: request that was answered at once. Other responses are sent together in the next turn of the event loop.
+#: request that was answered at once. Other responses are sent together in the next iteration of the event loop.
 ALONE_FOR_S = 50e-6
 #: How often connections are searched for idle ones that could make room for new ones.
 IDLE_SEARCH_S = 0.1
@@ -98,7 +98,7 @@ class Listener:
         self._sending: list[Connection] = []
         self._busy_count = 0
         #: How long a connection may handle requests before others get a turn. It is 0 while any are waiting.
-        self.turn_s = FIRST_S
+        self.slice_s = FIRST_S
         self._is_alone = True
         self._last_alone_at = float("-inf")
         #: Connections that may not have sent a request yet, oldest first.
@@ -178,7 +178,7 @@ class Listener:
         await has_closed()
         await end_task(self._idle_task)
         for connection in list(self.connections):
-            connection.close_in_turn(None)
+            connection.close_in_order(None)
         self._is_empty.clear()
         if self.connections:
             with contextlib.suppress(TimeoutError):
@@ -187,7 +187,7 @@ class Listener:
             connection.abort()
         if self._unread_timer is not None:
             self._unread_timer.cancel()
-        for _ in range(ABORT_TURNS):
+        for _ in range(ABORT_ITERATIONS):
             if not self.connections:
                 return
             await asyncio.sleep(0)
@@ -235,17 +235,17 @@ class Listener:
     def schedule(self, resume: Callable[[], None]) -> None:
         """Resume a busy connection in a later slice. If several are busy, each handles a request or two at a time."""
         self._busy_count += 1
-        self.turn_s = 0.0
+        self.slice_s = 0.0
         self._slicer.schedule(partial(self._resume, resume))
 
     def _resume(self, resume: Callable[[], None]) -> None:
         self._busy_count -= 1
         if not self._busy_count:
-            self.turn_s = self._slicer.deadline() - self._slicer.clock()
+            self.slice_s = self._slicer.deadline() - self._slicer.clock()
         try:
             resume()
         finally:
-            self.turn_s = 0.0 if self._busy_count else FIRST_S
+            self.slice_s = 0.0 if self._busy_count else FIRST_S
 
     def send_soon(self, connection: Connection) -> None:
         """Send the answers of a connection: now if it is the only busy one, else together with those of the others.

@@ -65,7 +65,7 @@ class Client(Protocol):
     is_closing: bool
 
     def admit(self, principal: str) -> None: ...
-    def close_in_turn(self, slot: None) -> None: ...
+    def close_in_order(self, slot: None) -> None: ...
     def drop(self, why: str) -> None: ...
     def abort(self) -> None: ...
 
@@ -139,7 +139,7 @@ class Login:
             name = API_BY_KEY[api_key].name if api_key in API_BY_KEY else "a request"
             why = f"it sent {name} before a login: give it security.protocol={self._connection.port.protocol}"
         self._logins.report_failure(self._mechanism, self.host, why)
-        self._connection.close_in_turn(None)
+        self._connection.close_in_order(None)
         return False
 
     def handshake(self, mechanism: str, *, is_bare: bool) -> None:
@@ -243,7 +243,7 @@ class Login:
             what = "has been removed" if successor is None else "has a new password"
             self._connection.drop(f"{self._connection.principal!r} {what}")
         elif successor is None:
-            self._connection.close_in_turn(None)
+            self._connection.close_in_order(None)
         else:
             self.grant = self.grant._replace(credential=successor)
 

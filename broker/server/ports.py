@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 ANONYMOUS = "User:ANONYMOUS"
 #: How many connections the kernel queues before they are accepted.
 ACCEPT_BACKLOG = 1024
-#: How many connections are accepted in one turn of the event loop. Each uses a file descriptor, even if it is then
+#: How many connections are accepted in one iteration of the event loop. Each uses a file descriptor, even if it is then
 #: refused.
-ACCEPTS_PER_TURN = 32
+ACCEPTS_PER_ITERATION = 32
 #: Under a low limit on open files, the limit on concurrent TLS handshakes is the number of allowed connections divided
 #: by this.
 FILES_PER_HANDSHAKE = 8
@@ -84,7 +84,7 @@ class Port:
             from walrusmq.runtime.tls.handshakes import MAX_HANDSHAKES, Plaintext, TlsAcceptor
 
             plaintext = Plaintext(f"it doesn't speak TLS, but {self.name} does: use security.protocol={self.protocol}")
-            most = MAX_HANDSHAKES if max_files is None else max(ACCEPTS_PER_TURN, max_files // FILES_PER_HANDSHAKE)
+            most = MAX_HANDSHAKES if max_files is None else max(ACCEPTS_PER_ITERATION, max_files // FILES_PER_HANDSHAKE)
             self._tls = TlsAcceptor(
                 self._credentials, new_connection, refused, plaintext,
                 schedule=schedule, max_handshakes=min(most, MAX_HANDSHAKES),
@@ -93,7 +93,7 @@ class Port:
         for listening in self._sockets:
             # start serving separately: otherwise a caller that is cancelled here could never close the server
             server = await asyncio.get_running_loop().create_server(
-                new_connection, sock=listening, backlog=ACCEPTS_PER_TURN, start_serving=False
+                new_connection, sock=listening, backlog=ACCEPTS_PER_ITERATION, start_serving=False
             )
             self._servers.append(server)
             await server.start_serving()

@@ -161,7 +161,7 @@ class RequestMemory:
         self._receive_buffer: Buffer = bytearray(RECEIVE_BUFFER_BYTES)
         #: The shared receive buffer, or a small part of it while memory is short.
         self.receive_view = memoryview(self._receive_buffer)
-        #: Bytes of requests that wait for their turn, or are served in several turns.
+        #: Bytes of requests that wait for their turn, or are served in slices.
         self.kept_bytes = 0
         self.pool = BufferPool()
         self.elements = FairBudget(MAX_HELD_ELEMENTS)
@@ -203,7 +203,7 @@ class RequestMemory:
         self.changed()
 
     def keep(self, frame: memoryview) -> memoryview:
-        """Keep the bytes of a request that is served in several turns, until `let_go`.
+        """Keep the bytes of a request that is served in slices, until `let_go`.
 
         They are copied only if their buffer is reused.
         """

@@ -17,8 +17,9 @@ from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.runtime.system import native, system
 
-#: The most that one connection sends in one turn of the event loop. It delays other clients by about a millisecond.
-MAX_SENT_PER_TURN_BYTES = 1 << 22
+#: The most that one connection sends in one iteration of the event loop. It delays other clients by about a
+#: millisecond.
+MAX_SENT_PER_ITERATION_BYTES = 1 << 22
 #: File regions up to this size are read, and sent together with their neighbours: one system call instead of three.
 COPIED_REGION_BYTES = 1 << 15
 #: How much is copied or encrypted at a time. A client that doesn't read holds this much memory.
@@ -106,7 +107,7 @@ class ResponseWriter:
         "is_exclusive",
         "is_paused",
         "is_produce_only",
-        "is_turn_due",
+        "is_resume_due",
         "parts",
         "slots",
         "traces",
@@ -130,8 +131,8 @@ class ResponseWriter:
         self.is_exclusive = False
         #: Whether the client reads too slowly, so that nothing can be sent.
         self.is_paused = False
-        #: Whether the connection has used up its turn, and is scheduled to continue after the other connections.
-        self.is_turn_due = False
+        #: Whether the connection has used up its slice, and is scheduled to continue after the other connections.
+        self.is_resume_due = False
         self.traces: Observer | None = None
 
     def begin(self, transport: asyncio.Transport) -> None:
@@ -195,7 +196,7 @@ class ResponseWriter:
         self.is_exclusive, self.is_produce_only = False, True
         self._client.answered()
 
-    def close_in_turn(self, slot: Slot | None) -> None:
+    def close_in_order(self, slot: Slot | None) -> None:
         """Instead of sending this slot's response, close the connection. Earlier responses are sent first."""
         slot = slot or self._append_slot(0)
         slot.closes = True
@@ -237,7 +238,7 @@ class ResponseWriter:
     def pump(self) -> None:
         """Send what may go out now: small pieces together in one call, large file regions without a copy."""
         outgoing = self.parts
-        budget = MAX_SENT_PER_TURN_BYTES
+        budget = MAX_SENT_PER_ITERATION_BYTES
         while outgoing and self._transport is not None and not self.is_paused:
             head = outgoing[0]
             if type(head) is FileRegion and head.size > COPIED_REGION_BYTES:
@@ -251,7 +252,7 @@ class ResponseWriter:
             self.traces.mark_sent()
 
     def _send_small_pieces(self) -> int:
-        """Join and send the pieces before the next large file region. Returns their cost against the turn's budget."""
+        """Join and send the pieces before the next large file region. Returns what they cost of the budget."""
         outgoing = self.parts
         pieces = []
         size = copied = 0
@@ -293,7 +294,7 @@ class ResponseWriter:
         sent = 0
         copied_bytes = REFILL_BYTES
         if system.has_sendfile and not self.is_encrypted:
-            count = min(region.size, MAX_SENT_PER_TURN_BYTES)
+            count = min(region.size, MAX_SENT_PER_ITERATION_BYTES)
             try:
                 sent = os.sendfile(self._socket_fd, region.handle.fd, region.position, count)
             except BlockingIOError:
@@ -338,12 +339,12 @@ class ResponseWriter:
 
     def resume_later(self) -> None:
         """Send the rest and handle the next requests after the other connections have had their turn."""
-        if not self.is_turn_due:
-            self.is_turn_due = True
-            self._client.schedule(self._next_turn)
+        if not self.is_resume_due:
+            self.is_resume_due = True
+            self._client.schedule(self._resume_after_others)
 
-    def _next_turn(self) -> None:
-        self.is_turn_due = False
+    def _resume_after_others(self) -> None:
+        self.is_resume_due = False
         self.pump()
         self._client.resume()
 

@@ -39,8 +39,8 @@ logger = logging.getLogger("walrusmq.shares")
 #: The pause after a failed write of the state, or of dead letters. It doubles up to `LONGEST_PAUSE_S`.
 FIRST_PAUSE_S = 0.05
 LONGEST_PAUSE_S = 2.0
-#: A write waits this many turns of the loop, so that requests which have already arrived share it.
-GATHERING_TURNS = 3
+#: A write waits this many iterations of the loop, so that requests which have already arrived share it.
+GATHERING_ITERATIONS = 3
 #: While writes fail, acknowledgements wait this long. Then members are told that the outcome is unknown.
 STORE_WAIT_S = 10.0
 #: The errors which mean that the state was changed or deleted elsewhere, so that the copy in memory is outdated.
@@ -304,7 +304,7 @@ class LedQueue:
             )
         if state.has_changed and self._in_write is None:
             self._in_write = []
-            self._write_in(GATHERING_TURNS)
+            self._write_in(GATHERING_ITERATIONS)
         if self.error is not None:
             return
         if state.has_dead and not self._is_writing_dead_letters:
@@ -325,9 +325,9 @@ class LedQueue:
         else:
             done(None)
 
-    def _write_in(self, turns: int) -> None:
-        if turns:
-            asyncio.get_running_loop().call_soon(self._write_in, turns - 1)
+    def _write_in(self, iterations: int) -> None:
+        if iterations:
+            asyncio.get_running_loop().call_soon(self._write_in, iterations - 1)
         else:
             self._write()
 

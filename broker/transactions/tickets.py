@@ -93,7 +93,7 @@ class Tickets:
         self._cluster = cluster
         self._coordinator = coordinator
         self._gathering: dict[Question, list[tuple[Key, Done]]] = {}
-        """The partitions of the questions that will be asked in the next turn of the loop."""
+        """The partitions of the questions that will be asked in the next iteration of the loop."""
         self._batcher = NodeBatcher(self._request, MAX_QUESTIONS, MAX_REQUESTS)
         self._tasks = Tasks(logger)
         self._is_stopped = False
@@ -117,7 +117,7 @@ class Tickets:
         return None
 
     def request(self, partition: Partition, origin: Origin, producer_id: int, epoch: int, done: Done) -> None:
-        """See `TicketSource.request`. A producer's requests within one turn of the event loop become one question."""
+        """See `TicketSource.request`. A producer's requests within one loop iteration become one question."""
         if self._is_stopped:
             return
         question = Question(origin.transactional_id, producer_id, epoch, origin.adds_partition)

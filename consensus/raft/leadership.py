@@ -73,7 +73,7 @@ class Leadership:
             self._add(node.config.first_payload, KIND_NOOP)
 
     def propose(self, payload: bytes, kind: int) -> tuple[int, int]:
-        """Add an entry. Raises TooMuchUncommitted, and NotLeader during a handover."""
+        """Add an entry. Raises TooMuchUncommitted, and NotLeader during a leadership transfer."""
         if self._target != NOBODY:
             raise NotLeader(self._target)
         if self._uncommitted_bytes + len(payload) > self._node.config.uncommitted_bytes and self._uncommitted_bytes:
@@ -107,18 +107,18 @@ class Leadership:
             raise TooMuchUncommitted("too many reads are waiting for a heartbeat round")
 
     def transfer(self, target: int, now_s: float) -> None:
-        """Hand over to another voter. Raises ChangeRefused."""
+        """Transfer leadership to another voter. Raises ChangeRefused."""
         if target == self._node.node_id or target not in self._node.configuration.voters:
             raise ChangeRefused(f"node {target} isn't another voter")
         if self._target != NOBODY:
             raise ChangeRefused(f"the leader is already handing over to node {self._target}")
         self._target = target
         self._target_until_s = now_s + self._node.config.election_max_s
-        self._hand_over_if_ready()
+        self._transfer_if_ready()
 
     @property
-    def is_handed_over(self) -> bool:
-        """Whether this node is handing over. It accepts nothing in the meantime."""
+    def is_transferring(self) -> bool:
+        """Whether this node is transferring leadership. It accepts nothing in the meantime."""
         return self._target != NOBODY
 
     def match_index(self, node_id: int) -> int:
@@ -142,7 +142,7 @@ class Leadership:
         return {self._node.node_id} | {node_id for node_id, each in self._progress.items() if each.heard_s > since_s}
 
     def tick(self, now_s: float) -> None:
-        """Send heartbeats, step down if a majority is silent, and give up a handover that takes too long."""
+        """Send heartbeats, step down if a majority is silent, and give up a leadership transfer that takes too long."""
         if not self._hears_majority(now_s):
             self._node.follow(self._node.term, NOBODY, now_s)
             return
@@ -194,7 +194,7 @@ class Leadership:
         elif progress.matched(response.index):
             progress.matched_round = self.rounds.latest
             self.advance_commit(now_s)
-            self._hand_over_if_ready()
+            self._transfer_if_ready()
         if response.round > progress.sent_round:
             if progress.stage is Stage.PROBE:
                 progress.is_waiting = False
@@ -365,7 +365,7 @@ class Leadership:
         for read_id, index in self.rounds.confirm(rounds[len(voters) // 2]):
             self._node.read_done(read_id, index)
 
-    def _hand_over_if_ready(self) -> None:
+    def _transfer_if_ready(self) -> None:
         node = self._node
         if self._target != NOBODY and self.match_index(self._target) == node.log.last_index:
             node.send(TimeoutNow(sender=node.node_id, to=self._target, term=node.term))

@@ -136,8 +136,8 @@ class RaftNode:
 
     @property
     def accepts_proposals(self) -> bool:
-        """Whether this node leads, and isn't handing over."""
-        return self._leadership is not None and not self._leadership.is_handed_over
+        """Whether this node leads, and isn't transferring leadership."""
+        return self._leadership is not None and not self._leadership.is_transferring
 
     @property
     def may_serve(self) -> bool:
@@ -175,7 +175,7 @@ class RaftNode:
         self._leading().read(read_id)
 
     def transfer_leadership(self, target: int, now_s: float) -> None:
-        """Hand over to another voter. It is brought up to date, then it starts an election.
+        """Transfer leadership to another voter. It is brought up to date, then it starts an election.
 
         Proposals are refused until it leads, or for an election timeout. Raises NotLeader, ChangeRefused.
         """

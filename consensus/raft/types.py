@@ -167,7 +167,7 @@ class SnapshotResponse:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TimeoutNow:
-    """The leader hands over. The receiver starts an election at once."""
+    """The leader transfers leadership. The receiver starts an election at once."""
 
     sender: int
     to: int

@@ -28,8 +28,8 @@ logger = logging.getLogger("walrusmq.transport")
 ACCEPT_BACKLOG = 256
 #: Refused connections are logged at most this often, so that a flood doesn't fill the log.
 REFUSAL_LINES_PER_S = 1
-#: Aborted connections are gone after one or two turns of the event loop. We wait this many.
-ABORT_TURNS = 10
+#: Aborted connections are gone after one or two iterations of the event loop. We wait this many.
+ABORT_ITERATIONS = 10
 PLAINTEXT = Plaintext("it doesn't speak TLS: set the same security.inter.broker.protocol on all nodes")
 
 
@@ -109,7 +109,7 @@ class Acceptor:
         connections = list(self.connections)
         for connection in connections:
             connection.abort()
-        for _ in range(ABORT_TURNS):
+        for _ in range(ABORT_ITERATIONS):
             if not self.connections:
                 break
             await asyncio.sleep(0)
@@ -149,8 +149,8 @@ class Acceptor:
         self.connections.add(connection)
         self._unproven[connection] = None
         if len(self._unproven) > self._limits.unproven_connections:
-            # Drop the oldest: a real node's hello takes milliseconds, and a flood mustn't lock it out. Closing takes a
-            # turn of the event loop, so forget the connection now, or the next arrival would evict it again.
+            # Drop the oldest: a real node's hello takes milliseconds, and a flood mustn't lock it out. Closing takes an
+            # iteration of the event loop, so forget the connection now, or the next arrival would evict it again.
             oldest = next(iter(self._unproven))
             del self._unproven[oldest]
             self._turn_away(oldest, "unproven_connections", self._limits.unproven_connections)

@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import Any
 
 from walrusmq.consensus.raft.types import Message
-from walrusmq.consensus.transport.acceptor import ABORT_TURNS, Acceptor
+from walrusmq.consensus.transport.acceptor import ABORT_ITERATIONS, Acceptor
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import (
@@ -114,7 +114,7 @@ class Transport:
         await self._ending.wait()
         for connection in list(self._dialed):
             connection.fail(PeerUnreachable("this node is stopping"))
-        for _ in range(ABORT_TURNS):
+        for _ in range(ABORT_ITERATIONS):
             if not self._dialed:
                 break
             await asyncio.sleep(0)

@@ -241,7 +241,7 @@ def _read_open(partition: Partition, offset: int, max_bytes: int, minimum_one: b
     log, ends, limit = partition.log, partition.read_ends, partition.high_position
     resources, index = partition.resources, log.indexes.offsets
     start = ends.get(offset)
-    first_read = index.floor(offset)[0] if start is None else offset  # a search reads the headers before the offset
+    first_read = index.lookup(offset)[0] if start is None else offset  # a search reads the headers before the offset
     is_fresh = partition.fresh_offsets.is_fresh(first_read, partition.high_watermark, resources.clock.monotonic())
     if not is_fresh:
         max_bytes = resources.verifier.allowance(max_bytes, minimum_one)

@@ -1,7 +1,7 @@
 """Recovery points: positions in an open segment's log up to which crash recovery needn't scan.
 
 A segment's `.checkpoint` file holds its latest point, and is written periodically. A clean shutdown writes the points
-of all partitions to one file, the *clean marker*, so that the next start scans nothing. That start removes the marker
+of all partitions to the *clean shutdown file*, so that the next start scans nothing. That start removes the file
 before it appends anything.
 """
 
@@ -19,10 +19,10 @@ from walrusmq.segments.segment import OpenSegment
 CHECKPOINT_INTERVAL_BYTES = 32 << 20
 """How much log a recovery may have to scan. That takes 50 ms, or 500 ms on a slow disk."""
 
-MARKER_FILE = "segments.clean"
+CLEAN_SHUTDOWN_FILE = "segments.clean"
 _VERSION = 1
 _CHECKPOINT_KIND = b"WQcp"
-_MARKER_KIND = b"WQcl"
+_CLEAN_SHUTDOWN_KIND = b"WQcl"
 _POINT = Struct("<QqqQqqII")
 _PARTITION = Struct(f"<{TOPIC_ID_BYTES}sI")
 
@@ -93,15 +93,15 @@ Points = dict[tuple[bytes, int], RecoveryPoint]
 """The exact ends of partitions by (topic id, partition)."""
 
 
-def remove_marker(files: Files, folder: str) -> None:
-    """Remove the marker of the last shutdown, if that was clean. Raises OSError."""
-    remove_durably(files, f"{folder}/{MARKER_FILE}")
+def remove_clean_shutdown(files: Files, folder: str) -> None:
+    """Remove the clean shutdown file, if there is one. Raises OSError."""
+    remove_durably(files, f"{folder}/{CLEAN_SHUTDOWN_FILE}")
 
 
-def read_marker(files: Files, folder: str) -> Points:
+def read_clean_shutdown(files: Files, folder: str) -> Points:
     """Read where each log ended at the last shutdown. Empty if that shutdown wasn't clean. Raises OSError."""
-    data = read_whole(files, f"{folder}/{MARKER_FILE}")
-    payload = unwrap(_MARKER_KIND, _VERSION, data) if data else None
+    data = read_whole(files, f"{folder}/{CLEAN_SHUTDOWN_FILE}")
+    payload = unwrap(_CLEAN_SHUTDOWN_KIND, _VERSION, data) if data else None
     points: Points = {}
     at = 0
     while payload is not None and at < len(payload):
@@ -110,8 +110,8 @@ def read_marker(files: Files, folder: str) -> Points:
     return points
 
 
-def leave_marker(files: Files, folder: str, points: Points) -> None:
+def write_clean_shutdown(files: Files, folder: str, points: Points) -> None:
     """Mark the shutdown as clean. All `points` must be synced, and nothing may be written after. Raises OSError."""
     payload = b"".join(_PARTITION.pack(*key) + point.encode() for key, point in points.items())
-    write_whole(files, f"{folder}/{MARKER_FILE}", wrap(_MARKER_KIND, _VERSION, payload))
+    write_whole(files, f"{folder}/{CLEAN_SHUTDOWN_FILE}", wrap(_CLEAN_SHUTDOWN_KIND, _VERSION, payload))
     files.sync_folder(folder)

@@ -95,12 +95,12 @@ class OffsetIndex:
         self.positions.append(position)
         self.next_position = position + INDEX_INTERVAL_BYTES
 
-    def floor(self, offset: int) -> tuple[int, int]:
+    def lookup(self, offset: int) -> tuple[int, int]:
         """(offset, position) of the last known batch that begins at or before `offset`."""
         at = bisect_right(self.relative_offsets, offset - self.first_offset) - 1
         return (self.first_offset, 0) if at < 0 else self._entry(at)
 
-    def floor_position(self, position: int) -> tuple[int, int]:
+    def lookup_position(self, position: int) -> tuple[int, int]:
         """(offset, position) of the last known batch that begins at or before `position`."""
         at = bisect_right(self.positions, position) - 1
         return (self.first_offset, 0) if at < 0 else self._entry(at)

@@ -198,7 +198,7 @@ class Producers:
         self._totals = totals or ProducerTotals()
         self._refusals: dict[int, _Refusal] = {}
         self._complete_ms = 0
-        """The deadline for the previous leader's handover."""
+        """The deadline for the previous leader's hand-over."""
         self._admitted: tuple[tuple[int, int, int], ...] = ()
         self._crowded_ms = 0
         """The earliest time for the next eviction, if the last one freed no room. Otherwise 0."""
@@ -276,7 +276,7 @@ class Producers:
         self._complete_ms = self._awake_ms(now_ms) + HAND_OVER_MS
 
     def _awake_ms(self, now_ms: int) -> int:
-        """The time without this process's pauses, for the deadlines of the handover and of refusals."""
+        """The time without this process's pauses, for the deadlines of the hand-over and of refusals."""
         return now_ms - int(self._paused_s() * 1000)
 
     def knows(self, producer_id: int, now_ms: int) -> bool:

@@ -427,7 +427,7 @@ def started_ms(first_timestamp: int, now_ms: int) -> int:
 
 def _complete_indexes(log: OpenLog, read: Read) -> None:
     """Index the rest of the log. At damage, log an error and stop: a failover or a read then starts the repair."""
-    offset, begin = log.indexes.offsets.floor_position(log.position)
+    offset, begin = log.indexes.offsets.lookup_position(log.position)
     try:
         log.indexes.add_batches(scan_log(read, begin, log.position, offset, log.place()))
     except DamagedLog as damage:

@@ -185,7 +185,7 @@ class SealedLog:
     def _rebuild(self, index_files: IndexFiles, indexes: SegmentIndexes) -> SegmentIndexes | None:
         """Verify and index the rest of the log, and write its index files. None if it is damaged. Raises OSError."""
         place, pace = LogPlace.of_sealed(self.segment, indexes.gaps), Pace()
-        offset, begin = indexes.offsets.floor_position(place.size_bytes)
+        offset, begin = indexes.offsets.lookup_position(place.size_bytes)
         lacks_aborts = self.segment.abort_count and indexes.aborts is None
         finder = AbortFinder(self.segment.crossing_aborts)
         try:

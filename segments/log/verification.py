@@ -89,7 +89,7 @@ class ReadVerifier:
         """
         if region is None:
             return None
-        scan = partial(self._scan, region, *index.floor_position(region.position), place, self._left_bytes)
+        scan = partial(self._scan, region, *index.lookup_position(region.position), place, self._left_bytes)
         size = 0
         try:
             size, cost = scan() if region.size <= BUDGET_BYTES else self._scan_on_thread(region, scan, when_ready)

@@ -69,7 +69,7 @@ def cut_committed(
     if beyond is not None and beyond <= stop:
         stop = beyond
     elif stop < known_end:
-        begin = min(end, max(region.position, index.floor(stop)[1]))
+        begin = min(end, max(region.position, index.lookup(stop)[1]))
         region.size = find_batch(files, region.handle.fd, begin, end, stop)[0] - region.position
     if not region.size:
         region.handle.unpin()

@@ -56,7 +56,7 @@ def batch_with_max_timestamp(files: Files, fd: int, indexes: SegmentIndexes, pla
 
 def _start(indexes: SegmentIndexes, timestamp: int, start_offset: int) -> tuple[int, int]:
     """The offset and the position of the batch at which the search starts."""
-    return indexes.offsets.floor(max(start_offset, indexes.times.start_for(timestamp)))
+    return indexes.offsets.lookup(max(start_offset, indexes.times.start_for(timestamp)))
 
 
 def _first_from(

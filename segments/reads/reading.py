@@ -115,11 +115,11 @@ def cut_region(
         raise KafkaStorageError(f"{file.path} has lost bytes, or can't be read")
     size = 0
     if start is None:
-        base_offset, start = index.floor(offset)
+        base_offset, start = index.lookup(offset)
         if base_offset != offset:
             indexed = start
             start, size = find_batch(files, handle.fd, indexed, limit, offset)
-            if start == limit or index.floor_position(start)[1] != indexed:
+            if start == limit or index.lookup_position(start)[1] != indexed:
                 for _ in scan_log(partial(files.pread, handle.fd), indexed, start, base_offset, place()):
                     pass  # a damaged offset or length would look like a gap
             if start == limit:
@@ -128,7 +128,7 @@ def cut_region(
     if target >= limit:
         end = limit
     else:
-        _, end = index.floor_position(target)
+        _, end = index.lookup_position(target)
         if end <= start:
             end = last_boundary(files, handle.fd, start, target)
     if end <= start:

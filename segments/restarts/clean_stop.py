@@ -1,6 +1,6 @@
-"""The last step of a clean shutdown: writing the *clean marker*, a file that lists where each open log ends.
+"""The last step of a clean shutdown: writing the *clean shutdown file*, which lists where each open log ends.
 
-The marker tells the next start that everything was synced, so that it needn't scan the logs.
+The file tells the next start that everything was synced, so that it needn't scan the logs.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from functools import partial
 
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import opened
-from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, leave_marker
+from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, write_clean_shutdown
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
@@ -47,7 +47,7 @@ class CleanStop:
                 self._index_writes.append(partial(log.index_files.write, blocks))
 
     def write(self, files: Files, data_folder: str, unrecovered: Iterable[PartitionFolder]) -> None:
-        """Write the indexes, and then the marker.
+        """Write the indexes, and then the clean shutdown file.
 
         The ``unrecovered`` folders weren't opened since an earlier crash, so their last logs are synced first.
         """
@@ -56,7 +56,7 @@ class CleanStop:
                 _sync_last_log(files, folder)
             for write in self._index_writes:
                 write()
-            leave_marker(files, data_folder, self._points)
+            write_clean_shutdown(files, data_folder, self._points)
         except OSError as error:
             logger.warning("couldn't record where the logs end, so the next start scans them: %s", error)
 

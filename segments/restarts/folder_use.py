@@ -10,7 +10,7 @@ import logging
 
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import UNFINISHED, read_whole, write_whole
-from walrusmq.segments.log.checkpoint import MARKER_FILE
+from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 from walrusmq.segments.restarts.verdict import Action, Evidence, FolderVerdict, judge
 from walrusmq.segments.stamps import Stamp, is_other_id, read_stamp, stamp, void_stamp
 
@@ -68,7 +68,7 @@ class FolderStamps:
             is_swapped=last_use is not None and is_other_id(last_use[1], files.folder_id(self._topics)),
             is_new_boot=not (boot_id := files.boot_id()) or last_use is None or last_use[0] != boot_id,
             had_lock=had_lock,
-            was_clean=files.exists(f"{folder}/{MARKER_FILE}"),
+            was_clean=files.exists(f"{folder}/{CLEAN_SHUTDOWN_FILE}"),
         )
 
     def keep(self, verdict: FolderVerdict) -> None:

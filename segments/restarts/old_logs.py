@@ -10,7 +10,7 @@ from functools import partial
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import opened
-from walrusmq.segments.log.checkpoint import read_marker
+from walrusmq.segments.log.checkpoint import read_clean_shutdown
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder, parse_folder_name
 from walrusmq.segments.log.producer_files import read_producers
@@ -24,7 +24,7 @@ def add_empty_logs(files: Files, data_folder: str) -> None:
 
     That release didn't create them, and recovery would now report them as lost. Raises OSError.
     """
-    points = read_marker(files, data_folder)
+    points = read_clean_shutdown(files, data_folder)
 
     def add(folder: PartitionFolder) -> None:
         point, last = points.get((folder.topic_id, folder.index)), max(folder.segment_ids(), default=1)

@@ -31,7 +31,7 @@ class Evidence(NamedTuple):
     """Whether it names another boot of the machine, or none."""
     had_lock: bool = True
     was_clean: bool = False
-    """Whether the marker of a clean shutdown exists."""
+    """Whether the clean shutdown file exists."""
     has_run: bool = True
     has_unreported_power_loss: bool = False
     """These two come from ``topics/run``. The following ones arrive late."""

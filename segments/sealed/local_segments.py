@@ -137,7 +137,7 @@ class LocalSegments:
     def _read(self, region: FileRegion, end: int, index: OffsetIndex, place: LogPlace) -> BatchRange:
         """Read a region, and verify the log up to `end`. Runs on the search thread. Raises DamagedLog, OSError."""
         read, pace = partial(read_exactly, self._files, region.handle.fd), Pace()
-        next_offset, begin = index.floor_position(region.position)
+        next_offset, begin = index.lookup_position(region.position)
         data = read(end - begin, begin)
         for at, header in scan_log(read_from(data, begin, read), begin, end, next_offset, place):
             pace.step()

@@ -4,7 +4,7 @@ A sync goes through three steps:
 
 1. On the event loop, a partition writes a batch to its log and calls `CommitThread.request`. In its next iteration,
    the loop records where each requested log ends, and hands those ends to the thread.
-2. The thread takes everything that has been handed over, and syncs it in one *round* (``sync_rounds.py``). Requests
+2. The thread takes everything that has been submitted, and syncs it in one *round* (``sync_rounds.py``). Requests
    that arrive meanwhile form the next round, so under load many batches share one sync.
 3. Back on the loop, each partition's callback learns up to which end its log is durable.
 
@@ -85,7 +85,7 @@ class CommitThread:
         self._starts: deque[_Start] = deque()
         """The files that wait for the journal. The thread takes them with its next round for producers."""
         self._requested: dict[OpenLog, SyncDone] = {}
-        """The logs that were passed to `request`. While there are any, `_hand_over` is scheduled."""
+        """The logs that were passed to `request`. While there are any, `_submit_requested` is scheduled."""
         self._dirty: dict[OpenLog, SyncDone] = {}
         """The logs that were passed to `request_later`. While there are any, `_timer` is running."""
         self._timer: asyncio.TimerHandle | None = None
@@ -94,11 +94,11 @@ class CommitThread:
         self._pinned = 0
         """How many of the syncs that were handed to the thread keep a file open. It never exceeds `MAX_PINNED`."""
         self._recent_bytes = 0
-        """The total size of the batches that were copied for the journal, in all syncs that were handed over."""
+        """The total size of the batches that were copied for the journal, in all syncs that were submitted."""
         self._is_stopping = False
-        """Set before `stop` hands over the last requests, so that the thread syncs them all in one round."""
+        """Set before `stop` submits the last requests, so that the thread syncs them all in one round."""
         self._is_closed = False
-        """Set after `stop` has handed over the last requests. No sync enters the queue from then on."""
+        """Set after `stop` has submitted the last requests. No sync enters the queue from then on."""
         self._unreported: deque[LogSync] = deque()
         """Finished syncs whose callbacks haven't run, oldest first. While there are any, the slicer works on them."""
         self._thread: threading.Thread | None = None
@@ -112,7 +112,7 @@ class CommitThread:
         requested = self._requested
         if log not in requested:
             if not requested:
-                self._running_loop().call_soon(self._hand_over)
+                self._running_loop().call_soon(self._submit_requested)
             requested[log] = done
 
     def request_later(self, log: OpenLog, done: SyncDone) -> None:
@@ -120,7 +120,7 @@ class CommitThread:
         dirty = self._dirty
         if log not in dirty:
             if not dirty:
-                self._timer = self._running_loop().call_later(self._interval_s, self._hand_over_dirty)
+                self._timer = self._running_loop().call_later(self._interval_s, self._submit_dirty)
             dirty[log] = done
 
     def request_within(self, log: OpenLog, done: SyncDone, delay_ms: int) -> None:
@@ -174,7 +174,7 @@ class CommitThread:
             if timer is not None:
                 timer.cancel()
         self._is_stopping = True
-        self._hand_over()
+        self._submit_requested()
         self._is_closed = True
         if (thread := self._thread) is not None:
             self._ended = self._running_loop().create_future()
@@ -193,11 +193,11 @@ class CommitThread:
             self._loop = asyncio.get_running_loop()
         return self._loop
 
-    def _hand_over(self) -> None:
+    def _submit_requested(self) -> None:
         requested, self._requested = self._requested, {}
         self._put(requested, _Need.PRODUCER, needs_file=self._is_stopping or not self.journal.is_in_use)
 
-    def _hand_over_dirty(self) -> None:
+    def _submit_dirty(self) -> None:
         dirty, self._dirty = self._dirty, {}
         self._put(dirty, _Need.NOBODY, needs_file=True)
 

@@ -99,7 +99,7 @@ class Journal:
         """The journal's files that are already listed in `expected`, which reveals missing files at startup."""
         self._lock = Lock()
         """Held while the journal's files are used. A flush releases the lock while it syncs the logs."""
-        self._turns: list[JournalFile] = []
+        self._pair: list[JournalFile] = []
         """The older file, and the one that gets new entries."""
         self._logs: dict[JournalFile, set[OpenLog]] = {}
         """The logs whose entries a replay would apply."""
@@ -131,12 +131,12 @@ class Journal:
         record that durably.
         """
         self._folder = topics_folder
-        self._turns = [JournalFile(self._files, f"{topics_folder}/{name}") for name in JOURNAL_FILES]
-        self._logs = {file: set() for file in self._turns}
-        self._starts = {file: {} for file in self._turns}
+        self._pair = [JournalFile(self._files, f"{topics_folder}/{name}") for name in JOURNAL_FILES]
+        self._logs = {file: set() for file in self._pair}
+        self._starts = {file: {} for file in self._pair}
         self._needs_replay = True
         self.expected.load(topics_folder, is_void=is_copy)
-        found = load_journal(self._turns)
+        found = load_journal(self._pair)
         if has_lost := not is_outdated and self._set_aside_damage(has_lost_power=has_lost_power):
             on_loss()
             is_copy = False  # so that the entries after a hole in a log are replayed too
@@ -153,16 +153,16 @@ class Journal:
         if self._postponed:
             self._cancel_replayed([found[log_id] for log_id in sorted(replayed)])
             return has_lost
-        for file in self._turns:  # the older file first, because the newer file may cancel entries in the older one
+        for file in self._pair:  # the older file first, because the newer file may cancel entries in the older one
             file.remove()
-        self._turns[1].begin(1)
+        self._pair[1].begin(1)
         self.is_in_use, self._needs_replay = True, False
         return has_lost
 
     def _set_aside_damage(self, *, has_lost_power: bool) -> bool:
         """Report each file that has lost entries, and keep a copy of it. Returns whether there is one."""
         has_lost = False
-        for file in self._turns:
+        for file in self._pair:
             size = self._files.size_of(file.path)
             verdict = file.verdict
             # unless the machine has lost power, the logs have everything that a missing or short journal had
@@ -204,7 +204,7 @@ class Journal:
                 self._postpone(log, error)
 
     def _cancel(self, logs: list[JournaledLog]) -> None:
-        with self._lock, closing(self._turns[1]) as file:
+        with self._lock, closing(self._pair[1]) as file:
             file.append(_synced_entries(log.log_id for log in logs))
 
     def _postpone(self, log: JournaledLog, error: OSError) -> None:
@@ -264,7 +264,7 @@ class Journal:
 
     @property
     def is_empty(self) -> bool:
-        return not self.is_in_use or not any(map(self._is_used, self._turns))
+        return not self.is_in_use or not any(map(self._is_used, self._pair))
 
     def _is_used(self, file: JournalFile) -> bool:
         return bool(file.position or self._logs[file] or self._starts[file])
@@ -272,7 +272,7 @@ class Journal:
     @property
     def needs_flush(self) -> bool:
         """Whether the journal will soon be full."""
-        return self._turns[1].position >= FLUSH_BYTES and self._has_time()
+        return self._pair[1].position >= FLUSH_BYTES and self._has_time()
 
     def limit_flushing(self, seconds: float) -> None:
         """Make flushes give up this many seconds from now, to bound a shutdown. The next start replays the rest."""
@@ -283,7 +283,7 @@ class Journal:
 
     def has_room(self, batch_bytes: int, logs: int) -> bool:
         """Whether `append` should be tried."""
-        size, file = batch_bytes + logs * ENTRY_BYTES, self._turns[1]
+        size, file = batch_bytes + logs * ENTRY_BYTES, self._pair[1]
         return file.position + size <= MAX_FILE_BYTES and not (file.must_grow_for(size) and self._is_disk_tight())
 
     def append(self, appended: Iterable[Appended], starts: Iterable[SegmentStart] = ()) -> bool:
@@ -293,9 +293,9 @@ class Journal:
         """
         parts: list[Buffer] = []
         with self._lock:
-            logs, self.has_files = self._logs[self._turns[1]], True
+            logs, self.has_files = self._logs[self._pair[1]], True
             for start in starts:
-                self._starts[self._turns[1]][start.log_id] = start
+                self._starts[self._pair[1]][start.log_id] = start
                 parts.append(start.entries())
             for log, position, data, folders in appended:
                 logs.add(log)  # add the log first, because its entry may be replayed even if the sync fails
@@ -308,7 +308,7 @@ class Journal:
 
     def list_new_files(self, logs: Iterable[OpenLog]) -> None:
         """After a round of syncs, list the journal's files and these new logs as `expected`."""
-        used = [file for file in self._turns if file.position and file not in self._listed]
+        used = [file for file in self._pair if file.position and file not in self._listed]
         self._listed.update(used)
         self.expected.add(dict.fromkeys([*(file.path for file in used), *(log.file.path for log in logs)], 1))
 
@@ -351,10 +351,10 @@ class Journal:
         If its time runs out, the file keeps all its entries.
         """
         with self._lock:
-            older, newer = self._turns
+            older, newer = self._pair
             if not self._is_used(older):
                 older.begin(newer.number + 1)
-                self._turns = [newer, older]
+                self._pair = [newer, older]
                 older = newer
             logs, starts = list(self._logs[older]), list(self._starts[older].values())
         synced_folders: set[str] = set()  # new partitions share a parent folder, which needs only one sync
@@ -407,7 +407,7 @@ class Journal:
                 self.flush()
             if self.is_in_use:
                 self.expected.rewrite(without=JOURNAL_FILES)
-            for file in self._turns if self.has_files else ():
+            for file in self._pair if self.has_files else ():
                 file.remove()
         except _OutOfTime:
             logger.info("there is no time to sync each log, so the journal keeps their last records for the next start")
@@ -416,13 +416,13 @@ class Journal:
             logger.warning("the journal couldn't be emptied, so the next start replays it: %s", error)
             self._needs_replay = True
         finally:
-            for file in self._turns if self.is_in_use else ():  # otherwise a postponed replay may be using one
+            for file in self._pair if self.is_in_use else ():  # otherwise a postponed replay may be using one
                 file.close()
             self.is_in_use = self.has_files = False
         return not self._needs_replay
 
     def _write(self, entries: bytes) -> bool:
-        file = self._turns[1]
+        file = self._pair[1]
         try:
             file.append(entries)
         except Exception as error:  # even a bug mustn't end the commit thread
@@ -462,7 +462,7 @@ class Journal:
         """
         failed = [log for log in logs if log.sync_error is not None and self._files.exists(log.file.path)]
         if failed:
-            found = journaled_logs(frame for file in self._turns for frame in file.frames())
+            found = journaled_logs(frame for file in self._pair for frame in file.frames())
             for log in failed:
                 if log.id in found:
                     found[log.id].replay(self._files, self._folder)

@@ -1,4 +1,4 @@
-"""With ``drain.on.stop.ms``, a node hands over its partitions, and stays for as long as the cluster needs it."""
+"""With ``drain.on.stop.ms``, a node moves its partitions away, and stays for as long as the cluster needs it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SETTINGS = {"drain_on_stop_ms": "1h", "replica_rejoin_ms": 1}
 
 
 @pytest.mark.parametrize("assigned", [(3, 1, 2), (3,)])
-async def test_a_node_hands_over_even_its_idle_partitions(tmp_path: Path, assigned: tuple[int, ...]) -> None:
+async def test_a_node_moves_even_its_idle_partitions(tmp_path: Path, assigned: tuple[int, ...]) -> None:
     async with copied_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(*assigned, partitions=4)
         await nodes[3].drain()
@@ -86,7 +86,7 @@ async def test_a_pause_neither_ends_nor_shortens_the_wait(tmp_path: Path, monkey
         assert 3500 < int(re.findall(r"stops anyway in (\S+) s", caplog.text)[-1]) <= 3600
 
 
-async def test_a_node_keeps_handing_over_after_a_pause(tmp_path: Path, monkeypatch, caplog) -> None:
+async def test_a_node_keeps_draining_after_a_pause(tmp_path: Path, monkeypatch, caplog) -> None:
     pause = pausable(monkeypatch)
     monkeypatch.setattr(draining, "NO_MAJORITY_S", 3600)
     async with copied_topic(tmp_path, **SETTINGS) as nodes:
@@ -96,7 +96,7 @@ async def test_a_node_keeps_handing_over_after_a_pause(tmp_path: Path, monkeypat
             patch.setattr(nodes[3].partitions.rollovers, "begin", fruitless)
             drain = asyncio.create_task(nodes[3].drain())
             await until(lambda: any("drain" in call.args for call in fruitless.call_args_list))
-            pause(2 * draining.HAND_OVER_PATIENCE_S)
+            pause(2 * draining.MOVE_PATIENCE_S)
         await drain
         assert "no other node has taken over" not in caplog.text
         assert nodes.partition().open.leader != 3
@@ -107,7 +107,7 @@ async def test_a_drain_towards_full_disks_seals_little_and_admits_its_failure(
 ) -> None:
     caplog.set_level(logging.INFO, "walrusmq")
     monkeypatch.setattr(draining, "CHECK_EVERY_S", 0.05)
-    monkeypatch.setattr(draining, "HAND_OVER_PATIENCE_S", 1)
+    monkeypatch.setattr(draining, "MOVE_PATIENCE_S", 1)
     async with copied_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(3, 1, 2, partitions=8)
         monkeypatch.setattr(disk_space, "FULL_BYTES", 1 << 62)

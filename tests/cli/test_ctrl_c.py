@@ -113,7 +113,7 @@ def test_a_sigterm_that_arrives_twice_at_once_does_not_interrupt_the_clean_up() 
     assert cleaned == [True]
 
 
-def test_two_signals_in_one_turn_of_the_loop_end_the_clean_up() -> None:
+def test_two_signals_in_one_loop_iteration_end_the_clean_up() -> None:
     reached = []
 
     async def work() -> None:

@@ -123,7 +123,7 @@ def test_commits_while_following_keep_behind_a_slow_reader(broker: Broker, group
             assert committed(broker, group) == lines
 
 
-def test_a_rebalance_hands_over_after_the_printed_records(broker: Broker, group: str) -> None:
+def test_after_a_rebalance_the_next_member_continues_after_the_printed_records(broker: Broker, group: str) -> None:
     never = "import walrusmq.cli.consume as c; c.COMMIT_INTERVAL_S = 999"
     with running(broker, "consume", "few", "-g", group, "--follow", before=never) as process:
         for _ in range(10):

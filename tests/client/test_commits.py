@@ -208,7 +208,7 @@ async def test_a_loop_that_never_awaits_still_commits(bootstrap, topic, read):
     async def handle(record):
         time.sleep(0.02)  # noqa: ASYNC251
         assert record.offset < 399
-        if consumer._position(TopicPartition(topic, 0)).floor > 0:
+        if consumer._position(TopicPartition(topic, 0)).min_commit > 0:
             raise EOFError
 
     with pytest.raises(EOFError):

@@ -225,7 +225,7 @@ async def test_partitions_that_wait_for_a_busy_connection_keep_their_order(
     bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sender, "MAX_IN_FLIGHT", 1)
-    monkeypatch.setattr(sender, "MAX_TURN_BATCHES", 2)
+    monkeypatch.setattr(sender, "MAX_PASS_BATCHES", 2)
     async with Admin(bootstrap) as admin, Producer(bootstrap, batch_bytes=200, max_buffer_bytes=3000) as producer:
         await admin.create_topic(topic, partitions=10)
         deliveries = [await producer.enqueue(topic, b"x", partition=number % 10) for number in range(500)]

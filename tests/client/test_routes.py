@@ -211,10 +211,10 @@ async def test_with_a_frozen_clock_a_send_works_or_raises_with_advice(broker, le
 
 async def test_a_producer_works_after_its_tasks_were_cancelled(broker):
     others = asyncio.all_tasks()
-    for turns in range(8):
+    for iterations in range(8):
         async with Producer(broker.address) as producer:
             delivery = producer.send_nowait("t")
-            for _ in range(turns):
+            for _ in range(iterations):
                 await asyncio.sleep(0)
             for task in asyncio.all_tasks() - others:
                 task.cancel()

@@ -224,7 +224,7 @@ def test_a_damaged_mark_together_with_a_damaged_entry_is_refused() -> None:
     cached = disk.names[path(1)].cached
     cached[MARK_POSITION] ^= 1
     cached[-1] ^= 1
-    with pytest.raises(MetadataDamaged, match="and so is its sync marker"):
+    with pytest.raises(MetadataDamaged, match="and so is its position mark"):
         reopen(disk)
 
 

@@ -47,23 +47,23 @@ async def test_proposals_are_applied_in_order_and_synced_together() -> None:
 
 
 async def test_applying_many_commands_yields_to_the_event_loop() -> None:
-    """On a fake clock, each command takes half the time budget, so a turn applies two of them."""
+    """On a fake clock, each command takes half the time budget, so a pass applies two of them."""
 
     now_s = 0.0
-    turns: list[int] = []
+    passes: list[int] = []
 
-    def take_half_a_turn(payload: bytes) -> None:
+    def take_half_a_pass(payload: bytes) -> None:
         nonlocal now_s
         now_s += SLICE_S / 2
 
     log, journal = await started(LossyDisk(), monotonic=lambda: now_s)
-    journal.on_apply = take_half_a_turn
+    journal.on_apply = take_half_a_pass
     answers = asyncio.gather(*[log.propose(b"%d" % number) for number in range(100)])
     while not answers.done():
         await asyncio.sleep(0)
-        turns.append(len(journal.applied))
+        passes.append(len(journal.applied))
     assert len(journal.applied) == 100
-    assert max(after - before for before, after in itertools.pairwise(turns)) == 2
+    assert max(after - before for before, after in itertools.pairwise(passes)) == 2
     await log.stop()
 
 

@@ -199,7 +199,7 @@ async def test_commands_that_wait_for_a_leader_are_limited(monkeypatch: pytest.M
         assert await outcomes(answers[:5]) == [b"done %d" % number for number in range(5)]
 
 
-async def test_a_leader_whose_disk_fails_hands_over_and_commands_continue() -> None:
+async def test_a_leader_whose_disk_fails_gives_way_and_commands_continue() -> None:
     async with running_group() as group:
         await group.grow(2, 3)
         leader = await group.leader()
@@ -270,7 +270,7 @@ async def test_proposals_succeed_during_a_leadership_transfer() -> None:
             leader = await group.leader()
             others = group.followers()
             answers = [log.propose(b"%d" % number) for number in range(30) for log in (leader, *others)]
-            await leader.hand_over({1, 2, 3}, PATIENCE_S)
+            await leader.transfer_leadership({1, 2, 3}, PATIENCE_S)
             assert leader.core.leadership is None
             assert leader.core.leader in {log.core.node_id for log in others}
             assert set(await outcomes(answers)) == {b"done %d" % number for number in range(30)}
@@ -281,12 +281,12 @@ async def test_leadership_is_only_transferred_to_an_eligible_member() -> None:
     async with running_group() as group:
         await group.grow(2, 3)
         leader = await group.leader()
-        await leader.hand_over({leader.core.node_id, 7}, PATIENCE_S)
+        await leader.transfer_leadership({leader.core.node_id, 7}, PATIENCE_S)
         assert leader.core.accepts_proposals
         (successor, other) = sorted(log.core.node_id for log in group.followers())
-        await leader.hand_over({successor}, PATIENCE_S)
+        await leader.transfer_leadership({successor}, PATIENCE_S)
         assert leader.core.leader == successor
-        await group.logs[other].hand_over({1, 2, 3}, PATIENCE_S)  # not the leader, so nothing happens
+        await group.logs[other].transfer_leadership({1, 2, 3}, PATIENCE_S)  # not the leader, so nothing happens
         assert group.logs[successor].core.accepts_proposals
 
 
@@ -298,7 +298,7 @@ async def test_a_transfer_to_a_dead_member_times_out_and_the_leader_continues() 
         group.cut_off.add(dead)
         began_s = time.monotonic()
         answer = leader.propose(b"meanwhile")
-        await leader.hand_over({dead}, 0.1)
+        await leader.transfer_leadership({dead}, 0.1)
         assert time.monotonic() - began_s < PATIENCE_S
         assert await answer == b"done meanwhile"
         assert await leader.propose(b"later") == b"done later"

@@ -15,7 +15,7 @@ STEPS = 10
 
 
 class Slow:
-    """A state machine whose work takes `STEPS` turns, on a fake clock. It refuses b"no"."""
+    """A state machine whose work takes `STEPS` passes, on a fake clock. It refuses b"no"."""
 
     def __init__(self) -> None:
         self.now_s = 0.0
@@ -52,8 +52,8 @@ class Slow:
         first = self.machine.applied_index + 1
         self.machine.add(Entry(index, 1, payload) for index, payload in enumerate(payloads, first))
 
-    def turns(self) -> int:
-        """Work until there is nothing left to do. Return how many turns that took."""
+    def passes(self) -> int:
+        """Work until there is nothing left to do. Return how many passes that took."""
         count = 0
         while self.machine.has_work:
             self.machine.work()
@@ -61,10 +61,10 @@ class Slow:
         return count
 
 
-def test_long_commands_are_applied_in_order_over_many_turns() -> None:
+def test_long_commands_are_applied_in_order_over_many_passes() -> None:
     slow = Slow()
     slow.commit(b"a", b"no", b"b")
-    assert slow.turns() >= 3 * STEPS
+    assert slow.passes() >= 3 * STEPS
     assert slow.decided == [(1, b"done a"), (2, InvalidRequest), (3, b"done b")]
     assert slow.machine.applied_index == 3
 
@@ -72,11 +72,11 @@ def test_long_commands_are_applied_in_order_over_many_turns() -> None:
 def test_nothing_is_applied_while_a_snapshot_is_taken() -> None:
     slow = Slow()
     slow.commit(b"a")
-    slow.turns()
+    slow.passes()
     taken: list[tuple[bytes, list[bytes]]] = []
     slow.machine.take_snapshot(lambda data: taken.append((data, list(slow.applied))))
     slow.commit(b"b")
-    assert slow.turns() >= 2 * STEPS
+    assert slow.passes() >= 2 * STEPS
     assert taken == [(b"a", [b"a"])]
     assert slow.applied == [b"a", b"b"]
 
@@ -87,6 +87,6 @@ def test_restoring_a_snapshot_replaces_the_work_in_progress() -> None:
     slow.machine.work()
     slow.machine.restore(Snapshot(2, 1, b"ab", b""))
     assert slow.machine.applied_index == 0, "the old state stands until the new one is whole"
-    slow.turns()
+    slow.passes()
     assert slow.applied == [b"ab", b"c"]
     assert slow.machine.applied_index == 3

@@ -26,7 +26,7 @@ SOAK_KILLS = 50
 KEYS = 50
 COMMITS = 100
 SOAK_KEYS = 1000
-SOAK_TURNS = 10_000
+SOAK_UPDATES = 10_000
 #: What may remain of more than 60 MB: the open segment, which isn't compacted, and little else.
 SOAK_BYTES = 12_000_000
 READERS = 2
@@ -232,11 +232,11 @@ def test_ten_million_updates_of_a_thousand_keys_compact_to_a_small_log(start_bro
     topic = make_topic(broker, cleanup_policy="compact", walrus_segment_entries="1000000")
     producer = Producer({"bootstrap.servers": broker.bootstrap, "compression.type": "lz4", "linger.ms": 20})
     keys = [b"key-%d" % number for number in range(SOAK_KEYS)]
-    for turn in range(SOAK_TURNS):
+    for update in range(SOAK_UPDATES):
         for key in keys:
             while True:
                 try:
-                    producer.produce(topic, b"%d" % turn, key, partition=0)
+                    producer.produce(topic, b"%d" % update, key, partition=0)
                     break
                 except BufferError:
                     producer.poll(0.1)
@@ -245,6 +245,6 @@ def test_ten_million_updates_of_a_thousand_keys_compact_to_a_small_log(start_bro
     (folder,) = [path.parent for path in broker.data.glob("topics/*/topic") if topic in path.read_text()]
     size = wait_until_small(folder, SOAK_BYTES)
     found = read_to_end(broker.bootstrap, topic)
-    assert {record.key: record.value for record in found} == dict.fromkeys(keys, b"%d" % (SOAK_TURNS - 1))
-    assert end_offset(broker.bootstrap, topic) == SOAK_KEYS * SOAK_TURNS
-    print(f"{SOAK_KEYS * SOAK_TURNS} updates are {len(found)} records in {size} bytes")
+    assert {record.key: record.value for record in found} == dict.fromkeys(keys, b"%d" % (SOAK_UPDATES - 1))
+    assert end_offset(broker.bootstrap, topic) == SOAK_KEYS * SOAK_UPDATES
+    print(f"{SOAK_KEYS * SOAK_UPDATES} updates are {len(found)} records in {size} bytes")

@@ -1,4 +1,4 @@
-"""A node hands over its data before it leaves the cluster, and clients can still read everything."""
+"""A node moves its data away before it leaves the cluster, and clients can still read everything."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def committed(nodes: ClusterOfProcesses, group_id: str) -> int:
     return offset
 
 
-def test_a_leaving_node_hands_over_its_data(tmp_path: Path) -> None:
+def test_a_leaving_node_moves_its_data_away(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         config = {"walrus.segment.entries": str(ENTRIES)}
         admin = nodes.admin(1)

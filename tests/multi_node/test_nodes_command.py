@@ -150,7 +150,7 @@ def test_a_live_node_leaves_and_stops_by_itself(tmp_path: Path) -> None:
         assert members(nodes, 3) == [{1, 3}] * 3
 
 
-def test_controllers_hand_over_and_leave_until_one_node_remains(tmp_path: Path) -> None:
+def test_controllers_give_way_and_leave_until_one_node_remains(tmp_path: Path) -> None:
     with patient_cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
         assert nodes.controller(2) == 1

@@ -71,7 +71,7 @@ def create(client: RawClient, name: str) -> None:
     assert answer.topics[0].error_code == ErrorCode.NONE, answer.topics[0].error_message
 
 
-def turns(clients: Clients) -> Iterator[tuple[RawClient, list[RawClient], str]]:
+def cases(clients: Clients) -> Iterator[tuple[RawClient, list[RawClient], str]]:
     """For each round, yield the node to ask, the other nodes, and a new topic name."""
     for round_ in range(ROUNDS):
         asked = round_ % len(clients) + 1
@@ -80,13 +80,13 @@ def turns(clients: Clients) -> Iterator[tuple[RawClient, list[RawClient], str]]:
 
 
 def test_a_new_topic_is_visible_on_every_node(clients: Clients) -> None:
-    for asked, others, name in turns(clients):
+    for asked, others, name in cases(clients):
         create(asked, name)
         assert [known(other, name).error_code for other in others] == [ErrorCode.NONE] * 2
 
 
 def test_a_new_topic_can_be_written_and_read_immediately(clients: Clients) -> None:
-    for asked, _, name in turns(clients):
+    for asked, _, name in cases(clients):
         create(asked, name)
         (partition,) = known(asked, name).partitions
         leader = clients[partition.leader_id]
@@ -98,13 +98,13 @@ def test_a_new_topic_can_be_written_and_read_immediately(clients: Clients) -> No
 
 
 def test_an_auto_created_topic_is_visible_on_every_node(clients: Clients) -> None:
-    for asked, others, name in turns(clients):
+    for asked, others, name in cases(clients):
         assert known(asked, name, may_create=True).error_code == ErrorCode.NONE
         assert [known(other, name).error_code for other in others] == [ErrorCode.NONE] * 2
 
 
 def test_new_partitions_are_visible_on_every_node(clients: Clients) -> None:
-    for asked, others, name in turns(clients):
+    for asked, others, name in cases(clients):
         create(asked, name)
         more = [CreatePartitionsTopic(name=name, count=4, assignments=None)]
         answer = asked.ask(CreatePartitionsRequest(topics=more, timeout_ms=TIMEOUT_MS), 3)
@@ -114,7 +114,7 @@ def test_new_partitions_are_visible_on_every_node(clients: Clients) -> None:
 
 def test_altered_settings_are_visible_on_every_node(clients: Clients) -> None:
     create(clients[1], "altered")
-    for number, (asked, others, _) in enumerate(turns(clients)):
+    for number, (asked, others, _) in enumerate(cases(clients)):
         config = AlterableConfig(name="retention.ms", config_operation=0, value=str(number))
         resource = AlterConfigsResource(resource_type=TOPIC, resource_name="altered", configs=[config])
         answer = asked.ask(IncrementalAlterConfigsRequest(resources=[resource]), 1)
@@ -128,7 +128,7 @@ def test_altered_settings_are_visible_on_every_node(clients: Clients) -> None:
 
 
 def test_a_deleted_topic_is_gone_from_every_node(clients: Clients) -> None:
-    for asked, others, name in turns(clients):
+    for asked, others, name in cases(clients):
         create(asked, name)
         deleted = DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=TIMEOUT_MS)
         assert asked.ask(deleted, 6).responses[0].error_code == ErrorCode.NONE

@@ -25,17 +25,17 @@ async def test_only_one_step_of_a_pause_counts_while_the_clock_is_started():
 
 
 async def test_a_timeout_outlasts_a_pause_and_expires_later():
-    awake, turns = AwakeClock(time.monotonic, max_step_s=0.005), 0
+    awake, iterations = AwakeClock(time.monotonic, max_step_s=0.005), 0
 
     async def wait() -> None:
-        nonlocal turns
+        nonlocal iterations
         async with awake.timeout(0.1):
             time.sleep(0.15)  # noqa: ASYNC251 (this is the pause)
             while True:
                 await asyncio.sleep(0.005)
                 awake.monotonic()
-                turns += 1
+                iterations += 1
 
     with pytest.raises(TimeoutError):
         await wait()
-    assert turns >= 3
+    assert iterations >= 3

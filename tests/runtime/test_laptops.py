@@ -34,7 +34,7 @@ from walrusmq.runtime import sockets
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.streams import run_server
-from walrusmq.segments.log.checkpoint import MARKER_FILE
+from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 from walrusmq.segments.restarts.folder_use import FolderStamps
 from walrusmq.testing import Broker
 
@@ -107,7 +107,7 @@ async def test_a_stop_flushes_the_drive_a_few_times_however_many_partitions_are_
         await until(lambda: node.metrics.entries_appended == 100)
         before = profile.full_syncs
     assert profile.full_syncs - before < 50
-    assert (tmp_path / MARKER_FILE).exists()
+    assert (tmp_path / CLEAN_SHUTDOWN_FILE).exists()
 
 
 def test_serve_stops_at_a_sigint_that_its_shell_has_set_to_be_ignored(serve):

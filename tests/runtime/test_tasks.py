@@ -76,13 +76,13 @@ async def test_all_callers_get_the_error_and_the_next_call_starts_again() -> Non
     assert await shared.outcome("a", well) == 1
 
 
-@pytest.mark.parametrize("turns", range(1, 6))
-async def test_a_run_that_has_just_ended_is_not_joined(turns: int) -> None:
+@pytest.mark.parametrize("iterations", range(1, 6))
+async def test_a_run_that_has_just_ended_is_not_joined(iterations: int) -> None:
     """A caller that repeats until it is content would get the old result at once, and never let the loop go on."""
     shared, work = SharedWork(), Work()
     work.may_end.set()
     first = asyncio.create_task(shared.outcome("a", work))
-    for _ in range(turns):
+    for _ in range(iterations):
         await asyncio.sleep(0)
     results = [await shared.outcome("a", work) for _ in range(2)]
     assert results[0] < results[1]

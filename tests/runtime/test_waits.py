@@ -87,7 +87,7 @@ async def test_deadlines_near_each_other_ring_together(monkeypatch: pytest.Monke
     assert len(bench.rung) == ALARM_GRAIN_MS
 
 
-async def test_many_simultaneous_alarms_are_spread_over_several_turns() -> None:
+async def test_many_simultaneous_alarms_are_spread_over_several_iterations() -> None:
     bench = Bench()
     bench.slicer.clock = lambda: len(bench.rung) * SLICE_S
     for number in range(3):

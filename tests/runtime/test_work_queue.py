@@ -30,7 +30,7 @@ async def test_the_lowest_rank_goes_first_and_a_failure_stops_nothing(caplog):
     await queue.stop()
 
 
-async def test_an_item_that_is_added_while_in_work_gets_one_more_turn_afterwards():
+async def test_an_item_that_is_added_while_in_work_runs_once_more_afterwards():
     begun, may_end = [], asyncio.Event()
 
     async def work(item):

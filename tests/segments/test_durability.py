@@ -28,7 +28,7 @@ INTERVAL = LogConfig(durability=Durability.INTERVAL)
 NEVER = LogConfig(durability=Durability.NEVER)
 
 
-async def a_few_turns() -> None:
+async def a_few_iterations() -> None:
     """Give the loop and the threads time to run."""
     for _ in range(20):
         await asyncio.sleep(0.001)
@@ -46,7 +46,7 @@ async def test_nothing_is_acknowledged_or_visible_while_a_sync_is_blocked(tmp_pa
             appended = append(partition, "a", "b")
             assert not appended.acknowledged
             partition.when_acknowledged(appended.end_offset, answers.append)
-            await a_few_turns()
+            await a_few_iterations()
         assert answers == []
         assert woken == []
         assert partition.high_watermark == 0
@@ -64,7 +64,7 @@ async def test_names_of_new_files_are_synced_before_the_first_acknowledgement(tm
     answers: list[object] = []
     with disk.held("sync_folder"):
         partition.when_acknowledged(append(partition, "a").end_offset, answers.append)
-        await a_few_turns()
+        await a_few_iterations()
         assert answers == []
     assert await acknowledged(partition, 1) is None
     first = disk.calls.count("sync_folder")
@@ -138,7 +138,7 @@ async def test_with_fsync_never_only_a_stop_syncs(tmp_path: Path) -> None:
     store = a_store(tmp_path, disk, fsync_interval_ms=1)
     partition = a_partition(store, config=NEVER)
     append(partition, "a")
-    await a_few_turns()
+    await a_few_iterations()
     assert store.counters.syncs == 0
     await store.stop()
     assert store.counters.syncs == 1
@@ -183,7 +183,7 @@ async def test_a_segment_is_sealed_only_when_it_is_synced(tmp_path: Path) -> Non
     partition.stop()
     with disk.held("fdatasync"):
         sealing = asyncio.ensure_future(seal(partition))
-        await a_few_turns()
+        await a_few_iterations()
         assert not sealing.done()
     assert (await sealing).end_offset == 1
     await store.stop()
@@ -213,7 +213,7 @@ async def test_other_partitions_are_read_while_one_is_stuck_in_a_sync(tmp_path: 
     append(other, "a")
     append(stuck, "b")
     with disk.held("fdatasync"):
-        await a_few_turns()
+        await a_few_iterations()
         assert values(read_all(other)) == [b"a"]
         append(other, "c")
         assert values(read_all(other)) == [b"a", b"c"]

@@ -98,7 +98,7 @@ async def test_after_a_clean_stop_a_start_reads_no_log(tmp_path: Path) -> None:
     files.reads = 0
     store = a_store(tmp_path, files)
     partitions = [a_partition(store, config=NEVER, index=index) for index in range(50)]
-    assert files.reads == 3, "the marker, and twice the folder's last use"
+    assert files.reads == 3, "the clean shutdown file, and twice the folder's last use"
     assert all(p.recovery is not None and p.recovery.was_clean and p.log_end_offset == 1 for p in partitions)
     assert not (tmp_path / "segments.clean").exists()
     for partition in partitions:
@@ -282,7 +282,7 @@ async def test_the_topic_name_is_stored_in_its_folder(tmp_path: Path) -> None:
 
 
 async def test_a_kill_right_after_a_start_loses_nothing(tmp_path: Path) -> None:
-    """The clean marker is gone, and nothing was written since."""
+    """The clean shutdown file is gone, and nothing was written since."""
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     await append_durably(a_partition(store), "a")
@@ -308,7 +308,7 @@ async def test_a_stop_waits_for_syncs_and_acknowledges_pending_appends(tmp_path:
     assert answers == [None, None, None]
 
 
-async def test_a_marker_that_contradicts_the_metadata_is_ignored(tmp_path: Path) -> None:
+async def test_a_clean_shutdown_file_that_contradicts_the_metadata_is_ignored(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
     partition = a_partition(store, image)

@@ -108,7 +108,7 @@ class SimulatedNode:
         self.note(f"goes on with {len(self._backlog)} that waited")
         self.is_stalled = False
         backlog, self._backlog = self._backlog, []
-        for action in backlog:  # all in one turn, as a driver drains its inbox
+        for action in backlog:  # all in one iteration, as a driver drains its inbox
             action()
         self._settle()
 

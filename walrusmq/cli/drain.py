@@ -54,7 +54,7 @@ async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, timeout_s: in
     waits_for = "the cluster hasn't answered"
     try:
         async with asyncio.timeout(timeout_s) as limit:
-            async for problem in _hand_over(node_id, admin, as_json=as_json):
+            async for problem in _move_partitions(node_id, admin, as_json=as_json):
                 waits_for = problem
             waits_for = "it is still copying committed offsets to the others"
             await _wait_for_offsets(node_id, admin)
@@ -67,7 +67,7 @@ async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, timeout_s: in
     )
 
 
-async def _hand_over(node_id: int, admin: Admin, *, as_json: bool) -> AsyncIterator[str]:
+async def _move_partitions(node_id: int, admin: Admin, *, as_json: bool) -> AsyncIterator[str]:
     """Move partitions until the node leads none, and yield each reason for a delay. Raises Failed.
 
     Each attempt seals a segment. So while none moves its partition, only one is tried, at growing pauses.

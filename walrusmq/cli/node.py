@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 RESPONSE_TIMEOUT_MS = 45_000
 """A node that is asked to remove another one may take 30 seconds."""
 RETRY_S = 1.0
-"""How often to ask for the progress of a handover."""
+"""How often to ask for the progress of a removal."""
 VERSION = 0
 SET_EXAMPLES = """
     walrusmq node set slow.request.ms 100

@@ -22,7 +22,7 @@ from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR
 
 CURSOR = GET_CURSOR
 """The consumer group whose offsets are the cursor."""
-TURN_TIMEOUT_S = 30.0
+ASSIGNMENT_TIMEOUT_S = 30.0
 """How long ``get`` waits for an assignment while other readers hold all partitions."""
 
 
@@ -79,11 +79,11 @@ async def get(topic: str, cursor: str, as_json: bool, bootstrap: str) -> int:
     async with Admin(bootstrap) as admin:
         await existing(admin, topic)
     printer = Printer(json_line if as_json else usual_line(), cursor)
-    has_turn = asyncio.Event()
+    is_assigned = asyncio.Event()
 
     def on_assigned(partitions: Collection[TopicPartition]) -> None:
         if partitions:
-            has_turn.set()
+            is_assigned.set()
 
     async with printer.consuming(
         bootstrap,
@@ -94,9 +94,9 @@ async def get(topic: str, cursor: str, as_json: bool, bootstrap: str) -> int:
         unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS,
     ) as consumer:
         try:
-            await asyncio.wait_for(has_turn.wait(), TURN_TIMEOUT_S)
+            await asyncio.wait_for(is_assigned.wait(), ASSIGNMENT_TIMEOUT_S)
         except TimeoutError:
-            raise Failed(f"other readers have held {topic} for {TURN_TIMEOUT_S:.0f} s: try again") from None
+            raise Failed(f"other readers have held {topic} for {ASSIGNMENT_TIMEOUT_S:.0f} s: try again") from None
         async for record in consumer.read(until="end"):
             await printer.print([record])
             return 0

@@ -45,9 +45,9 @@ def by_range(members: Members, counts: Counts) -> Assignment:
 def round_robin(members: Members, counts: Counts) -> Assignment:
     """Assign the partitions of all topics to the members in turn."""
     assignment: Assignment = {member: [] for member in members}
-    turns = cycle(_in_order(members))
+    circle = cycle(_in_order(members))
     for where in _partitions(members, counts):
-        member = next(each for each in turns if where.topic in members[each].topics)
+        member = next(each for each in circle if where.topic in members[each].topics)
         assignment[member].append(where)
     return assignment
 

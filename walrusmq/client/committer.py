@@ -48,7 +48,7 @@ class Committer:
         self._cluster = cluster
         self._member = member
         self._fetcher = fetcher
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._pending: set[asyncio.Future[None]] = set()
         self._doubts: dict[Position, tuple[bytes, Commit, int | None]] = {}
         """For each partition in doubt: its topic id, the transaction's commit, and the offset that it was rewound to.
@@ -68,7 +68,7 @@ class Committer:
             needed = {positions[at]: offset for at, offset in offsets.items() if not _is_stale(positions[at], offset)}
         ids = {each: each.topic_id for each in needed}
         for position, offset in needed.items():
-            position.floor = offset
+            position.min_commit = offset
 
         def wanted() -> Offsets:
             owned = {each: offset for each, offset in needed.items() if self._fetcher.has(each)}
@@ -173,11 +173,11 @@ class Committer:
                 await backoff.wait("committing", error)
 
     async def _send(self, offsets: Callable[[], Offsets]) -> None:
-        async with self._turn:
+        async with self._lock:
             requested = offsets()
             ids = {each: each.topic_id for each in requested}
             for position, offset in requested.items():
-                position.floor, position.committed = offset, None  # unknown until the coordinator has answered
+                position.min_commit, position.committed = offset, None  # unknown until the coordinator has answered
             codes = await self._send_to_their_topics(requested, ids) if requested else {}
             for position, code in codes.items():
                 if not code and position.topic_id == ids[position]:

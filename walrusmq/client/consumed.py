@@ -151,7 +151,7 @@ class Consumed:
         if outcome is Outcome.COMMITTED:
             for position, offset in offsets.items():
                 if (position.next_offset or 0) >= offset:
-                    position.floor = offset
+                    position.min_commit = offset
                 position.confirm(offset)
             for position in reader.fetcher.positions.values():
                 position.keep_seeks()

@@ -1,6 +1,6 @@
 """Fetches a consumer's records: finds offsets and leaders, and keeps a request pending at each leader.
 
-A `Position` holds one partition's offsets and buffered records. The fetcher works in *turns*: each turn is one event
+A `Position` holds one partition's offsets and buffered records. The fetcher works in *passes*: each pass is one event
 loop callback, which adds the changed positions to their leaders' fetch sessions and sends the next requests.
 """
 
@@ -60,18 +60,18 @@ class Fetcher:
         self._reset_to = reset_to
         self._loop = asyncio.get_running_loop()
         self._buffered_bytes = 0
-        """The sum over all readable positions, kept up to date so that a turn needn't visit them."""
+        """The sum over all readable positions, kept up to date so that a pass needn't visit them."""
         self._sessions: dict[int, FetchSession] = {}
         self._session_of: dict[Position, FetchSession] = {}
         self._changed: dict[Position, None] = {}
-        """The positions that the next turn must process.
+        """The positions that the next pass must process.
 
         A position stays here while its leader or offset is unknown.
         """
         self._backing_off: set[Position] = set()
         self._jobs = BackgroundJobs("consumer", self._soon, self.end)
-        self._next_turn: asyncio.Handle | None = None
-        self._safe_turn = guarded(self._turn, "consumer", self.end)
+        self._next_pass: asyncio.Handle | None = None
+        self._safe_pass = guarded(self._run_pass, "consumer", self.end)
         self._change = asyncio.Event()
 
     def add(self, position: Position) -> None:
@@ -115,7 +115,7 @@ class Fetcher:
         self.recheck(position)
 
     def recheck(self, position: Position) -> None:
-        """Schedule a turn for a position that has changed, and move it to the back of `readable`."""
+        """Schedule a pass for a position that has changed, and move it to the back of `readable`."""
         self._buffered_bytes -= self.readable.pop(position, 0)
         if position.is_readable:
             self.readable[position] = position.buffered_bytes
@@ -136,8 +136,8 @@ class Fetcher:
         if self.failure is not None:
             return
         self.failure = why
-        if self._next_turn is not None:
-            self._next_turn.cancel()
+        if self._next_pass is not None:
+            self._next_pass.cancel()
         self._jobs.cancel()
         self.notify()
 
@@ -152,12 +152,12 @@ class Fetcher:
         self._change.clear()  # current waiters still wake up; later ones wait for the next change
 
     def _soon(self) -> None:
-        if self._next_turn is None and self.failure is None:
-            self._next_turn = self._loop.call_soon(self._safe_turn)
+        if self._next_pass is None and self.failure is None:
+            self._next_pass = self._loop.call_soon(self._safe_pass)
 
-    def _turn(self) -> None:
+    def _run_pass(self) -> None:
         """Process the changed positions, and keep a request pending at each leader."""
-        self._next_turn = None
+        self._next_pass = None
         changed, self._changed = self._changed, {}
         for position in changed:
             self._place(position)

@@ -62,11 +62,11 @@ class Position:
         "committed",
         "error",
         "fetched",
-        "floor",
         "hand",
         "holds",
         "is_gone",
         "is_orphan",
+        "min_commit",
         "old_topic_id",
         "start_at",
         "topic_id",
@@ -137,7 +137,7 @@ class Position:
         """`uncommitted` as it was before the open transaction's first seek. An abort restores this value."""
         self.unreadable: int | None = None
         """The offset of the last record that has raised Unreadable."""
-        self.floor = NO_OFFSET
+        self.min_commit = NO_OFFSET
         """The last offset that was sent as a commit. Only a seek allows an automatic commit to be lower."""
         self._handed = NO_OFFSET
         self._origin = offset
@@ -146,7 +146,7 @@ class Position:
 
     def seek(self, offset: int | None) -> None:
         """Move to an offset, and allow the next commit to be lower than the last. The seek itself commits nothing."""
-        self._handed, self.floor = self.last_handed, NO_OFFSET
+        self._handed, self.min_commit = self.last_handed, NO_OFFSET
         if (origin := self.next_offset) is not None:
             self._origin = origin
         if offset is not None:
@@ -171,7 +171,7 @@ class Position:
     def confirm(self, offset: int) -> None:
         """Record that the coordinator has stored this offset."""
         self.committed = offset
-        if self.floor != offset and (sought := self.next_offset) is not None:  # there was a seek meanwhile
+        if self.min_commit != offset and (sought := self.next_offset) is not None:  # there was a seek meanwhile
             offset = min(offset, sought)
         self.uncommitted = self.uncommitted.after_commit(offset)
         if self._before_seeks is not None:
@@ -186,7 +186,7 @@ class Position:
         if not self.has_uncommitted and self._before_seeks is None and self.next_offset == self.uncommitted.start:
             return False
         self.uncommitted, self._before_seeks = self._before_seeks or self.uncommitted, None
-        self._handed = self.floor = NO_OFFSET
+        self._handed = self.min_commit = NO_OFFSET
         self._start(self.uncommitted.start)
         return True
 
@@ -216,7 +216,7 @@ class Position:
     def committable(self) -> int | None:
         """The offset to commit now, or None if it is unknown."""
         finished = self.finished
-        return None if finished is None or IN_DOUBT in self.holds else max(finished, self.floor)
+        return None if finished is None or IN_DOUBT in self.holds else max(finished, self.min_commit)
 
     @property
     def last_handed(self) -> int:

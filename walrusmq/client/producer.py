@@ -29,7 +29,7 @@ from walrusmq.protocol.records.batch import Headers
 from walrusmq.protocol.records.compression import Codec, compress
 
 MAX_BATCH_BYTES = 1 << 20
-TURN_BYTES = 128 << 10
+YIELD_AFTER_BYTES = 128 << 10
 """After accepting this much, `enqueue` lets other tasks run."""
 WARM_UP_BYTES = 4 << 20
 """The size of a block that `start` allocates and frees at once. That raises glibc's mmap threshold, so glibc then
@@ -282,9 +282,9 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             return delivery
         return self._accept(topic, partition, *checked)
 
-    async def _load(self, turn: asyncio.Lock, topic: str, key: object, value: object) -> None:
+    async def _load(self, lock: asyncio.Lock, topic: str, key: object, value: object) -> None:
         self._started()
-        async with turn:
+        async with lock:
             if key is not None and isinstance(self._key_serializer, LoadingSerializer):
                 await self._key_serializer._load_for(key, topic, is_key=True)
             if value is not None and isinstance(self._value_serializer, LoadingSerializer):
@@ -320,7 +320,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         if self._transactions is not None:
             self._transactions.open()
         room_bytes = self._max_buffer_bytes - accumulator.size_bytes
-        accumulator.allow(min(room_bytes, TURN_BYTES))
+        accumulator.allow(min(room_bytes, YIELD_AFTER_BYTES))
         if room_bytes > 0:
             return True
         sender.send_now()

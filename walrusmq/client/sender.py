@@ -1,6 +1,6 @@
 """Sends a producer's batches to their leaders, retries failures, and follows leader changes.
 
-The `Accumulator` has a queue of batches for each partition. In each *turn*, which is one event loop callback, the
+The `Accumulator` has a queue of batches for each partition. In each *pass*, which is one event loop callback, the
 sender sends the first batch of the ready queues. A queue whose connection is busy is *parked* until a response arrives.
 `Routes` finds the connections.
 """
@@ -32,9 +32,9 @@ from walrusmq.protocol.messages.produce import (
 )
 from walrusmq.protocol.records.compression import Codec
 
-MAX_TURN_BYTES = 512 << 10
-MAX_TURN_BATCHES = 100
-"""Limits on how much is encoded in one turn of the event loop."""
+MAX_PASS_BYTES = 512 << 10
+MAX_PASS_BATCHES = 100
+"""Limits on how much is encoded in one pass."""
 MAX_IN_FLIGHT = 5
 """The most requests in flight on one connection.
 
@@ -98,15 +98,15 @@ class Sender:
         self._request_timeout_ms = request_timeout_ms
         self._linger_s = linger_s
         self._loop = asyncio.get_running_loop()
-        self._next_turn: asyncio.TimerHandle | asyncio.Handle | None = None
+        self._next_pass: asyncio.TimerHandle | asyncio.Handle | None = None
         """Set while a send is scheduled."""
         self._is_lingering = False
         self._in_flight: Counter[Connection] = Counter()
         self._parked: dict[Connection, dict[PartitionQueue, None]] = {}
-        """Queues that wait for a busy connection. They are kept apart, so that a turn needn't visit them."""
+        """Queues that wait for a busy connection. They are kept apart, so that a pass needn't visit them."""
         self._expiry: asyncio.TimerHandle | None = None
         self._routes = Routes(accumulator, cluster, transactions, self._routes_changed, self._end)
-        self._safe_turn = guarded(self._turn, "producer", self._end)
+        self._safe_pass = guarded(self._run_pass, "producer", self._end)
         self._change = asyncio.Event()
         accumulator.attach(self._wake, self._routes.is_available, self._fail_transaction)
         if transactions is not None:
@@ -140,15 +140,15 @@ class Sender:
 
     def send_soon(self, delay_s: float = 0) -> None:
         """Send what is ready, at once or after a delay. Does nothing if a send is already scheduled."""
-        if self._next_turn is None and self.failure is None:
-            turn, self._is_lingering = self._safe_turn, delay_s > 0
-            self._next_turn = self._loop.call_later(delay_s, turn) if delay_s else self._loop.call_soon(turn)
+        if self._next_pass is None and self.failure is None:
+            run_pass, self._is_lingering = self._safe_pass, delay_s > 0
+            self._next_pass = self._loop.call_later(delay_s, run_pass) if delay_s else self._loop.call_soon(run_pass)
 
     def send_now(self) -> None:
         """Send what is ready, even if it could linger."""
-        if self._next_turn is not None and self._is_lingering:
-            self._next_turn.cancel()
-            self._next_turn = None
+        if self._next_pass is not None and self._is_lingering:
+            self._next_pass.cancel()
+            self._next_pass = None
         self.send_soon()
 
     async def change(self) -> None:
@@ -173,7 +173,7 @@ class Sender:
         if self.failure is not None:
             return
         self.failure = why
-        for handle in (self._next_turn, self._expiry):
+        for handle in (self._next_pass, self._expiry):
             if handle is not None:
                 handle.cancel()
         self._routes.jobs.cancel()
@@ -185,17 +185,17 @@ class Sender:
         self._change.set()
         self._change.clear()  # current waiters still wake up; later ones wait for the next change
 
-    def _turn(self) -> None:
+    def _run_pass(self) -> None:
         """Send a request to each leader, with what is ready for it."""
-        self._next_turn = None
+        self._next_pass = None
         requests: dict[Connection, list[Batch]] = {}
         lacking: list[tuple[PartitionQueue, int]] = []
-        left_bytes = MAX_TURN_BYTES
+        left_bytes = MAX_PASS_BYTES
         now = self._loop.time()
         sendable: list[tuple[PartitionQueue, Connection]] = []
         blocked: list[tuple[PartitionQueue, Connection]] = []
         for queue in self._accumulator.ready:
-            if left_bytes <= 0 or len(sendable) == MAX_TURN_BATCHES:
+            if left_bytes <= 0 or len(sendable) == MAX_PASS_BATCHES:
                 self.send_soon()
                 break
             found = self._routes.connection(queue)
@@ -321,7 +321,7 @@ class Sender:
         if self.failure is not None:
             return
         self._in_flight -= Counter([connection])
-        self._unpark(self._parked.get(connection, {}), MAX_TURN_BATCHES)
+        self._unpark(self._parked.get(connection, {}), MAX_PASS_BATCHES)
         error = answer.exception()
         if isinstance(error, ClientError):
             if isinstance(error, ConnectError) and error.reason == ConnectError.LOST:

@@ -58,11 +58,11 @@ Leaders = dict[int, dict[Assigned, TopicPartition]]
 
 @dataclass(slots=True, eq=False)
 class Link:
-    """The session with one leader. The lock ``turn`` lets only one request be in flight."""
+    """The session with one leader. ``lock`` lets only one request be in flight."""
 
     node_id: int
     session: ShareSession
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     fetched_at: float = -math.inf
     """When its last fetch began."""
     had_records: bool = False
@@ -291,7 +291,7 @@ class ShareFetcher:
         return task
 
     async def _fetch(self, link: Link, partitions: Mapping[Assigned, TopicPartition], most: int, wait_s: float) -> None:
-        async with link.turn:
+        async with link.lock:
             if self.failure is not None or self._links.get(link.node_id) is not link:
                 return
             link.fetched_at, link.had_records = perf_counter(), False
@@ -387,7 +387,7 @@ class ShareFetcher:
 
     async def _send(self, link: Link) -> None:
         """Wait for the request in flight, and send what is left. The session reports what fails."""
-        async with link.turn:
+        async with link.lock:
             while link.session.has_unsent:
                 request, sent = link.session.acknowledge_request()
                 if sent:
@@ -436,13 +436,13 @@ class ShareFetcher:
                 log.error("%s", self._error)
 
     async def _close(self, link: Link, why: Closed) -> None:
-        async with link.turn:
+        async with link.lock:
             for hold in link.session.holds.values():
                 if hold.answer is None and not hold.is_with_caller:
                     hold.is_automatic = True
                     link.session.acknowledge(hold, Answer.PUT_BACK)
         await self._send(link)
-        async with link.turn:
+        async with link.lock:
             link.session.abandon(why)
             if link.session.epoch != OPEN:
                 with contextlib.suppress(ClientError):  # closing the connection ends the session too

@@ -19,8 +19,8 @@ ACTIVE_S = 1.0
 class Bursts:
     """While clients are active, lets only `BURST` jobs begin in each period. Otherwise it delays nothing.
 
-    A client with few requests in flight needs many turns of the event loop, one after the other. Unpaced background
-    work would make each of those turns long.
+    A client with few requests in flight needs many iterations of the event loop, one after the other. Unpaced
+    background work would make each of those iterations long.
     """
 
     def __init__(self, requests: Callable[[], int]) -> None:

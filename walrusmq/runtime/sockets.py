@@ -23,7 +23,7 @@ LOCALHOST_IN_IPV4 = (IPV4_LOOPBACK, "0.0.0.0", "localhost")
 """The hosts to listen on that clients reach as ``localhost``, but only with IPv4."""
 MAX_PORT_PICKS = 32
 """How often the system may pick a port that turns out to be taken on ::1. Even twice is rare."""
-ACCEPT_TURNS = 5
+ACCEPT_ITERATIONS = 5
 """How many event loop iterations to allow for asyncio to set up an accepted socket. It needs two or three."""
 MAX_COMMAND_CHARACTERS = 120
 """How much of another process's command line an error shows. More would bury the advice."""
@@ -191,17 +191,17 @@ def close_soon(server: asyncio.Server) -> None:
     loop = server.get_loop()
     for listening in server.sockets:
         loop.remove_reader(listening.fileno())
-    _close_after(server, ACCEPT_TURNS)
+    _close_after(server, ACCEPT_ITERATIONS)
 
 
 async def has_closed() -> None:
     """Wait until a server from ``close_soon`` is closed and each socket that it accepted has become a connection."""
-    for _ in range(ACCEPT_TURNS + 1):
+    for _ in range(ACCEPT_ITERATIONS + 1):
         await asyncio.sleep(0)
 
 
-def _close_after(server: asyncio.Server, turns: int) -> None:
-    if turns == 0:
+def _close_after(server: asyncio.Server, iterations: int) -> None:
+    if iterations == 0:
         server.close()
     else:
-        server.get_loop().call_soon(_close_after, server, turns - 1)
+        server.get_loop().call_soon(_close_after, server, iterations - 1)

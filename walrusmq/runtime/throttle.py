@@ -19,13 +19,13 @@ class Throttle:
     def __init__(self, bytes_per_second: Callable[[], int]) -> None:
         """At a rate of 0, everything waits."""
         self._bytes_per_second = bytes_per_second
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._owed_bytes = 0.0
         self._counted_s = 0.0
 
     async def spend(self, size_bytes: int) -> None:
         """Wait until this many more bytes fit the rate."""
-        async with self._turn:
+        async with self._lock:
             self._count()
             self._owed_bytes += size_bytes
             while self._owed_bytes > (rate := self._count()) * SLACK_S:

@@ -5,7 +5,7 @@ because they count only once it commits. Its commit waits instead.
 
 But a waiting request blocks its connection. A service that needs the connection for something else would stand still,
 and so look safe. A retriable error frees the connection. If the test has chosen topics, their records get that error at
-once. Otherwise they get it after a *turn*, if another request waits behind them.
+once. Otherwise they get it after a limited wait, if another request waits behind them.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ from walrusmq.testing.waits import POLL_S
 
 __tracebackhide__ = True
 
-TURN = 0.4
-"""A turn's share of the whole hold. So a producer needs no more than two retries."""
+WAIT_SHARE = 0.4
+"""One wait's share of the whole hold. So a producer needs no more than two retries."""
 FREEING_S = 0.05
-"""After a turn, output is refused for this long, which clears the connection. Clients wait longer before they retry."""
+"""After a wait, output is refused for this long, which clears the connection. Clients wait longer before they retry."""
 
 
 class Output(NamedTuple):
@@ -60,9 +60,9 @@ class HeldOutput:
         """The other topics that were written meanwhile."""
         self.inputs = inputs
         self._topics = topics
-        self._turn_s = TURN * hold_s
+        self._max_wait_s = WAIT_SHARE * hold_s
         self._freed: dict[int, float] = {}
-        """When each connection's last turn has ended, by its ``sender``."""
+        """When each connection's last wait has ended, by its ``sender``."""
         self._transactions: set[str] = set()
         self._has_input = self._is_released = False
 
@@ -118,9 +118,9 @@ class HeldOutput:
     async def _held(
         self, serve: Handler, request: Any, context: Context, is_blocking: asyncio.Event | None = None
     ) -> Any:
-        turn_ends_s = perf_counter() + self._turn_s
+        wait_ends_s = perf_counter() + self._max_wait_s
         while not self._is_released:  # another thread sets this, for the nodes of a whole cluster
-            if is_blocking is not None and is_blocking.is_set() and perf_counter() > turn_ends_s:
+            if is_blocking is not None and is_blocking.is_set() and perf_counter() > wait_ends_s:
                 self._freed[context.connection.sender] = perf_counter()
                 return self._refuse(serve, request, context)
             await asyncio.sleep(POLL_S)

@@ -48,7 +48,7 @@ class Fault:
         self._applies = applies
         self._is_aimed_at: Callable[[Any, Any], bool] = lambda _request, _context: True
         self._is_cancelled = False
-        self._turns = itertools.count()
+        self._claims = itertools.count()
 
     def __enter__(self) -> Fault:
         return self
@@ -75,7 +75,7 @@ class Fault:
 
     def _use_if_due(self) -> bool:
         """Count one use, unless the fault is used up. Several nodes' threads may race here, but ``next`` is atomic."""
-        if not self.is_due or (self.times is not None and next(self._turns) >= self.times):
+        if not self.is_due or (self.times is not None and next(self._claims) >= self.times):
             return False
         self.used += 1
         return True

@@ -20,7 +20,7 @@ __tracebackhide__ = True
 
 T = TypeVar("T")
 
-TURN_S = 0.01
+YIELD_S = 0.01
 """The longest time for which a wait keeps other greenlets from having their turn."""
 SIGNAL_CHECK_S = 0.2
 """Without greenlets, a wait wakes up this often, because Ctrl-C doesn't interrupt it on Windows."""
@@ -47,12 +47,12 @@ def sleep(seconds: float) -> None:
 
 def receive(queue: SimpleQueue[T], timeout_s: float) -> T:
     """The next item of a queue. Raises Empty. Time in which this process is suspended doesn't count."""
-    step_s = TURN_S if _has_greenlets() else SIGNAL_CHECK_S
+    step_s = YIELD_S if _has_greenlets() else SIGNAL_CHECK_S
     for _ in range(1 + int(timeout_s / step_s)):
         with suppress(Empty):
             return queue.get(timeout=step_s)
         if _has_greenlets():
-            time.sleep(TURN_S / 10)
+            time.sleep(YIELD_S / 10)
     return queue.get_nowait()
 
 
@@ -109,7 +109,7 @@ class InThread(Generic[T]):
     def join(self) -> bool:
         """Block until the function has ended, and return whether it succeeded."""
         while not self._has_ended:
-            sleep(TURN_S)
+            sleep(YIELD_S)
         return self._error is None
 
     def _run(self, function: Callable[..., T], arguments: tuple[object, ...]) -> None:

@@ -1,8 +1,8 @@
 """The base class of consumer groups (KIP-848) and share groups (KIP-932), whose partitions the broker assigns.
 
 It keeps the members, their deadlines, and the *target*: the assignment that the members are moving towards. Requests
-run in *turns* (``turns.py``). A turn's changes apply in memory at once, are stored as one batch, and are undone if that
-write fails. There is no I/O and no clock here.
+run in *rounds* (``rounds.py``). A round's changes apply in memory at once, are stored as one batch, and are undone if
+that write fails. There is no I/O and no clock here.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from walrusmq.broker.groups.assigned.consumer_members import (
 from walrusmq.broker.groups.assigned.consumer_records import StoredGroup
 from walrusmq.broker.groups.assigned.consumer_rules import GroupRules
 from walrusmq.broker.groups.assigned.reconciliation import gone_away
+from walrusmq.broker.groups.assigned.rounds import Request, Rounds
 from walrusmq.broker.groups.assigned.targets import FIRST_EPOCH, UNKNOWN_TOPICS, Plan, Planner
-from walrusmq.broker.groups.assigned.turns import Request, Turns
 from walrusmq.broker.groups.causes import Cause, Change
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.members import GroupLimits, MemberSession, bytes_of_group
@@ -40,12 +40,12 @@ from walrusmq.runtime.time_slicer import Steps
 QUICK_INTERVAL_MS = 100
 #: In a large group the quick interval is longer, so that the group sends at most 500 heartbeats a second.
 INTERVAL_MS_PER_MEMBER = 2
-#: A turn spends this many steps on a new target, well under 100 ms. Any further computation runs in the background,
+#: A round spends this many steps on a new target, well under 100 ms. Any further computation runs in the background,
 #: while the group uses its old target.
-STEPS_PER_TURN = 30_000
-#: A turn takes no more requests once the changed members use this much memory. Encoding their records takes a few
+STEPS_PER_ROUND = 30_000
+#: A round takes no more requests once the changed members use this much memory. Encoding their records takes a few
 #: milliseconds.
-BYTES_PER_TURN = 300_000
+BYTES_PER_ROUND = 300_000
 #: The delay before retrying a member's removal that couldn't be stored.
 RETRY_MS = 1000
 #: The memory that a consumer group needs beyond that of an empty classic group, measured with Python 3.11.
@@ -80,18 +80,18 @@ class AssignedGroup(ABC):
         self._owner = owner
         self._give_way = give_way
         self._rebalanced = rebalanced
-        self._turns = Turns()
+        self._rounds = Rounds()
         self._stored: Plan | None = None
-        """The plan when the last turn ended. None until the group is stored."""
+        """The plan when the last round ended. None until the group is stored."""
         self._storing = self.planner.plan
         self._update: Steps[None] | None = None
-        self._steps_left = STEPS_PER_TURN
+        self._steps_left = STEPS_PER_ROUND
         self._sessions: dict[str, int] = {}
         """Each member's session deadline, which its heartbeats extend."""
         self._duties: dict[str, int] = {}
         """The rebalance deadlines of the members that must revoke partitions, or send JoinGroup or SyncGroup."""
         self._causes: list[Change] = []
-        """The causes of this turn's changes. They are reported once those are stored."""
+        """The causes of this round's changes. They are reported once those are stored."""
         self._is_expiring = False
         self._calm_epoch = self._counted_epoch = 0
         self._calm_since_ms = 0
@@ -119,8 +119,8 @@ class AssignedGroup(ABC):
 
     @property
     def has_members(self) -> bool:
-        """Whether it has members, or may have some when the current turn ends."""
-        return bool(self.members) or self._turns.is_busy
+        """Whether it has members, or may have some when the current round ends."""
+        return bool(self.members) or self._rounds.is_busy
 
     @property
     def is_empty(self) -> bool:
@@ -129,13 +129,13 @@ class AssignedGroup(ABC):
 
     def pop_effects(self) -> list[Reply | Write | Work]:
         """Return the effects since the last call, in order."""
-        effects, self._turns.effects = self._turns.effects, []
+        effects, self._rounds.effects = self._rounds.effects, []
         return effects
 
     def submit(self, request: Request, now_ms: int) -> None:
-        """Queue a request for the group's next turn."""
+        """Queue a request for the group's next round."""
         self.now_ms = now_ms
-        self._turns.add(request, self)
+        self._rounds.add(request, self)
 
     def postpone(self, pause: Pause) -> None:
         """Extend the members' sessions, and their time to take part in a rebalance."""
@@ -214,7 +214,7 @@ class AssignedGroup(ABC):
             self._limits.report(change)
 
     def catch_up(self) -> Steps[None]:
-        """Bring the target up to date, if that is quick. If not, the work continues between the turns."""
+        """Bring the target up to date, if that is quick. If not, the work continues between the rounds."""
         if self._update is not None or not self.planner.is_outdated:
             return
         update = self._update = self._updating()
@@ -222,7 +222,7 @@ class AssignedGroup(ABC):
             yield
             self._steps_left -= 1
             if self._steps_left <= 0:
-                self._turns.effects.append(Work(self._continue(update)))
+                self._rounds.effects.append(Work(self._continue(update)))
                 return
 
     def touch(self, member: ConsumerMember, now_ms: int) -> None:
@@ -266,18 +266,18 @@ class AssignedGroup(ABC):
 
     @property
     def has_room(self) -> bool:
-        """Whether this turn's batch can take the changes of another request."""
-        return self._stored is not None and self.members.changed_bytes < BYTES_PER_TURN
+        """Whether this round's batch can take the changes of another request."""
+        return self._stored is not None and self.members.changed_bytes < BYTES_PER_ROUND
 
     def retire(self) -> None:
         """End the group: fail the waiting requests, and give back its memory."""
-        self._turns.end(self._gone())
+        self._rounds.end(self._gone())
         self.members.clear()
         self._limits.memory.give_back(self._owner, self._charged_bytes)
         self._update = self.next_deadline_ms = None
 
     def changes(self) -> Steps[list[StateRecord]]:
-        """The records that store this turn's changes."""
+        """The records that store this round's changes."""
         yield from self.catch_up()
         members, plan, stored = self.members, self.planner.plan, self._stored
         self._storing = plan
@@ -298,20 +298,20 @@ class AssignedGroup(ABC):
         return records
 
     def keep(self, now_ms: int | None) -> None:
-        """Confirm this turn's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
+        """Confirm this round's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._stored is None and now_ms is None:
             self._step_back()
             return
         changed, self._stored = list(self.members.before), self._storing
         self.members.keep_changes()
         self._report_causes()
-        self._end_turn(changed, now_ms)
+        self._end_round(changed, now_ms)
         if self._counted_epoch != self.generation and self.members and self._is_calm:
             self._counted_epoch = self.generation
             self._rebalanced()
 
     def undo(self, error: KafkaError, now_ms: int) -> None:
-        """Roll back this turn's changes, because their write has failed."""
+        """Roll back this round's changes, because their write has failed."""
         if self._stored is None:
             self._step_back()
             return
@@ -320,7 +320,7 @@ class AssignedGroup(ABC):
         self._causes = []
         self.planner.restore(self._stored)
         self._update = None
-        self._end_turn(changed, now_ms)
+        self._end_round(changed, now_ms)
         for member in filter(None, map(self.members.get, changed)):
             if member.progress is MemberProgress.REVOKING:
                 self.set_rebalance_deadline(member)
@@ -359,8 +359,8 @@ class AssignedGroup(ABC):
         yield from self.planner.start_from_members(epoch, topics_hash)
         self._charge()
 
-    def _end_turn(self, changed: list[str], now_ms: int | None) -> None:
-        self.now_ms, self._steps_left = now_ms or self.now_ms, STEPS_PER_TURN
+    def _end_round(self, changed: list[str], now_ms: int | None) -> None:
+        self.now_ms, self._steps_left = now_ms or self.now_ms, STEPS_PER_ROUND
         for member_id in changed:
             if member_id not in self.members:
                 self._sessions.pop(member_id, None)
@@ -400,7 +400,7 @@ class AssignedGroup(ABC):
         self._charged_bytes = size_bytes
 
     def _step_back(self) -> None:
-        """Remove this group from its shard, because its first turn stored nothing."""
+        """Remove this group from its shard, because its first round stored nothing."""
         self._give_way(self, None)
 
     def _gone(self) -> KafkaError:

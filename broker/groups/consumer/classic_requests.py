@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember, MemberProgress, check_texts
-from walrusmq.broker.groups.assigned.turns import Request
+from walrusmq.broker.groups.assigned.rounds import Request
 from walrusmq.broker.groups.classic.group_messages import joining_member, refused_join
 from walrusmq.broker.groups.consumer import migration
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup

@@ -1,7 +1,7 @@
 """A group with the protocol of KIP-848, in which each partition has one owner. It has no I/O and no clock.
 
-Its requests are in ``consumer_requests`` and ``classic_requests``. They run in *turns*, whose changes are stored in one
-batch: see ``assigned/turns.py``.
+Its requests are in ``consumer_requests`` and ``classic_requests``. They run in *rounds*, whose changes are stored in
+one batch: see ``assigned/rounds.py``.
 """
 
 from __future__ import annotations
@@ -157,7 +157,7 @@ class ConsumerGroup(AssignedGroup):
         return moved
 
     def changes(self) -> Steps[list[StateRecord]]:
-        """The records that store this turn's changes."""
+        """The records that store this round's changes."""
         members = self.members
         is_classic = members.classic_count == len(members)
         if is_classic and self._stored is None:
@@ -172,7 +172,7 @@ class ConsumerGroup(AssignedGroup):
         return records if self._predecessor is None else [*self._predecessor.tombstones(), *records]
 
     def keep(self, now_ms: int | None) -> None:
-        """Confirm this turn's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
+        """Confirm this round's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._successor is not None:
             self._report_causes()
             self._give_way(self, ClassicGroup.restored(self.group_id, self._successor, self._limits, now_ms or 0))
@@ -182,7 +182,7 @@ class ConsumerGroup(AssignedGroup):
         super().keep(now_ms)
 
     def undo(self, error: KafkaError, now_ms: int) -> None:
-        """Roll back this turn's changes, because their write has failed."""
+        """Roll back this round's changes, because their write has failed."""
         if self._successor is not None and error.code in TOO_LARGE:
             self._may_downgrade = False
         self._successor = None
@@ -196,8 +196,8 @@ class ConsumerGroup(AssignedGroup):
     ) -> Steps[list[StateRecord]]:
         return member_records(self.group_id, member_id, old, new)
 
-    def _end_turn(self, changed: list[str], now_ms: int | None) -> None:
-        super()._end_turn(changed, now_ms)
+    def _end_round(self, changed: list[str], now_ms: int | None) -> None:
+        super()._end_round(changed, now_ms)
         for member_id in changed:
             if member_id not in self.members:
                 self.connections.pop(member_id, None)
@@ -242,4 +242,4 @@ class ConsumerGroup(AssignedGroup):
         predecessor, self._predecessor = self._predecessor, None
         if predecessor is not None:
             predecessor.retire(error)
-            self._turns.effects += [each for each in predecessor.pop_effects() if isinstance(each, Reply)]
+            self._rounds.effects += [each for each in predecessor.pop_effects() if isinstance(each, Reply)]

@@ -18,8 +18,8 @@ from walrusmq.broker.groups.assigned.consumer_members import (
 )
 from walrusmq.broker.groups.assigned.consumer_records import by_topic
 from walrusmq.broker.groups.assigned.reconciliation import Owned, check_heartbeat_epoch, gone_away
+from walrusmq.broker.groups.assigned.rounds import Request
 from walrusmq.broker.groups.assigned.subscriptions import Subscription, Viewer
-from walrusmq.broker.groups.assigned.turns import Request
 from walrusmq.broker.groups.consumer.consumer_group import Connection, ConsumerGroup
 from walrusmq.protocol.errors import (
     InvalidRegularExpression,

@@ -1,7 +1,7 @@
 """The coordinator's view of a share group (KIP-932). A *state* records the group's progress in one partition.
 
 Members can share a partition, so nothing is ever revoked, and one heartbeat gives a member its whole target assignment.
-Requests run in *turns*, whose changes are stored in one batch (``assigned/turns.py``). There is no I/O and no clock
+Requests run in *rounds*, whose changes are stored in one batch (``assigned/rounds.py``). There is no I/O and no clock
 here, and the partitions' leaders deliver the records.
 """
 
@@ -14,7 +14,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from walrusmq.broker.coordination.records import StateRecord
-from walrusmq.broker.groups.assigned.assigned_group import BYTES_PER_TURN, AssignedGroup
+from walrusmq.broker.groups.assigned.assigned_group import BYTES_PER_ROUND, AssignedGroup
 from walrusmq.broker.groups.assigned.assignors import PartitionId
 from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember
 from walrusmq.broker.groups.assigned.consumer_records import StoredGroup
@@ -182,12 +182,12 @@ class ShareGroup(AssignedGroup):
 
     @property
     def has_room(self) -> bool:
-        """Whether this turn's batch can take the changes of another request."""
+        """Whether this round's batch can take the changes of another request."""
         changed_bytes = self.members.changed_bytes + self.states.changed_bytes
-        return super().has_room and changed_bytes < BYTES_PER_TURN and not self._is_ending
+        return super().has_room and changed_bytes < BYTES_PER_ROUND and not self._is_ending
 
     def changes(self) -> Steps[list[StateRecord]]:
-        """The records that store this turn's changes."""
+        """The records that store this round's changes."""
         if self._stored is None and not self.members and not self.states:
             return []
         records = yield from super().changes()
@@ -197,7 +197,7 @@ class ShareGroup(AssignedGroup):
         return records + self.tombstones() if self._is_ending else records
 
     def keep(self, now_ms: int | None) -> None:
-        """Confirm this turn's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
+        """Confirm this round's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._awaited:
             self._awaited = {each for each in self._awaited if self.members and each not in self.states.by_topic}
         self.states.keep_changes()
@@ -207,7 +207,7 @@ class ShareGroup(AssignedGroup):
             super().keep(now_ms)
 
     def undo(self, error: KafkaError, now_ms: int) -> None:
-        """Roll back this turn's changes, because their write has failed."""
+        """Roll back this round's changes, because their write has failed."""
         self._is_ending = False
         self.states.undo_changes()
         super().undo(error, now_ms)

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from walrusmq.broker.groups.assigned.consumer_members import JOIN_EPOCH, LEAVE_EPOCH, ConsumerMember, check_texts
 from walrusmq.broker.groups.assigned.consumer_records import by_topic
+from walrusmq.broker.groups.assigned.rounds import Request
 from walrusmq.broker.groups.assigned.subscriptions import Subscription
-from walrusmq.broker.groups.assigned.turns import Request
 from walrusmq.broker.groups.consumer.consumer_requests import Client, with_names
 from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.protocol.errors import FencedMemberEpoch, InvalidRequest, KafkaError

@@ -35,7 +35,7 @@ def throttle(route: Route) -> None:
     if route.is_produce or route.api_key in (FETCH_KEY, SHARE_FETCH_KEY):
         metered = _produce if route.is_produce else _fetch
         route.function = partial(metered, route.function)
-        route.long_function = partial(_in_turns, partial(metered, route.long_function))
+        route.long_function = partial(_in_slices, partial(metered, route.long_function))
         if route.remember is not None:
             route.remember = partial(_remember, route.remember)
 
@@ -48,7 +48,7 @@ def _quota(key: str, context: Context) -> Quota | None:
     return find_quota(context.node.image.quotas, key, user, context.client_id or "")
 
 
-async def _in_turns(function: Function, request: Any, context: Context) -> Outcome:
+async def _in_slices(function: Function, request: Any, context: Context) -> Outcome:
     outcome = function(request, context)
     return await outcome if type(outcome) is CoroutineType else outcome
 

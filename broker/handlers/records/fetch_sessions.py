@@ -47,7 +47,7 @@ class FetchSession:
     size: int = 0
     """The session's number of partitions, as last counted towards `MAX_CACHED_PARTITIONS`."""
     is_changing: bool = False
-    """Whether an incremental request is being applied, which may take several turns of the event loop."""
+    """Whether an incremental request is being applied, which may take several iterations of the event loop."""
 
     def must_report(self, requested: WantedPartition, data: PartitionData, is_full: bool) -> bool:
         """Whether the response must include this partition. If so, record the state that is sent."""

@@ -1,4 +1,4 @@
-"""EmptyNode: a controller of an earlier release asks a node to hand over its data. Current nodes refuse this."""
+"""EmptyNode: a controller of an earlier release asks a node to move its data away. Current nodes refuse this."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10018, kind="request", versions="0", flexible="0+")
 class EmptyNodeRequest:
-    """Each request keeps the handover going for a while. Repeat it until nothing is left."""
+    """Each request keeps the move going for a while. Repeat it until nothing is left."""
 
 
 @message(api_key=10018, kind="response", versions="0", flexible="0+")

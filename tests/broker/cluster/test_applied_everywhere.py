@@ -41,7 +41,7 @@ class Others:
         self.answers.pop(0).set_result(AwaitAppliedResponse(applied_index=applied_index))
 
 
-async def turns() -> None:
+async def a_few_iterations() -> None:
     for _ in range(5):
         await asyncio.sleep(0)
 
@@ -49,10 +49,10 @@ async def turns() -> None:
 async def test_an_entry_is_awaited_on_every_node() -> None:
     others = Others()
     wait = others.waiting(7, 2, 3)
-    await turns()
+    await a_few_iterations()
     assert others.asked == [(2, 7), (3, 7)]
     others.is_at(7)
-    await turns()
+    await a_few_iterations()
     assert not wait.done()
     others.is_at(9)
     await asyncio.wait_for(wait, PATIENCE_S)
@@ -63,12 +63,12 @@ async def test_an_entry_is_awaited_on_every_node() -> None:
 async def test_waiters_share_one_request_per_node() -> None:
     others = Others()
     first = others.waiting(1, 2)
-    await turns()
+    await a_few_iterations()
     later = [others.waiting(index, 2) for index in range(2, 100)]
-    await turns()
+    await a_few_iterations()
     assert others.asked == [(2, 1)]
     others.is_at(1)
-    await turns()
+    await a_few_iterations()
     assert first.done()
     assert others.asked == [(2, 1), (2, 99)]
     others.is_at(99)
@@ -79,15 +79,15 @@ async def test_waiters_share_one_request_per_node() -> None:
 async def test_an_unreachable_node_is_skipped_and_asked_again_next_time(error: Exception) -> None:
     others = Others()
     known = others.waiting(1, 2)
-    await turns()
+    await a_few_iterations()
     others.is_at(1)
     await asyncio.wait_for(known, PATIENCE_S)
     waits = [others.waiting(5, 2), others.waiting(6, 2)]
-    await turns()
+    await a_few_iterations()
     others.answers.pop().set_exception(error)
     await asyncio.wait_for(asyncio.gather(*waits), PATIENCE_S)
     others.waiting(1, 2)
-    await turns()
+    await a_few_iterations()
     assert others.asked[-1] == (2, 1), "it may have restarted"
 
 
@@ -96,14 +96,14 @@ async def test_the_wait_for_a_lagging_or_silent_node_times_out(monkeypatch: pyte
 
     others = Others()
     lagging, silent = others.waiting(5, 2), others.waiting(5, 3)
-    await turns()
+    await a_few_iterations()
     others.is_at(4)
-    await turns()
+    await a_few_iterations()
     assert lagging.done()
     assert not silent.done()
     await asyncio.wait_for(silent, PATIENCE_S)
     again = others.waiting(6, 3)
-    await turns()
+    await a_few_iterations()
     assert others.asked == [(2, 5), (3, 5)], "one request at a time"
     await asyncio.wait_for(again, PATIENCE_S)
 
@@ -113,7 +113,7 @@ async def test_others_are_answered_once_the_entry_is_applied() -> None:
     here.on_change(3)
     assert (await here.answer(AwaitAppliedRequest(index=3, timeout_ms=500))).applied_index == 3
     waits = [asyncio.create_task(here.answer(AwaitAppliedRequest(index=index, timeout_ms=60_000))) for index in (6, 4)]
-    await turns()
+    await a_few_iterations()
     here.on_change(5)
     assert (await asyncio.wait_for(waits[1], PATIENCE_S)).applied_index == 5
     assert not waits[0].done()
@@ -135,7 +135,7 @@ async def test_the_number_of_waiting_requests_is_limited(monkeypatch: pytest.Mon
     here = AppliedHere()
     request = AwaitAppliedRequest(index=1, timeout_ms=60_000)
     waits = [asyncio.create_task(here.answer(request)) for _ in range(3)]
-    await turns()
+    await a_few_iterations()
     assert [wait.done() for wait in waits] == [False, False, True]
     here.on_change(1)
     await asyncio.gather(*waits)

@@ -82,7 +82,7 @@ async def test_a_survivor_rejoins_with_its_partitions_but_a_lost_node_cannot(tmp
         await until(lambda: two.image.is_live(2) and len(one.image.live_nodes) == 2)
         assert voters(one) == voters(two) == {1}
         led = {topic.name: topic.partitions[0].open.leader for topic in two.image.topics.values()}
-        last_leader = led.pop("of-1")  # each node handed over its active partitions when it stopped
+        last_leader = led.pop("of-1")  # each node gave up its active partitions when it stopped
         assert led == {"of-2": 2, "of-3": 1, "of-4": 1, "of-5": 1}
         check_image(one.image)
         async with await Wire.to({1: one, 2: two}[last_leader]) as wire:

@@ -33,7 +33,7 @@ class RelayingNode(Node):
         return await self.relays.answer(request, peer)
 
     async def link_to(self, *others: Node) -> None:
-        """Keep links to these nodes only. All other links are gone before the event loop's next turn."""
+        """Keep links to these nodes only. All other links are gone before the event loop's next iteration."""
         self.meet({other.id: other.address for other in others})
         if others:
             await until(lambda: len(self.transport.peers_up) == len(others))

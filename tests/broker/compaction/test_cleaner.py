@@ -351,9 +351,9 @@ async def test_a_log_with_too_many_keys_is_compacted_in_several_rounds(
 
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
-        for turn in range(3):
+        for update in range(3):
             for key in range(10):
-                await put_keyed(wire, (f"k{key}", str(turn)))
+                await put_keyed(wire, (f"k{key}", str(update)))
             await seal(node)
         await until(lambda: all(facts.first_offset == 20 for facts in sealed_of(node, "t")))
         assert await contents(wire) == [(20 + key, f"k{key}", "2") for key in range(10)]

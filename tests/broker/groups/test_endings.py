@@ -101,14 +101,14 @@ async def test_deleting_a_topic_that_many_groups_use_does_not_block_the_event_lo
             node.coordinator.committed.commit(f"g{number}", offsets, stored.append)
         await until(lambda: len(stored) == groups)
         deleting = asyncio.create_task(delete_topic(wire, "t"))
-        committed_offsets, turns = node.coordinator.committed, 0
+        committed_offsets, iterations = node.coordinator.committed, 0
         while any(f"g{number}" in committed_offsets for number in range(groups)):
             if topic_id not in node.image.topics:
                 assert not committed_offsets.of(f"g{groups - 1}"), "hidden at once"
-                turns += 1
+                iterations += 1
             await asyncio.sleep(0)
         await deleting
-        assert turns >= 6
+        assert iterations >= 6
 
 
 async def test_a_commit_that_races_with_a_deletion_does_not_apply_to_the_recreated_topic(tmp_path: Path) -> None:

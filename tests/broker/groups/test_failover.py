@@ -89,22 +89,22 @@ async def test_a_load_that_a_later_one_has_replaced_serves_nothing(tmp_path: Pat
         await nodes.create()
         await make_coordinator(wire)
         assert await commit(wire, "g", 5) == 0
-        shards, turns = nodes[1].coordinator.shards, asyncio.Queue()
+        shards, gates = nodes[1].coordinator.shards, asyncio.Queue()
         read = shards.log.read
 
         async def held_read(index, offset, end_offset):
             if index == shards.log.index_of("g") and end_offset is None:
-                turns.put_nowait(turn := asyncio.Event())
-                await turn.wait()
+                gates.put_nowait(gate := asyncio.Event())
+                await gate.wait()
             async for record in read(index, offset, end_offset):
                 yield record
 
         shards.log.read = held_read
         shards._follow_leadership(lambda old, new: False)
-        first = await turns.get()
+        first = await gates.get()
         shards._follow_leadership(lambda old, new: False)
         first.set()
-        second = await turns.get()
+        second = await gates.get()
         assert await fetch_error(wire, "g") == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         second.set()
         await loaded(nodes[1])

@@ -157,7 +157,7 @@ async def test_commits_count_while_they_wait_for_their_sync(tmp_path: Path) -> N
 
 
 def test_a_members_topic_names_are_counted_once_and_its_successors_anew() -> None:
-    """A heartbeat asks for a member's size several times in one turn of the event loop."""
+    """A heartbeat asks for a member's size several times in one iteration of the event loop."""
     passes = []
 
     class Names(frozenset[str]):

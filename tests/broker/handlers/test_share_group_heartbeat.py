@@ -107,7 +107,7 @@ async def test_members_and_states_survive_a_restart_and_a_deleted_group_stays_de
             await node.services.share_store().claim(key, 3)
 
 
-async def test_writes_of_one_turn_share_a_batch_and_a_deleted_topic_loses_its_states(tmp_path, monkeypatch):
+async def test_writes_of_one_iteration_share_a_batch_and_a_deleted_topic_loses_its_states(tmp_path, monkeypatch):
     count = STATES_PER_REQUEST + 1
     async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
         topic_id = await create_topic(wire, "t", count)

@@ -50,7 +50,7 @@ class RemoteReader:
     def apply(self, command: Any) -> Any:
         return self.image.apply(self.image.applied_index + 1, command)
 
-    def hand_over(self) -> None:
+    def deliver(self) -> None:
         """Load this image into the node, like a snapshot of the metadata log."""
         run_to_end(self._node.image.load_in_steps(self.image.snapshot()))
 
@@ -69,7 +69,7 @@ async def test_a_snapshot_creates_and_deletes_topics(tmp_path: Path) -> None:
         there = RemoteReader(node)
         there.apply(DeleteTopic(topic_id=gone))
         there.apply(CreateTopic(topic_id=NEW_TOPIC_ID, name="new", partitions=[NewPartition(assigned=[1])] * 2))
-        there.hand_over()
+        there.deliver()
         answer = await wire.ask(produce("gone", batch_of(b"x")), 9)
         assert answer.responses[0].partition_responses[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         answer = await wire.ask(produce("new", batch_of(b"x"), partition=1), 9)
@@ -90,7 +90,7 @@ async def test_a_snapshot_applies_config_changes(tmp_path: Path) -> None:
                 configs=[NamedValue(name="log.retention.ms", value="7777777")],
             )
         )
-        there.hand_over()
+        there.deliver()
         answer = await wire.ask(produce("t", batch_of(bytes(200))), 9)
         assert answer.responses[0].partition_responses[0].error_code == ErrorCode.MESSAGE_TOO_LARGE
         assert node.settings.log_retention_ms == 7_777_777
@@ -113,7 +113,7 @@ async def test_a_snapshot_completes_a_rollover_with_an_unknown_outcome(tmp_path:
         rollover = node.rollovers.begin(partition, "manual")
         await until(lambda: bool(there.image.partition(topic_id, 0).sealed))
         node.proposer.propose = propose  # type: ignore[method-assign]
-        there.hand_over()
+        there.deliver()
         await rollover
         answer = await wire.ask(produce("t", batch_of(b"c")), 9)
         assert answer.responses[0].partition_responses[0].base_offset == 2
@@ -152,7 +152,7 @@ async def test_a_partition_continues_after_the_records_of_interim_leaders(tmp_pa
         )  # fmt: skip
         waiting = asyncio.create_task(wire.ask(produce("t", batch_of(b"b")), 9))
         await until(lambda: node.store.appends.waiting_batches == 1)
-        there.hand_over()
+        there.deliver()
         is_replaced.set()
         await rollover
         assert (await waiting).responses[0].partition_responses[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -175,6 +175,6 @@ async def test_a_snapshot_removes_the_offsets_of_deleted_topics(tmp_path: Path) 
         assert [topic.partitions[0].error_code for topic in committed.topics] == [0, 0]
         there = RemoteReader(node)
         there.apply(DeleteTopic(topic_id=gone))
-        there.hand_over()
+        there.deliver()
         answer = await wire.ask(OffsetFetchRequest(group_id="g", topics=None), 7)
         assert [(topic.name, topic.partitions[0].committed_offset) for topic in answer.topics] == [("kept", 5)]

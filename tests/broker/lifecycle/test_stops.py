@@ -24,7 +24,7 @@ from walrusmq.broker.data_folder import FolderInUse
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import controlled_shutdown
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
-from walrusmq.segments.log.checkpoint import MARKER_FILE
+from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 from walrusmq.segments.sync import journal
 
 pytestmark = pytest.mark.slow
@@ -91,9 +91,7 @@ async def test_a_graceful_stop_causes_no_warnings_on_other_nodes(
     assert [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
-async def test_a_stopping_node_hands_over_its_active_partitions(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_stopping_node_moves_its_active_partitions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(controlled_shutdown, "ROLLOVERS_S", 10.0)
     monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
 
@@ -162,7 +160,7 @@ async def test_a_stop_without_time_for_each_log_leaves_a_journal_that_survives_a
             await until(lambda: node.metrics.entries_appended == logs)
         checks = itertools.count()
         monkeypatch.setattr(journal, "perf_counter", lambda: 0 if next(checks) < logs else sys.maxsize)
-    assert not (tmp_path / MARKER_FILE).exists()
+    assert not (tmp_path / CLEAN_SHUTDOWN_FILE).exists()
     monkeypatch.undo()
     disk.power_off()
     disk.power_on()

@@ -11,7 +11,7 @@ from support.nodes.embedded import running_node
 from support.nodes.embedded_clusters import put
 from support.nodes.sealed_copies import content, create
 
-from walrusmq.segments.log.checkpoint import MARKER_FILE
+from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 
 
 @pytest.mark.parametrize("is_old", [True, False], ids=["an earlier release", "this release"])
@@ -33,7 +33,7 @@ async def test_a_gap_before_the_last_batch_is_kept_only_if_an_earlier_release_le
         old = {key: identity[key] for key in ("format_version", "node_id", "cluster_id")}
         (tmp_path / "node.json").write_text(json.dumps(old))
     for _ in range(2):
-        (tmp_path / MARKER_FILE).unlink()
+        (tmp_path / CLEAN_SHUTDOWN_FILE).unlink()
         async with running_node(tmp_path) as node:
             assert len(node.store.names_set_aside()) == (0 if is_old else 1)
         assert (content(log) == with_gap) == is_old

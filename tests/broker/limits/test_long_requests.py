@@ -32,7 +32,7 @@ from walrusmq.runtime.time_slicer import Steps
 
 pytestmark = pytest.mark.slow
 
-LONGEST_TURN_S = 0.02
+LONGEST_ITERATION_S = 0.02
 #: A tenth of the limit for a request. Even 2 µs per element is too long without a pause.
 ELEMENTS = 12_000
 PARTITIONS = 500
@@ -77,12 +77,12 @@ def _no_garbage_collection() -> Iterator[None]:
     gc.enable()
 
 
-async def usual_turn_s(asking: Callable[[], Awaitable[Any]]) -> float:
-    """The longest turn of the best warm run."""
-    return min([await longest_turn_s(asking()) for _ in range(RUNS)][1:])
+async def usual_iteration_s(asking: Callable[[], Awaitable[Any]]) -> float:
+    """The longest loop iteration of the best warm run."""
+    return min([await longest_iteration_s(asking()) for _ in range(RUNS)][1:])
 
 
-async def longest_turn_s(asking: Awaitable[Any]) -> float:
+async def longest_iteration_s(asking: Awaitable[Any]) -> float:
     """Await something, and return the longest loop iteration in that time."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, MeasuredLoop)
@@ -107,14 +107,14 @@ def test_no_long_request_holds_the_event_loop(tmp_path: Path, port: str) -> None
                     asking = partial(asyncio.to_thread, ask, getattr(node, port), frame)
                     await asking()  # loads the handler
                     for _ in range(MAX_WARM_RUNS):
-                        if (longest_s := await longest_turn_s(asking())) <= LONGEST_TURN_S:
+                        if (longest_s := await longest_iteration_s(asking())) <= LONGEST_ITERATION_S:
                             break
                     else:
                         too_long[f"{api.name}.{array}"] = round(longest_s * 1000)
         return too_long
 
     with asyncio.Runner(loop_factory=MeasuredLoop) as runner:
-        assert runner.run(scenario()) == {}, "milliseconds of the longest turn"
+        assert runner.run(scenario()) == {}, "milliseconds of the longest loop iteration"
 
 
 @pytest.mark.parametrize("port", PORTS)
@@ -135,7 +135,7 @@ def test_no_request_with_one_long_field_holds_the_event_loop(tmp_path: Path, por
                 "join": wire.frame(join, 3),
             }
             longest_s = {
-                name: await usual_turn_s(partial(asyncio.to_thread, ask, getattr(node, port), frame))
+                name: await usual_iteration_s(partial(asyncio.to_thread, ask, getattr(node, port), frame))
                 for name, frame in frames.items()
             }
             assert node.led.find("t", 0, -1).log_end_offset == RUNS
@@ -143,7 +143,7 @@ def test_no_request_with_one_long_field_holds_the_event_loop(tmp_path: Path, por
 
     with asyncio.Runner(loop_factory=MeasuredLoop) as runner:
         longest_s = runner.run(scenario())
-    assert max(longest_s.values()) <= LONGEST_TURN_S, longest_s
+    assert max(longest_s.values()) <= LONGEST_ITERATION_S, longest_s
 
 
 def test_showing_a_highly_compressed_batch_does_not_block_the_event_loop(tmp_path: Path) -> None:
@@ -151,14 +151,14 @@ def test_showing_a_highly_compressed_batch_does_not_block_the_event_loop(tmp_pat
         async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
             await wire.ask(produce("t", batch_of(bytes(LONG_BATCH_BYTES), codec=Codec.LZ4)), 9)
-            longest_s = await usual_turn_s(partial(get, node, "/records?topic=t"))
+            longest_s = await usual_iteration_s(partial(get, node, "/records?topic=t"))
             status, _, body = await get(node, "/records?topic=t")
             assert status == 200
             assert len(json.loads(body)) == 1
             return longest_s
 
     with asyncio.Runner(loop_factory=MeasuredLoop) as runner:
-        assert runner.run(scenario()) <= LONGEST_TURN_S
+        assert runner.run(scenario()) <= LONGEST_ITERATION_S
 
 
 def test_creating_and_deleting_the_largest_topic_does_not_block_the_event_loop(tmp_path: Path) -> None:
@@ -166,13 +166,13 @@ def test_creating_and_deleting_the_largest_topic_does_not_block_the_event_loop(t
         async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
             created, deleted = [], []
             for each in range(RUNS):
-                created.append(await longest_turn_s(create_topic(wire, f"t{each}", MOST_PARTITIONS)))
+                created.append(await longest_iteration_s(create_topic(wire, f"t{each}", MOST_PARTITIONS)))
                 request = DeleteTopicsRequest(topic_names=[f"t{each}"], timeout_ms=10_000)
-                deleted.append(await longest_turn_s(wire.ask(request, 5)))
+                deleted.append(await longest_iteration_s(wire.ask(request, 5)))
             return [min(created[1:]), min(deleted[1:])]
 
     with asyncio.Runner(loop_factory=MeasuredLoop) as runner:
-        assert max(runner.run(scenario())) <= LONGEST_TURN_S
+        assert max(runner.run(scenario())) <= LONGEST_ITERATION_S
 
 
 def test_a_large_snapshot_is_saved_and_loaded_in_short_steps() -> None:
@@ -182,8 +182,8 @@ def test_a_large_snapshot_is_saved_and_loaded_in_short_steps() -> None:
         partitions = [NewPartition(assigned=[1])] * MOST_PARTITIONS
         image.apply(2 + each, CreateTopic(topic_id=bytes([each] * 16), name=f"t{each}", partitions=partitions))
     snapshot = image.snapshot()
-    assert min(longest_step_s(image.snapshot_in_steps()) for _ in range(RUNS)) <= LONGEST_TURN_S
-    assert min(longest_step_s(ClusterImage().load_in_steps(snapshot)) for _ in range(RUNS)) <= LONGEST_TURN_S
+    assert min(longest_step_s(image.snapshot_in_steps()) for _ in range(RUNS)) <= LONGEST_ITERATION_S
+    assert min(longest_step_s(ClusterImage().load_in_steps(snapshot)) for _ in range(RUNS)) <= LONGEST_ITERATION_S
 
 
 def longest_step_s(steps: Steps[Any]) -> float:

@@ -30,22 +30,22 @@ class SlowedClock(SystemClock):
 
 
 @pytest.mark.parametrize(("acks", "clients"), [(None, 1), (0, 1), (1, 1), (1, 20)])
-async def test_pipelined_requests_are_handled_in_short_turns(
+async def test_pipelined_requests_are_handled_in_short_slices(
     acks: int | None, clients: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    turn = 0
+    iteration = 0
     handled: Counter[int] = Counter()
     handle = Dispatcher.handle
 
     def counted(self: Dispatcher, *of_request: Any) -> None:
-        handled[turn] += 1
+        handled[iteration] += 1
         handle(self, *of_request)
 
     loop = asyncio.get_running_loop()
 
     def tick() -> None:
-        nonlocal turn
-        turn += 1
+        nonlocal iteration
+        iteration += 1
         loop.call_soon(tick)
 
     async with AsyncExitStack() as stack:

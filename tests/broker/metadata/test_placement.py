@@ -9,7 +9,7 @@ from support.metadata.image_commands import Applied, register, topic_id
 from walrusmq.broker.metadata.placement import spread_over_others
 
 
-def test_handed_over_partitions_spread_across_all_other_nodes() -> None:
+def test_moved_partitions_spread_across_all_other_nodes() -> None:
     image = Applied(*(register(node) for node in (1, 2, 3, 4))).image
     of_one_topic = [spread_over_others(image, 2, topic_id(7), index) for index in range(6)]
     assert Counter(nodes[0] for nodes in of_one_topic) == {1: 2, 3: 2, 4: 2}
@@ -18,5 +18,5 @@ def test_handed_over_partitions_spread_across_all_other_nodes() -> None:
     assert Counter(spread_over_others(image, 2, each, 0)[0] for each in topics) == {1: 2, 3: 2, 4: 2}
 
 
-def test_a_single_node_has_nowhere_to_hand_over_to() -> None:
+def test_a_single_node_has_nowhere_to_move_partitions_to() -> None:
     assert spread_over_others(Applied(register(1)).image, 1, topic_id(7), 0) == []

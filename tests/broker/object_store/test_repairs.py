@@ -130,7 +130,7 @@ async def test_a_restored_cluster_mends_its_copy_from_the_old_folder(tmp_path, h
 
 
 @pytest.mark.parametrize("is_all_lost", [False, True])
-async def test_a_folder_that_has_lost_its_marker_is_filled_again(tmp_path, is_all_lost):
+async def test_a_folder_that_has_lost_its_label_is_filled_again(tmp_path, is_all_lost):
     bucket = MemoryBucket()
     async with running_node(tmp_path, **in_memory(bucket)) as node:
         await create([node])

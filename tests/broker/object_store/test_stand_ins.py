@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.object_store.stand_ins import PATIENCE_S, SLOW_BYTES_PER_S, StandIns, Turn
+from walrusmq.broker.object_store.stand_ins import PATIENCE_S, SLOW_BYTES_PER_S, Rank, StandIns
 from walrusmq.runtime.time_slicer import run_to_end
 
-SECOND, THIRD, LARGE = Turn((1,), 0), Turn((1, 2), 0), Turn((1,), 1000 * SLOW_BYTES_PER_S)
+SECOND, THIRD, LARGE = Rank((1,), 0), Rank((1, 2), 0), Rank((1,), 1000 * SLOW_BYTES_PER_S)
 
 
-def watching(turns):
+def watching(ranks):
     stand_ins = StandIns()
-    for name, turn in turns.items():
-        stand_ins.watch(name, turn, 0)
-    return lambda patiences: run_to_end(stand_ins.overdue(turns.get, patiences * PATIENCE_S))
+    for name, rank in ranks.items():
+        stand_ins.watch(name, rank, 0)
+    return lambda patiences: run_to_end(stand_ins.overdue(ranks.get, patiences * PATIENCE_S))
 
 
 def test_later_holders_and_larger_segments_wait_longer():
@@ -21,8 +21,8 @@ def test_later_holders_and_larger_segments_wait_longer():
 
 
 def test_a_backlog_that_moves_is_left_alone_but_a_segment_that_was_passed_over_is_not():
-    turns = {"passed over": SECOND, "stored": SECOND, "behind it": SECOND, "with other holders": Turn((4,), 0)}
-    overdue = watching(turns)
-    del turns["stored"]
+    ranks = {"passed over": SECOND, "stored": SECOND, "behind it": SECOND, "with other holders": Rank((4,), 0)}
+    overdue = watching(ranks)
+    del ranks["stored"]
     assert overdue(1) == ["passed over", "with other holders"]
     assert "behind it" in overdue(2)

@@ -60,7 +60,7 @@ class Stage:
             await asyncio.sleep(0)
 
     async def send(self, *sequences: int, partition: int = 0) -> None:
-        """Each batch comes in a turn of its own."""
+        """Each batch comes in a loop iteration of its own."""
         for each in sequences:
             self.forward(each, partition)
             await self.settle()

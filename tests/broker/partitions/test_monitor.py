@@ -63,7 +63,7 @@ async def segments(node: Node, wire: Wire, count: int, *, size: int = 1) -> None
 async def test_every_partition_that_is_due_is_sealed_however_many_there_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(monitor, "PARTITIONS_PER_TURN", 3)
+    monkeypatch.setattr(monitor, "PARTITIONS_PER_ITERATION", 3)
 
     async with a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", 10, walrus_segment_entries="2")

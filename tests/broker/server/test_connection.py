@@ -82,7 +82,7 @@ async def test_requests_gather_only_if_their_producer_can_send_more(tmp_path, mo
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         (connection,) = node.listener.connections
-        monkeypatch.setattr(node.listener, "turn_s", math.inf)
+        monkeypatch.setattr(node.listener, "slice_s", math.inf)
         monkeypatch.setattr("walrusmq.broker.server.listener.FIRST_S", math.inf)
         for count in bursts:
             assert not connection.muted_for_s

@@ -366,15 +366,15 @@ async def test_each_connection_is_flushed_once_and_a_failure_only_affects_its_ow
 
 
 @pytest.mark.parametrize("port", ["listen_address", "http_address"])
-@pytest.mark.parametrize("turns", range(6))
+@pytest.mark.parametrize("iterations", range(6))
 def test_a_connection_that_races_with_a_stop_is_closed(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, turns: int, port: str
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, iterations: int, port: str
 ) -> None:
     async def scenario() -> None:
         async with contextlib.AsyncExitStack() as stack:
             node = await stack.enter_async_context(running_node(tmp_path))
             client = socket.create_connection(getattr(node, port))
-            for _ in range(turns):
+            for _ in range(iterations):
                 await asyncio.sleep(0)
             await stack.aclose()
             with client, contextlib.suppress(ConnectionResetError):

@@ -39,5 +39,5 @@ async def test_responses_and_file_regions_go_through_tls_as_fast_as_the_client_r
         long_body, sent_bytes = b"".join(values), node.metrics.bytes_sent
         connection.outgoing.add([len(long_body).to_bytes(4) + long_body])
         connection.outgoing.flush()
-        assert node.metrics.bytes_sent - sent_bytes < len(long_body) / 4, "it is encrypted in several turns"
+        assert node.metrics.bytes_sent - sent_bytes < len(long_body) / 4, "it is encrypted in several loop iterations"
         assert await wire.receive_frame() == long_body

@@ -176,7 +176,7 @@ async def test_a_burst_of_unauthenticated_connections_does_not_lock_nodes_out() 
 
     patient = TransportTimes(handshake_ms=60_000)
     async with node(limits=limits, times=patient) as living:
-        # the loop doesn't run in between, so it accepts them all in one turn
+        # the loop doesn't run in between, so it accepts them all in one iteration
         crowd = [socket.create_connection(living.address) for _ in range(50)]
         refused = living.transport.counters.connections_refused
         await until(lambda: refused.total() == 40)
@@ -231,12 +231,12 @@ async def test_a_new_incarnation_closes_all_connections_of_the_old_one() -> None
         assert living.transport.counters.connections_refused == {}
 
 
-@pytest.mark.parametrize("turns", range(8))
-async def test_a_stop_at_any_moment_of_an_accept_leaves_nothing_behind(turns: int) -> None:
+@pytest.mark.parametrize("iterations", range(8))
+async def test_a_stop_at_any_moment_of_an_accept_leaves_nothing_behind(iterations: int) -> None:
     before = Belongings.now()
     living = await Node(2).start()
     with socket.create_connection(living.address) as client:
-        for _ in range(turns):
+        for _ in range(iterations):
             await asyncio.sleep(0)
         await living.stop()
         assert living.transport.counters.connections_accepted == 0

@@ -31,7 +31,7 @@ def test_frames_for_a_peer_that_has_reset_its_connection_are_dropped(caplog: pyt
             peer, _ = server.accept()
         peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         peer.close()
-        for _ in range(20):  # all in one turn, before the loop sees the reset
+        for _ in range(20):  # all in one iteration, before the loop sees the reset
             connection.write(b"\0" * 100)
         await asyncio.wait_for(connection.has_ended.wait(), PATIENCE_S)
 

@@ -53,7 +53,7 @@ async def test_messages_arrive_intact_and_in_order_between_all_nodes(count: int,
     await stop_all(nodes)
 
 
-async def test_messages_sent_in_one_turn_share_frames() -> None:
+async def test_messages_sent_in_one_loop_iteration_share_frames() -> None:
     nodes = one, other = await cluster(2)
     before = one.transport.counters.bytes_sent
     for number in range(100):
@@ -194,15 +194,15 @@ async def test_fifty_starts_and_stops_leave_nothing_behind() -> None:
         assert Belongings.now() == before
 
 
-@pytest.mark.parametrize("turns", range(8))
-async def test_a_stop_at_any_moment_of_a_dial_leaves_nothing_behind(turns: int) -> None:
+@pytest.mark.parametrize("iterations", range(8))
+async def test_a_stop_at_any_moment_of_a_dial_leaves_nothing_behind(iterations: int) -> None:
     member = await Node(2).start()
     member.answer = lambda request, peer: asyncio.sleep(60)
     before = Belongings.now()
     one = await Node(1, times=dataclasses.replace(QUICK, connect_ms=60_000, handshake_ms=60_000)).start()
     one.meet({2: member.address})
     asking = asyncio.create_task(one.transport.ask(member.address, JOIN, 60_000))
-    for _ in range(turns):
+    for _ in range(iterations):
         await asyncio.sleep(0)
     await one.stop()
     with pytest.raises(TransportError):

@@ -188,9 +188,9 @@ def measure_rotation(
         except NotHere as reason:
             absent[name] = str(reason)
 
-    async def outcome(name: str, nodes: ClusterOfProcesses, turn: asyncio.Semaphore) -> Outcome:
+    async def outcome(name: str, nodes: ClusterOfProcesses, limit: asyncio.Semaphore) -> Outcome:
         trial = Trial(name, commands[name], nodes)
-        async with turn:
+        async with limit:
             try:
                 await trial.run()
                 print(f"{name}: the longest pause was {trial.longest_pause_s:.2f} s", flush=True)
@@ -201,8 +201,8 @@ def measure_rotation(
         return Outcome(Verdict.PASS, "")
 
     async def outcomes(nodes: ClusterOfProcesses) -> list[Outcome]:
-        turn = asyncio.Semaphore(at_once)
-        return await asyncio.gather(*(outcome(name, nodes, turn) for name in commands))
+        limit = asyncio.Semaphore(at_once)
+        return await asyncio.gather(*(outcome(name, nodes, limit) for name in commands))
 
     with patient_cluster(folder, 3, settings=SETTINGS) as nodes:
         found = dict(zip(commands, asyncio.run(outcomes(nodes)), strict=True))

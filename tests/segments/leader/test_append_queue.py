@@ -292,11 +292,11 @@ async def test_draining_the_queue_yields_to_the_event_loop(tmp_path: Path, monke
     now_s = iter(range(10_000))
     monkeypatch.setattr(store.appends._slicer, "clock", lambda: next(now_s) * SLICE_S / 2)
     store.appends.resume(partition)
-    turns = 0
+    iterations = 0
     while not sent[-1].done():
-        turns += 1
+        iterations += 1
         await asyncio.sleep(0)
-    assert turns >= len(sent)
+    assert iterations >= len(sent)
     assert [await offset(each) for each in sent] == list(range(20))
     await store.stop()
 
@@ -463,7 +463,7 @@ async def test_batches_that_wait_for_earlier_ones_count_towards_the_limits_and_a
 
 
 async def test_a_queue_that_has_emptied_does_not_remove_the_next_one(tmp_path: Path) -> None:
-    """An append from a callback schedules the queue again, and that turn comes after the queue is gone."""
+    """An append from a callback schedules the queue again, and that call comes after the queue is gone."""
     store, image = a_store(tmp_path), Image()
     partition, other = a_partition(store, image, PLAIN), a_partition(store, config=PLAIN, index=1)
     await append_durably(other, "x")

@@ -46,7 +46,7 @@ def be_slow(partition: Partition) -> None:
     partition.resources.slow_writes.report_slow(partition, 1.0)
 
 
-async def turns() -> None:
+async def a_few_iterations() -> None:
     """Let the loop start its pending work."""
     for _ in range(5):
         await asyncio.sleep(0)
@@ -85,7 +85,7 @@ async def test_a_stuck_write_neither_blocks_the_loop_nor_reorders_later_batches(
     with disk.held("pwrite"):
         sent = [send(store, partition, text, producer=Producer(7, 0, number)) for number, text in enumerate("abc")]
         sent.append(send(store, partition, "a", producer=Producer(7, 0, 0)))
-        await turns()
+        await a_few_iterations()
         assert not any(future.done() for future in sent)
         assert partition.log_end_offset == 1, "nothing counts as appended before it is written"
     assert [await offset(future) for future in sent] == [1, 2, 3, 1]
@@ -125,9 +125,9 @@ async def test_a_seal_waits_for_the_pending_write_and_the_rest_goes_to_the_next_
     be_slow(partition)
     with disk.held("pwrite"):
         under_way, behind = send(store, partition, "b"), send(store, partition, "c")
-        await turns()
+        await a_few_iterations()
         rolling = asyncio.ensure_future(roll(partition, image))
-        await turns()
+        await a_few_iterations()
         assert not partition.is_open
         assert not rolling.done()
     assert (await rolling).end_offset == 2
@@ -150,7 +150,7 @@ async def test_a_batch_written_during_a_failed_sync_has_an_unknown_outcome(tmp_p
     be_slow(partition)
     with disk.held("pwrite"):
         under_way, behind = send(store, partition, "b"), send(store, partition, "c")
-        await turns()
+        await a_few_iterations()
         disk.fail("fdatasync")
         partition.sync_soon()
         async with asyncio.timeout(30):
@@ -173,7 +173,7 @@ async def test_a_topic_can_be_deleted_while_a_write_is_stuck(tmp_path: Path) -> 
     be_slow(partition)
     with disk.held("pwrite"):
         sent = [send(store, partition, "b"), send(store, partition, "c")]
-        await turns()
+        await a_few_iterations()
         store.remove(partition.topic_id, 0)
     for future in sent:
         assert isinstance(await refusal(future), UnknownTopicOrPartition)
@@ -205,7 +205,7 @@ async def test_a_batch_is_never_refused_after_it_was_written(
     be_slow(partition)
     with disk.held("pwrite"):
         under_way, behind = (send(store, partition, text, timestamp=NOW_MS - 1) for text in "bc")
-        await turns()
+        await a_few_iterations()
         change(partition)
     outcomes = [await under_way, await behind]
     killed = shutil.copytree(tmp_path, tmp_path.with_name(f"{tmp_path.name}-killed"))
@@ -225,7 +225,7 @@ async def test_a_stamped_batch_is_indexed_by_the_time_that_is_on_disk(tmp_path: 
     be_slow(partition)
     with disk.held("pwrite"):
         stamped = send(store, partition, "b", timestamp=NOW_MS + 5)
-        await turns()
+        await a_few_iterations()
         partition.config = LogConfig()
     assert await stamped == Appended(1, 2, NOW_MS, acknowledged=False)
     assert await acknowledged(partition, 2) is None

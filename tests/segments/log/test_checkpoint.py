@@ -1,4 +1,4 @@
-"""Checkpoints and the clean marker are either read back intact or ignored."""
+"""Checkpoints and the clean shutdown file are either read back intact or ignored."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from support.segments.segment_stores import TOPIC_ID
 
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.log.checkpoint import (
-    MARKER_FILE,
+    CLEAN_SHUTDOWN_FILE,
     RecoveryPoint,
-    leave_marker,
     read_checkpoint,
-    read_marker,
-    remove_marker,
+    read_clean_shutdown,
+    remove_clean_shutdown,
     write_checkpoint,
+    write_clean_shutdown,
 )
 from walrusmq.segments.log.partition_folder import CHECKPOINT, PartitionFolder
 
@@ -67,35 +67,37 @@ def test_a_truncated_checkpoint_is_ignored(tmp_path: Path) -> None:
         assert read_checkpoint(files, folder, 3, 100) is None
 
 
-def consume_marker(files, folder):
-    points = read_marker(files, folder)
-    remove_marker(files, folder)
+def consume(files, folder):
+    points = read_clean_shutdown(files, folder)
+    remove_clean_shutdown(files, folder)
     return points
 
 
 @given(st.dictionaries(keys, points, max_size=5))
-def test_a_marker_can_only_be_read_once(tmp_path_factory, found: dict[tuple[bytes, int], RecoveryPoint]) -> None:  # type: ignore[no-untyped-def]
+def test_a_clean_shutdown_file_can_only_be_read_once(
+    tmp_path_factory, found: dict[tuple[bytes, int], RecoveryPoint]
+) -> None:  # type: ignore[no-untyped-def]
     folder = tmp_path_factory.mktemp("data")
-    leave_marker(files, str(folder), found)
-    assert consume_marker(files, str(folder)) == found
-    assert not (folder / MARKER_FILE).exists()
-    assert consume_marker(files, str(folder)) == {}
+    write_clean_shutdown(files, str(folder), found)
+    assert consume(files, str(folder)) == found
+    assert not (folder / CLEAN_SHUTDOWN_FILE).exists()
+    assert consume(files, str(folder)) == {}
 
 
-def test_a_truncated_marker_is_ignored_and_removed(tmp_path: Path) -> None:
-    leave_marker(files, str(tmp_path), {(TOPIC_ID, 0): POINT})
-    path = tmp_path / MARKER_FILE
+def test_a_truncated_clean_shutdown_file_is_ignored_and_removed(tmp_path: Path) -> None:
+    write_clean_shutdown(files, str(tmp_path), {(TOPIC_ID, 0): POINT})
+    path = tmp_path / CLEAN_SHUTDOWN_FILE
     whole = path.read_bytes()
     for size in range(len(whole)):
         path.write_bytes(whole[:size])
-        assert consume_marker(files, str(tmp_path)) == {}
+        assert consume(files, str(tmp_path)) == {}
         assert not path.exists()
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_a_power_cut_neither_loses_a_marker_nor_brings_it_back(tmp_path: Path, seed: int) -> None:
+def test_a_power_cut_neither_loses_a_clean_shutdown_file_nor_brings_it_back(tmp_path: Path, seed: int) -> None:
     disk, left = CrashDisk(tmp_path, seed), {(TOPIC_ID, 0): POINT}
-    leave_marker(disk, str(tmp_path), left)
+    write_clean_shutdown(disk, str(tmp_path), left)
     for expected in (left, {}):
         disk.power_on()
-        assert consume_marker(disk, str(tmp_path)) == expected
+        assert consume(disk, str(tmp_path)) == expected

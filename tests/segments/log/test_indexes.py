@@ -25,10 +25,10 @@ def index_of(first_offset: int, sizes: list[tuple[int, int]]) -> tuple[OffsetInd
 
 
 @given(first_offsets, batches)
-def test_floor_finds_a_nearby_batch_at_or_before_the_offset(first_offset: int, sizes: list[tuple[int, int]]) -> None:
+def test_a_lookup_finds_a_nearby_batch_at_or_before_the_offset(first_offset: int, sizes: list[tuple[int, int]]) -> None:
     index, boundaries = index_of(first_offset, sizes)
     for offset, position in boundaries[:-1]:
-        found = index.floor(offset)
+        found = index.lookup(offset)
         assert found in boundaries
         assert found[0] <= offset
         between = [other for other in boundaries[:-1] if found[1] < other[1] <= position]
@@ -36,12 +36,12 @@ def test_floor_finds_a_nearby_batch_at_or_before_the_offset(first_offset: int, s
 
 
 @given(first_offsets, batches, st.integers(0, 200_000))
-def test_a_floor_by_position_is_the_last_entry_up_to_it(
+def test_a_lookup_by_position_finds_the_last_entry_up_to_it(
     first_offset: int, sizes: list[tuple[int, int]], position: int
 ) -> None:
     index, _ = index_of(first_offset, sizes)
     known = [(first_offset, 0), *zip([first_offset + o for o in index.relative_offsets], index.positions, strict=True)]
-    assert index.floor_position(position) == max(entry for entry in known if entry[1] <= position)
+    assert index.lookup_position(position) == max(entry for entry in known if entry[1] <= position)
 
 
 @given(first_offsets, batches, st.data())
@@ -59,14 +59,14 @@ def test_a_truncated_index_equals_the_index_of_the_shorter_log(
 
 def test_an_empty_index_points_to_the_segments_start() -> None:
     index = OffsetIndex(42)
-    assert index.floor(1000) == index.floor_position(1 << 40) == (42, 0)
+    assert index.lookup(1000) == index.lookup_position(1 << 40) == (42, 0)
     assert index.size_bytes == len(index) == 0
 
 
 def test_positions_beyond_four_gigabytes_are_kept() -> None:
     index = OffsetIndex(0)
     index.add(2**32 - 1, 1 << 40)
-    assert index.floor(2**32) == (2**32 - 1, 1 << 40)
+    assert index.lookup(2**32) == (2**32 - 1, 1 << 40)
 
 
 times = st.integers(-1, 50)
@@ -79,7 +79,7 @@ def test_a_time_search_never_starts_after_a_matching_batch(timestamps: list[int]
         indexes.add_batch(100 + number, number * INDEX_INTERVAL_BYTES, timestamp)
     start = indexes.times.start_for(wanted)
     assert all(timestamp < wanted for timestamp in timestamps[: start - 100])
-    assert indexes.offsets.floor(start)[0] == start, "the offset index knows that batch"
+    assert indexes.offsets.lookup(start)[0] == start, "the offset index knows that batch"
     late = [number for number, timestamp in enumerate(timestamps) if timestamp >= wanted]
     if late:
         assert late[0] - (start - 100) <= 1, "the first late batch is at most one interval behind it"

@@ -19,7 +19,7 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.runtime.whole_files import read_file
 from walrusmq.segments.log import journal_files
-from walrusmq.segments.log.checkpoint import MARKER_FILE
+from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.restarts.verdict import Finding
@@ -197,7 +197,7 @@ async def test_a_failed_sync_of_a_log_loses_nothing_that_the_journal_has_acknowl
     else:
         await node.store.stop()
         await node.store.stop()
-        assert (node.folder / MARKER_FILE).exists() == (failures == 1)
+        assert (node.folder / CLEAN_SHUTDOWN_FILE).exists() == (failures == 1)
     assert node.store.counters.failed_syncs == 1
     await survives_a_power_loss(node)
     assert path.read_bytes().startswith(whole)
@@ -300,7 +300,7 @@ async def test_a_journal_that_an_earlier_release_has_ignored_is_void_unless_it_w
     whole = path.read_bytes()
     await node.kill()
     path.write_bytes(b"written since")
-    (node.folder / MARKER_FILE).touch()
+    (node.folder / CLEAN_SHUTDOWN_FILE).touch()
     start_store(SegmentStore(str(node.folder), node.disk, node.store.resources.clock), is_restored=is_restored)
     assert path.read_bytes() == (whole if is_restored else b"written since")
     assert node.journal_sizes() == []

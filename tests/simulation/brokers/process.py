@@ -13,8 +13,8 @@ from simulation.events import US_PER_S
 if TYPE_CHECKING:
     from simulation.brokers.machine import Machine
 
-TURN_US = 20
-"""The virtual duration of one iteration (turn) of the event loop, so that time passes for code that polls."""
+ITERATION_US = 20
+"""The virtual duration of one iteration of the event loop, so that time passes for code that polls."""
 
 
 class Killed(BaseException):
@@ -57,7 +57,7 @@ class _Task(asyncio.Task[Any]):
 
 
 class Process(asyncio.AbstractEventLoop):
-    """As in asyncio, each turn runs the callbacks scheduled earlier, then socket events, and then due timers."""
+    """As in asyncio, each iteration runs the callbacks scheduled earlier, then socket events, and then due timers."""
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
@@ -71,9 +71,9 @@ class Process(asyncio.AbstractEventLoop):
         self._soon: list[_Call] = []
         self._arrived: list[_Call] = []
         self._due: list[_Call] = []
-        self._has_turn = False
+        self._is_iteration_due = False
         self._frozen_until_us = 0
-        self._enter_turn = partial(self.enter, self._turn)
+        self._enter_iteration = partial(self.enter, self._iterate)
 
     def die(self) -> None:
         """Run nothing more."""
@@ -96,15 +96,15 @@ class Process(asyncio.AbstractEventLoop):
     def arrive(self, callback: Callable[..., Any], *arguments: Any) -> None:
         """Schedule the callback for a socket event."""
         self._arrived.append(_Call(callback, arguments, None))
-        if not self._has_turn:
+        if not self._is_iteration_due:
             self._wake()
 
     def _wake(self) -> None:
-        self._has_turn = True
-        self._events.after(TURN_US, self._enter_turn)
+        self._is_iteration_due = True
+        self._events.after(ITERATION_US, self._enter_iteration)
 
-    def _turn(self) -> None:
-        calls, self._soon, self._has_turn = self._soon, [], False
+    def _iterate(self) -> None:
+        calls, self._soon, self._is_iteration_due = self._soon, [], False
         if self._arrived or self._due:
             calls += self._arrived + self._due
             self._arrived, self._due = [], []
@@ -130,9 +130,9 @@ class Process(asyncio.AbstractEventLoop):
     def _ring(self, call: _Call) -> None:
         if call.callback is not None:
             self._due.append(call)
-            if not self._has_turn:
-                self._has_turn = True
-                self.enter(self._turn)
+            if not self._is_iteration_due:
+                self._is_iteration_due = True
+                self.enter(self._iterate)
 
     def time(self) -> float:
         return self.machine.monotonic()
@@ -149,7 +149,7 @@ class Process(asyncio.AbstractEventLoop):
     def call_soon(self, callback: Any, *arguments: Any, context: contextvars.Context | None = None) -> Any:
         call = _Call(callback, arguments, context)
         self._soon.append(call)
-        if not self._has_turn:
+        if not self._is_iteration_due:
             self._wake()
         return call
 

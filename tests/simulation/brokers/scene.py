@@ -132,5 +132,5 @@ class Scene(BrokerWorld):
 
     def closers(self) -> list[Machine]:
         """The followers, in the order in which they try to close the segment while both are witnesses."""
-        turn = int.from_bytes(self.checks.image.topics_by_name[self.where[0]].id[:4]) % 2
-        return self.followers[turn:] + self.followers[:turn]
+        shift = int.from_bytes(self.checks.image.topics_by_name[self.where[0]].id[:4]) % 2
+        return self.followers[shift:] + self.followers[:shift]

@@ -378,7 +378,7 @@ class StoreWorld(BrokerWorld):
             self.events.after(2 * US_PER_S, lambda: self.bucket.objects.setdefault(key, b""))
 
     def lose_small_objects(self, _: Cluster) -> None:
-        """Delete all objects but records and snapshots, as a lifecycle rule might. This removes ownership markers."""
+        """Delete all objects but records and snapshots, as a lifecycle rule might. This removes the turns."""
         for key in [key for key in self.bucket.objects if not re.search("/(segments|tails|snapshots)/", key)]:
             segments = [each for cluster in self.clusters for each in cluster.segments() if not each.holders]
             if all(self._is_intact(each.stored_key) for each in segments):

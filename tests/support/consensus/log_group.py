@@ -1,4 +1,4 @@
-"""Several metadata logs in one process, with disks in memory and messages that take a turn of the loop."""
+"""Several metadata logs in one process, with disks in memory and messages that take an iteration of the loop."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ class Journaled:
         return self._partitions[index]
 
     async def write(self, *indexes: int, size: int = 300) -> list[KafkaError | None]:
-        """Append to these partitions in one turn of the loop, and return the outcomes."""
+        """Append to these partitions in one iteration of the loop, and return the outcomes."""
         sent = []
         for index in indexes:
             self._count += 1

@@ -52,7 +52,7 @@ class SteppedThreads:
         patch.setattr(asyncio.get_running_loop(), "time", lambda: self._now_s)
 
     async def step(self) -> None:
-        """Let each thread work or stall, by chance. Then give the loop one turn."""
+        """Let each thread work or stall, by chance. Then give the loop one iteration."""
         for step in self._chance.sample(self._steps, len(self._steps)):
             if self._chance.random() < 0.3:
                 step()

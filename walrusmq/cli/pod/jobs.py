@@ -27,7 +27,7 @@ RETRY_S = 1.0
 @click.option("--pods", envvar="POD_COUNT", default=0, help="How many pods there are now.")
 @bootstrap_option
 async def scale_down(stateful_set: str, wanted: int, pods: int, bootstrap: str) -> None:
-    """Remove the nodes of all but the first WANTED pods, once they have handed over their records."""
+    """Remove the nodes of all but the first WANTED pods, once they have moved their records away."""
     if pods <= wanted:  # don't connect, since this upgrade may be the cure for a cluster that is down
         return
     from walrusmq.cli.node import RESPONSE_TIMEOUT_MS, remove_node

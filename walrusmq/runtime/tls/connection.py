@@ -3,7 +3,7 @@
 asyncio has such a layer too. But it keeps 256 KB for each connection, reads ahead without regard to the protocol's
 limits, and tells a server nothing about handshakes that are in progress or have failed.
 
-Here, a *record* is a TLS record, *the protocol* is the application's, and a *turn* is an event loop iteration. The *low
+Here, a *record* is a TLS record, and *the protocol* is the application's. The *low
 water* mark (SO_RCVLOWAT) is how many bytes must arrive before the kernel wakes the loop.
 """
 
@@ -28,8 +28,8 @@ DECRYPTED_BYTES = 1 << 15
 ENCRYPTED_BYTES = 1 << 17
 #: A handshake takes a few KB, even with a long chain of certificates.
 MAX_HANDSHAKE_BYTES = 1 << 17
-#: Limits a turn to about a millisecond, even if the peer sends only one byte in each record.
-MAX_RECORDS_PER_TURN = 1024
+#: Limits a loop iteration to about a millisecond, even if the peer sends only one byte in each record.
+MAX_RECORDS_PER_ITERATION = 1024
 #: Waiting for less than this isn't worth two system calls.
 MIN_LOW_WATER_BYTES = 1024
 #: After this long, what has arrived is read anyway. Linux acknowledges small packets that aren't read only after 40 ms,
@@ -96,12 +96,12 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         self._partial_bytes = 0
         self._low_water = 1
         self._low_water_timer: asyncio.TimerHandle | None = None
-        #: How many records this turn has decrypted, and whether more may be waiting.
+        #: How many records this loop iteration has decrypted, and whether more may be waiting.
         self._records = 0
         self._has_more = False
         self._error: OSError | None = None
         self._is_reading = True
-        self._is_turn_due = False
+        self._is_resume_due = False
         self._has_peer_ended = False
         self._has_said_goodbye = False
 
@@ -201,7 +201,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
             if self._has_peer_ended:
                 protocol.eof_received()
                 self.close()
-            elif self._records >= MAX_RECORDS_PER_TURN:
+            elif self._records >= MAX_RECORDS_PER_ITERATION:
                 self._deliver_later()
                 break
             elif count := self._decrypt(cast(memoryview, protocol.get_buffer(-1))):
@@ -233,7 +233,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         incoming, read, held, records = self._incoming, self._read, self._held, self._records
         room, have, pending = len(buffer), 0, incoming.pending
         try:
-            while have < room and records < MAX_RECORDS_PER_TURN:
+            while have < room and records < MAX_RECORDS_PER_ITERATION:
                 if pending < MAX_RECORD_BYTES and held:
                     pending += incoming.write(held[:DECRYPTED_BYTES])
                     held = held[DECRYPTED_BYTES:]
@@ -258,20 +258,20 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         return have
 
     def _deliver_later(self) -> None:
-        """Go on in the next turn: the protocol's buffer may be one that another connection is using now."""
+        """Go on in the next iteration: the protocol's buffer may be one that another connection is using now."""
         self._socket.pause_reading()
-        if not self._is_turn_due:
-            self._is_turn_due = True
-            self._loop.call_soon(self._next_turn)
+        if not self._is_resume_due:
+            self._is_resume_due = True
+            self._loop.call_soon(self._resume_after_others)
 
-    def _next_turn(self) -> None:
-        self._is_turn_due = False
+    def _resume_after_others(self) -> None:
+        self._is_resume_due = False
         try:
             self._deliver(self._held)
         except BaseException:  # as the socket's transport does if its protocol fails
             self.abort()
             raise
-        if self._is_reading and not self._is_turn_due and not self._socket.is_closing():
+        if self._is_reading and not self._is_resume_due and not self._socket.is_closing():
             self._socket.resume_reading()
 
     def _flush(self) -> None:

@@ -78,7 +78,7 @@ class TlsAcceptor:
         schedule: Callable[[Callable[[], None]], None] | None = None,
         max_handshakes: int = MAX_HANDSHAKES,
     ) -> None:
-        """``refused`` gets the peer's address and the reason. ``schedule`` spreads handshakes over several turns."""
+        """``refused`` gets the peer's address and the reason. ``schedule`` spreads handshakes over time."""
         self.receive_view = memoryview(bytearray(RECEIVE_BYTES))
         self._credentials = credentials
         self._new_protocol = new_protocol

@@ -24,7 +24,7 @@ class Summary:
         self._of_workers: Counter[str] = Counter()
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """In a worker, hand over the counts."""
+        """In a worker, report the counts."""
         getattr(session.config, "workeroutput", {})[KEY] = dict(COUNTS - self._before)
 
     @pytest.hookimpl(optionalhook=True)

@@ -67,7 +67,7 @@ def test_a_groups_configs_set_its_times():
 
 
 def test_a_long_assignment_holds_no_heartbeat(monkeypatch):
-    monkeypatch.setattr(assigned_group, "STEPS_PER_TURN", 10)
+    monkeypatch.setattr(assigned_group, "STEPS_PER_ROUND", 10)
     world = World(100)
     member = Consumer(world, TOPIC)
     member.step()

@@ -137,7 +137,7 @@ class Schedule:
 
 
 def run(seed, monkeypatch):
-    monkeypatch.setattr(assigned_group, "STEPS_PER_TURN", 10 if seed % 5 < 2 else 30_000)
+    monkeypatch.setattr(assigned_group, "STEPS_PER_ROUND", 10 if seed % 5 < 2 else 30_000)
     Schedule(seed).run()
 
 

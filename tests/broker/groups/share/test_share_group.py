@@ -4,7 +4,7 @@ import pytest
 from support.coordinators.consumer_world import GROUP, HOST, SESSION_MS, World
 from support.metadata.image_commands import topic_id
 
-from walrusmq.broker.groups.assigned.turns import Request
+from walrusmq.broker.groups.assigned.rounds import Request
 from walrusmq.broker.groups.consumer.consumer_requests import Client
 from walrusmq.broker.groups.members import GroupLimits, GroupsMemory
 from walrusmq.broker.groups.share import share_requests

@@ -1,8 +1,8 @@
-"""Runs a group's requests in batches (*turns*), and holds their replies until their changes are stored.
+"""Runs a group's requests in *rounds*, and holds their replies until their changes are stored.
 
-A turn runs the waiting requests one after another, in steps, and then stores all their changes in one batch. The next
-turn begins when that write has succeeded or failed. So no later change builds on a failed write, which makes it easy to
-undo.
+A round runs the waiting requests one after another, in steps, and then stores all their changes in one batch. The next
+round begins when that write has succeeded or failed. So no later change builds on a failed write, which makes it easy
+to undo.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from walrusmq.broker.groups.offsets import GROUP_RECORDS
 from walrusmq.protocol.errors import CoordinatorNotAvailable, GroupMaxSizeReached, KafkaError
 from walrusmq.runtime.time_slicer import Steps
 
-#: The limit on the requests that wait for their turn in one group.
+#: The limit on the requests that wait for a round in one group.
 MAX_WAITING = 10_000
 
 
@@ -43,26 +43,26 @@ class Changing(Protocol):
 
     @property
     def has_room(self) -> bool:
-        """Whether this turn's batch can take the changes of another request."""
+        """Whether this round's batch can take the changes of another request."""
 
     def changes(self) -> Steps[list[StateRecord]]:
-        """The records that store this turn's changes."""
+        """The records that store this round's changes."""
 
     def keep(self, now_ms: int | None) -> None:
-        """Confirm this turn's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
+        """Confirm this round's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
 
     def undo(self, error: KafkaError, now_ms: int) -> None:
-        """Roll back this turn's changes, because their write has failed."""
+        """Roll back this round's changes, because their write has failed."""
 
 
-class Turns:
-    """Runs one group's requests in order. No reply leaves before the changes of its turn are stored."""
+class Rounds:
+    """Runs one group's requests in order. No reply leaves before the changes of its round are stored."""
 
     def __init__(self) -> None:
         self.effects: list[Reply | Write | Work] = []
         self.is_busy = False
         self._waiting: deque[Request] = deque()
-        self._in_turn: list[Request] = []
+        self._in_round: list[Request] = []
         self._delay: KafkaError | None = None
         """The error of a write that has timed out, but is still pending. New requests fail with it at once."""
 
@@ -77,7 +77,7 @@ class Turns:
     def refuse_all(self, error: KafkaError) -> None:
         """Answer all requests with an error. Requests that haven't begun are dropped."""
         own_work = deque(request for request in self._waiting if request.to is None)
-        self._refuse((*self._in_turn, *self._waiting), error)
+        self._refuse((*self._in_round, *self._waiting), error)
         self._waiting = own_work
 
     def end(self, error: KafkaError) -> None:
@@ -88,13 +88,13 @@ class Turns:
     def _begin(self, state: Changing) -> None:
         if self._waiting and not self.is_busy:
             self.is_busy = True
-            self.effects.append(Work(self._turn(state)))
+            self.effects.append(Work(self._run_round(state)))
 
-    def _turn(self, state: Changing) -> Steps[None]:
+    def _run_round(self, state: Changing) -> Steps[None]:
         yield  # the group may be gone by now, and then these steps are abandoned
         for _ in range(len(self._waiting)):
             request = self._waiting.popleft()
-            self._in_turn.append(request)
+            self._in_round.append(request)
             try:
                 request.response = yield from request.steps
             except KafkaError as error:
@@ -115,7 +115,7 @@ class Turns:
     def _written(self, state: Changing, outcome: int | KafkaError, now_ms: int) -> None:
         self._delay = None
         if isinstance(outcome, KafkaError):
-            self._refuse(self._in_turn, self._refusal(outcome))
+            self._refuse(self._in_round, self._refusal(outcome))
             self._answer()
             state.undo(outcome, now_ms)
         else:
@@ -126,8 +126,8 @@ class Turns:
     def _refusal(self, error: KafkaError) -> KafkaError:
         if error.code not in TOO_LARGE:
             return error
-        # If the turn had several requests, they all retry, until the oversized one has a turn to itself.
-        kind = GroupMaxSizeReached if len(self._in_turn) == 1 else CoordinatorNotAvailable
+        # If the round had several requests, they all retry, until the oversized one has a round to itself.
+        kind = GroupMaxSizeReached if len(self._in_round) == 1 else CoordinatorNotAvailable
         return kind(f"the change to the group is too large to be stored: {error}")
 
     def _timed_out(self, error: KafkaError, _: int) -> None:
@@ -135,8 +135,8 @@ class Turns:
         self.refuse_all(error)
 
     def _answer(self) -> None:
-        self.effects += [Reply(request.to, request.response) for request in self._in_turn if request.to is not None]
-        self._in_turn, self.is_busy = [], False
+        self.effects += [Reply(request.to, request.response) for request in self._in_round if request.to is not None]
+        self._in_round, self.is_busy = [], False
 
     def _refuse(self, requests: Iterable[Request], error: KafkaError) -> None:
         for request in requests:
