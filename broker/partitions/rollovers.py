@@ -26,6 +26,7 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
 from walrusmq.runtime.bursts import Bursts
+from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.ranked_slots import RankedSlots
 from walrusmq.segments.leader.sealing import SegmentGone, outline, seal
@@ -56,6 +57,8 @@ ROTATING = frozenset({"entries", "bytes", "age", "manual", "rebalance"})
 CLOSES_AT_ONCE = 100
 #: A rollover that can wait begins only while fewer than this many are under way. With more, each would take longer.
 SPREAD_AT_ONCE = 16
+#: A partition that was written this recently probably has an active producer.
+BUSY_S = 10.0
 #: When a node fails, thousands of partitions may have the same problem.
 WARNINGS_PER_S = 5
 
@@ -65,10 +68,12 @@ class Urgency(IntEnum):
 
     COORDINATOR = 0
     BUSY = 1
-    IDLE = 2
-    UNHURRIED = 3
+    RECENT = 2
+    """A partition that has lost a follower, and will probably soon get a batch that has to wait."""
+    IDLE = 3
+    UNHURRIED = 4
     """A partition that still takes records."""
-    SPARE = 4
+    SPARE = 5
     """A failover that another node is probably already handling."""
 
 
@@ -338,7 +343,9 @@ def _urgency(partition: Partition, reason: str) -> Urgency:
     if partition.config.is_reserved:
         return Urgency.COORDINATOR
     if partition.is_open:
-        return Urgency.UNHURRIED
+        followers = partition.followers if reason == "replica_lost" else None
+        is_recent = followers is not None and perf_counter() - followers.written_s < BUSY_S
+        return Urgency.RECENT if is_recent else Urgency.UNHURRIED
     is_busy = reason in ("entries", "bytes") or partition.high_watermark < partition.log.end_offset
     return Urgency.BUSY if is_busy else Urgency.IDLE
 

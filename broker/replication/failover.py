@@ -34,7 +34,7 @@ from walrusmq.broker.metadata.placement import next_in_ring
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
-from walrusmq.broker.partitions.rollovers import RETRY_S, WARNINGS_PER_S, Urgency
+from walrusmq.broker.partitions.rollovers import BUSY_S, RETRY_S, WARNINGS_PER_S, Urgency
 from walrusmq.broker.replication.close_requests import CloseHandler, CloseRequests
 from walrusmq.broker.replication.failover_end import (
     End,
@@ -70,11 +70,6 @@ NEXT_CLOSER_S = 1.0
 OTHER_MEMBERS_S = 0.2
 """How long to wait for more answers once a member that hasn't restarted has answered. Others may have more records."""
 LONGEST_RETRY_S = 2.0
-BUSY_S = 10.0
-"""A partition that was written this recently probably has a producer that waits.
-
-No member can know that, because clients send nothing to a partition without a leader.
-"""
 
 
 class Failover:
@@ -157,6 +152,7 @@ class Failover:
                 self._tasks.run(self._keep_closing(*each), "a failover")
 
     def _urgency(self, key: PartitionKey) -> Urgency:
+        """Clients send nothing to a partition without a leader, so only its last write suggests that they wait."""
         topic = self._image.topics.get(key[0])
         if topic is not None and is_internal(topic.name):
             return Urgency.COORDINATOR

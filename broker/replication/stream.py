@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
 from functools import partial
 
@@ -19,6 +20,7 @@ from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest, StreamBatchesResponse
 from walrusmq.runtime.awake_clock import AwakeClock
+from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.partition import Mark, Partition
@@ -41,12 +43,23 @@ class ReplicatedSegment:
     `copied` is the end that all followers have acknowledged, including the lost ones. It never goes back.
     """
 
-    __slots__ = ("_acknowledged", "_caught_up", "_followers", "_stream", "copied", "log", "lost", "partition")
+    __slots__ = (
+        "_acknowledged",
+        "_caught_up",
+        "_followers",
+        "_stream",
+        "copied",
+        "log",
+        "lost",
+        "partition",
+        "written_s",
+    )
 
     def __init__(self, stream: Stream, partition: Partition, followers: list[Follower]) -> None:
         self.partition = partition
         self.log = log = partition.log
         self.copied: Mark = log.end_offset, log.position, log.indexes.max_timestamp
+        self.written_s = -math.inf
         self.lost: set[int] = set()
         """The followers that get no more batches."""
         self._stream = stream
@@ -56,7 +69,7 @@ class ReplicatedSegment:
 
     def send(self, batch: memoryview) -> None:
         """See `Followers.send`."""
-        log, data = self.log, bytes(batch)
+        log, data, self.written_s = self.log, bytes(batch), perf_counter()
         position, end = log.position - len(data), (log.end_offset, log.position, log.indexes.max_timestamp)
         for follower in self._followers:
             follower.progress.add(self, position, data, end)

@@ -98,6 +98,8 @@ class Followers(Protocol):
 
     copied: Mark
     """How far all followers have acknowledged the log. `Partition.raise_high_watermark` is called when it advances."""
+    written_s: float
+    """When the last batch was sent, by `perf_counter`."""
 
     def send(self, batch: memoryview) -> None:
         """Send the followers the batch that was just appended."""

@@ -10,6 +10,7 @@ from support.nodes.embedded import Wire, batch_of, produce
 from support.waiting import until
 from support.wire.reading import only_partition
 
+from walrusmq.broker.partitions import rollovers
 from walrusmq.broker.partitions.rollovers import CLOSES_AT_ONCE, SPREAD_AT_ONCE
 
 
@@ -28,10 +29,13 @@ async def test_partitions_that_come_of_age_together_take_records_until_their_tur
         await until(lambda: node.metrics.rollovers == {"age": count - 1, "manual": 1})
 
 
-async def test_after_a_followers_death_the_partition_with_a_waiting_producer_goes_first(tmp_path):
+async def test_after_a_followers_death_a_waiting_producer_goes_first_and_then_a_recent_one(tmp_path, monkeypatch):
+    monkeypatch.setattr(rollovers, "BUSY_S", 3600)
     async with copied_topic(tmp_path) as nodes, AsyncExitStack() as others:
         await nodes.create(1, 2, 3, partitions=5)
         node, rolled = nodes[1], []
+        sending = await others.enter_async_context(await Wire.to(node))
+        assert only_partition(await sending.ask(produce("t", batch_of(b"x"), partition=4), 9)).error_code == 0
         node.image.subscribe(lambda index, command, result: rolled.append(getattr(command, "partition", None)))
         for _ in range(CLOSES_AT_ONCE - 1):
             await others.enter_async_context(node.rollovers.slots.hold(0))
@@ -40,9 +44,8 @@ async def test_after_a_followers_death_the_partition_with_a_waiting_producer_goe
             await until(lambda: len(node.rollovers._running) == 5)
             led = [node.led.get("t", index) for index in range(5)]
             assert all(each.is_open for each in led)
-            sending = await others.enter_async_context(await Wire.to(node))
             answer = asyncio.create_task(sending.ask(produce("t", batch_of(b"x"), partition=3), 9))
             await until(lambda: not led[3].is_open)
         assert only_partition(await answer).error_code == 0
         await until(lambda: not node.rollovers._running)
-        assert [each for each in rolled if each is not None] == [3, 0, 1, 2, 4]
+        assert [each for each in rolled if each is not None] == [3, 4, 0, 1, 2]
