@@ -12,6 +12,7 @@ from support.disks.crash_disk import CrashDisk
 from support.nodes.embedded import Wire, batch_of, produce, settings
 from support.nodes.embedded_clusters import is_settled, voters
 from support.processes.broker_process import free_address
+from support.timing.futile_waits import no_clients_left, no_majority_left, nobody_calls
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 from support.wire.reading import only_partition, read_compacted
@@ -135,9 +136,11 @@ async def copied_topic(folder: Path, count: int = 3, **given: Any) -> AsyncItera
     nodes = Nodes(folder, PATIENT | given)
     try:
         for node_id in range(1, count + 1):
-            await nodes.start(node_id)
+            with nobody_calls(node_id == 1):
+                await nodes.start(node_id)
         needed = 3 if count >= 3 else 1
         await until(lambda: all(len(voters(node)) >= needed and is_settled(node) for node in nodes.values()))
         yield nodes
     finally:
-        await asyncio.gather(*(node.stop() for node in nodes.values()))
+        with no_clients_left(), no_majority_left(len(nodes) > 1):
+            await asyncio.gather(*(node.stop() for node in nodes.values()))

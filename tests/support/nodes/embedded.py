@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from support.timing.futile_waits import lacks_majority, no_clients_left, no_majority_left
 from support.waiting import PATIENCE_S
 
 from walrusmq.broker.node import Node
@@ -42,9 +43,11 @@ async def running_node(
     try:
         yield node
     finally:
-        await node.stop()
-        while node.is_stuck:  # a busy machine: the folder must be free for the next node
+        is_left_alone = not node.is_stopping and await lacks_majority(node)
+        with no_majority_left(is_left_alone), no_clients_left(is_left_alone):
             await node.stop()
+            while node.is_stuck:  # a busy machine: the folder must be free for the next node
+                await node.stop()
 
 
 class Wire:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
 from support.nodes.embedded import Wire, batch_of, running_node
 from support.processes.broker_process import free_address
+from support.timing.futile_waits import no_clients_left, nobody_calls
 from support.waiting import PATIENCE_S, until
 from support.wire.producing import put_batch
 
@@ -44,19 +45,22 @@ def is_settled(node: Node) -> bool:
 async def three_nodes(folder: Path, **given: Any) -> AsyncIterator[tuple[Node, Node, Node]]:
     """Nodes 1 to 3. The first is the controller; all vote. ``given`` are their settings, as for `running_node`."""
     async with AsyncExitStack() as stack:
+        at_the_end = stack.enter_context(ExitStack())
 
         async def start(name: str, **own: str) -> Node:
             """The internal port stays free after the node stops, so a test can restart it there."""
             settings = {"internal_listen": free_address(), **given, **own}
             return await stack.enter_async_context(running_node(folder / name, **settings))
 
-        one = await start("1")
+        with nobody_calls():
+            one = await start("1")
         assert one.internal_address is not None
         join = "{}:{}".format(*one.internal_address)
         two = await start("2", join=join)
         three = await start("3", join=join)
         await until(lambda: all(voters(node) == {1, 2, 3} and is_settled(node) for node in (one, two, three)))
         yield one, two, three
+        at_the_end.enter_context(no_clients_left())
 
 
 def again(node: Node, *, files: Any = None, **given: Any) -> AbstractAsyncContextManager[Node]:
