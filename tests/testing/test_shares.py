@@ -47,7 +47,7 @@ async def test_an_expired_lock_fails_only_its_own_answer(walrus: Broker, caplog:
 
 
 async def test_the_answer_for_an_earlier_delivery_does_not_count_for_the_next(walrus: Broker) -> None:
-    send_each(walrus, "jobs", *range(1))
+    send_each(walrus, "jobs", 0)
     consumer = worker(walrus)
     await consumer.start()
     first = await consumer.getone()
@@ -76,7 +76,7 @@ async def test_the_kit_says_why_it_cannot_help(walrus: Broker) -> None:
 
 
 async def test_a_member_that_was_dropped_joins_again_and_keeps_its_locks(walrus: Broker) -> None:
-    send_each(walrus, "jobs", *range(1))
+    send_each(walrus, "jobs", 0)
     async with worker(walrus) as consumer:
         job = await consumer.getone()
         walrus.expire_session(walrus.groups["g"].members[0])
@@ -126,13 +126,13 @@ async def test_a_worker_needs_only_a_consumers_rights_unless_it_sets_the_start(w
     with pytest.raises(BrokerError, match="or leave auto_offset_reset out"):
         await ShareConsumer(servers, "jobs", group="g", auto_offset_reset="earliest", **login).start()
     async with ShareConsumer(servers, "jobs", group="g", **login) as consumer:
-        send_each(walrus, "jobs", *range(1))
+        send_each(walrus, "jobs", 0)
         consumer.accept(await consumer.getone())
     assert walrus.lag("g") == 0
 
 
 async def test_a_worker_goes_on_with_a_topic_that_was_created_again(walrus: Broker) -> None:
-    send_each(walrus, "jobs", *range(1))
+    send_each(walrus, "jobs", 0)
     async with worker(walrus) as consumer, Admin(walrus.bootstrap_servers) as admin:
         consumer.accept(await consumer.getone())
         await consumer.commit()
@@ -146,13 +146,14 @@ async def test_process_renews_the_lock_of_slow_work(
     walrus: Broker, is_real: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Either the work really outlasts its lock, or a long lock is renewed early."""
-    send_each(walrus, "jobs", *range(1))
+    send_each(walrus, "jobs", 0)
     renewals = walrus.delay("ShareAcknowledge", 0, times=None)
     if is_real:
         async with Admin(walrus.bootstrap_servers) as admin:
             await admin.alter_group_configs("g", {"share.record.lock.duration.ms": "3000"})
     else:
         monkeypatch.setattr(share_session, "RENEW_AT", 0)
+        monkeypatch.setattr(share_session, "RETRY_RENEWAL_AT", 0.005)
     outlasted = asyncio.Event()
 
     async def slow(job: ShareRecord) -> None:
@@ -188,7 +189,7 @@ def test_the_test_in_the_guide_passes(walrus: Broker) -> None:
 
 
 def test_a_worker_does_not_hang_while_the_clock_is_frozen(walrus: Broker) -> None:
-    send_each(walrus, "jobs", *range(1))
+    send_each(walrus, "jobs", 0)
     servers = walrus.bootstrap_servers
     with freeze_time(), blocking.ShareConsumer(servers, "jobs", group="g", auto_offset_reset="earliest") as consumer:
         consumer.accept(consumer.getone())
@@ -197,7 +198,7 @@ def test_a_worker_does_not_hang_while_the_clock_is_frozen(walrus: Broker) -> Non
 
 
 async def test_a_renewal_that_fails_is_tried_again(walrus: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    send_each(walrus, "jobs", *range(1))
+    send_each(walrus, "jobs", 0)
     monkeypatch.setattr(share_session, "RENEW_AT", 0)
     monkeypatch.setattr(share_session, "RETRY_RENEWAL_AT", 0)
 
@@ -217,7 +218,7 @@ async def test_a_renewal_that_fails_is_tried_again(walrus: Broker, monkeypatch: 
 async def test_a_handler_that_hangs_or_awaits_something_cancelled_is_logged(
     walrus: Broker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    send_each(walrus, "jobs", *range(1))
+    send_each(walrus, "jobs", 0)
     monkeypatch.setattr(share_session, "RENEW_AT", 0)
     monkeypatch.setattr(share_session, "LONG_HOLD_S", 0)
 

@@ -93,6 +93,7 @@ async def test_offsets_by_time_and_the_special_offsets(tmp_path: Path) -> None:
         for timestamp in (0, 1000, 1005, 1085, 1090, 1091, 1125, 1250, 5000, 5001):
             expected = next((offset for offset, each in enumerate(times) if each >= timestamp), -1)
             assert await offset_at(wire, timestamp) == expected
+        bucket.is_full = False  # or the shutdown waits for its uploads
 
 
 @pytest.mark.usefixtures("small_blocks", "any_disk")
