@@ -7,6 +7,7 @@ import gc
 import math
 import os
 import random
+import re
 import signal
 import socket
 import sys
@@ -43,6 +44,12 @@ YOUNG_OBJECTS = 20_000
 gc.set_threshold(YOUNG_OBJECTS)
 
 
+def leaves_out(config: pytest.Config, mark: str) -> bool:
+    """Whether ``-m`` is sure to leave out every test with this mark."""
+    marks = config.getoption("markexpr")
+    return f"not {mark}" in marks.split(" and ") and " or " not in marks
+
+
 def pytest_configure(config: pytest.Config) -> None:
     """Prepare signals, limits and seeds. Compile the sources once, in case child processes may not write bytecode."""
     # Children inherit ignored signals: SIGINT in a background job, and SIGHUP under nohup. A handler isn't inherited.
@@ -50,13 +57,21 @@ def pytest_configure(config: pytest.Config) -> None:
     if IS_POSIX and signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
         signal.signal(signal.SIGHUP, lambda *_: None)
     system.raise_file_limit()  # a Mac starts with 256, and nodes share this process with their clients
-    marks = config.getoption("markexpr")
-    seeds.has_soak_seeds = "not soak" not in marks.split(" and ") or " or " in marks
+    seeds.has_soak_seeds = not leaves_out(config, "soak")
     sys.dont_write_bytecode = False
     if not hasattr(config, "workerinput"):
         for part in Path(walrusmq.__path__[0]).iterdir():
             if part.is_dir():
                 compileall.compile_dir(part.resolve(), quiet=1)
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Skip a file whose ``pytestmark`` leaves out all its tests. Otherwise each worker would import it in vain."""
+    if not collection_path.match("test_*.py"):
+        return None
+    line = re.search(r"^pytestmark = .*", collection_path.read_text("utf-8"), re.MULTILINE)
+    marks = re.findall(r"pytest\.mark\.(\w+)", line[0]) if line else []
+    return any(leaves_out(config, mark) for mark in marks) or None
 
 
 @pytest.hookimpl(wrapper=True)

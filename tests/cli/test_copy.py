@@ -528,6 +528,7 @@ def test_keys_whose_tombstones_are_gone_are_deleted_in_little_memory(
 
 
 @pytest.mark.usefixtures("small_batches")
+@pytest.mark.slow
 def test_a_run_that_wakes_up_after_another_writes_nothing_though_the_target_has_forgotten_the_producer(
     source: Broker, target: Broker, copy: Copy, monkeypatch: pytest.MonkeyPatch
 ) -> None:

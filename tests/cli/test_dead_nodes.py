@@ -61,6 +61,7 @@ def test_the_lag_of_groups_leaves_out_partitions_without_a_leader(
     assert f"leader is down: halves-{1 - led}" in err
 
 
+@pytest.mark.slow
 def test_the_error_for_a_leaderless_partition_comes_last_and_gives_the_cause(half_led: tuple[str, int]) -> None:
     address, led = half_led
     with Consumer(address, "halves", request_timeout_ms=1000) as consumer:

@@ -4,6 +4,7 @@ import shlex
 import subprocess
 import sys
 
+import pytest
 from support.processes.pages import LIMIT_S, snippets
 
 from walrusmq.cli import main
@@ -12,6 +13,7 @@ PAGE = "docs/schemas.md"
 FIRST, CHANGED = snippets(PAGE, "json")
 
 
+@pytest.mark.slow
 def test_the_test_on_the_page_passes(tmp_path):
     (tmp_path / "orders.avsc").write_text(FIRST)
     (tmp_path / "test_orders.py").write_text("\n".join(snippets(PAGE, "python")))

@@ -36,6 +36,7 @@ def run(folder: Path, *arguments: str) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_the_tests_on_the_page_pass(files: Path) -> None:
     written = sum(path.read_text().count("\ndef test_") for path in files.glob("test_*.py"))
     written += sum(path.read_text().count("\nasync def test_") for path in files.glob("test_*.py"))

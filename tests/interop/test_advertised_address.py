@@ -66,6 +66,7 @@ def test_by_default_a_client_gets_the_address_it_connected_to(broker: BrokerProc
     assert told_here(broker) == broker.bootstrap
 
 
+@pytest.mark.slow
 def test_by_default_a_remote_client_gets_the_address_it_connected_to(tmp_path: Path) -> None:
     told, port = told_elsewhere(tmp_path)
     assert told == f"{ELSEWHERE}:{port}"
@@ -76,6 +77,7 @@ def test_a_configured_address_is_advertised(start_broker: StartBroker) -> None:
     assert told_here(broker) == "kafka.example:9999"
 
 
+@pytest.mark.slow
 def test_a_loopback_address_is_not_advertised_to_a_remote_client(tmp_path: Path) -> None:
     told, port = told_elsewhere(tmp_path, advertised_listener="localhost:9092")
     assert told == f"{ELSEWHERE}:{port}"

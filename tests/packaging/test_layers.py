@@ -81,6 +81,7 @@ def test_each_upward_or_sideways_import_is_caught(tree: Path) -> None:
         assert arrow in done.stdout, done.stdout
 
 
+@pytest.mark.slow
 def test_a_folder_without_a_place_in_the_layers_is_caught(tree: Path) -> None:
     (tree / "walrusmq" / "extra").mkdir()
     (tree / "walrusmq" / "extra" / "__init__.py").write_text("")

@@ -42,6 +42,7 @@ async def test_a_value_below_the_clusters_level_is_refused(tmp_path: Path) -> No
             raise AssertionError("it serves")
 
 
+@pytest.mark.slow
 async def test_a_dead_node_can_be_given_up_in_the_middle_of_an_upgrade(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, feature_level_max=1) as (one, two, three), AsyncExitStack() as stack:
         async with Admin(one.bootstrap_servers) as admin:

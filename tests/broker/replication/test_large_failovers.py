@@ -35,6 +35,7 @@ async def offer_to_node_two(nodes):
     return lambda: questions.ask(2, question), nodes[2].store.resources.file_thread(led.log.folder)
 
 
+@pytest.mark.slow
 async def test_a_node_with_a_long_queue_is_waited_for_and_does_the_work_once(tmp_path, monkeypatch):
     async with copied_topic(tmp_path) as nodes:
         ask, thread = await offer_to_node_two(nodes)

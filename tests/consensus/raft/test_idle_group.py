@@ -125,6 +125,7 @@ def failover_s(seed, idle_heartbeat_s):
     return group.seconds_until(lambda: any(node is not group.leader for node in group.leaders()))
 
 
+@pytest.mark.slow
 def test_a_silent_leader_is_replaced_as_soon_as_in_a_group_that_never_rests():
     idle, busy = ([failover_s(seed, pause_s) for seed in range(40)] for pause_s in (IDLE_HEARTBEAT_S, 0.0))
     assert max(idle) <= Group().leader.config.election_max_s

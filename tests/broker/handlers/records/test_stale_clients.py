@@ -392,6 +392,7 @@ async def test_a_client_is_redirected_if_the_leaders_client_port_cannot_be_reach
         await put_batch(wire, batch_of(b"x"), topic)
 
 
+@pytest.mark.slow
 async def test_a_former_leader_applies_the_rights_and_quotas_of_whoever_has_logged_in(tmp_path: Path) -> None:
     given: dict[str, Any] = {
         "listen": None,
