@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 
 from benchmarks.apache_kafka import KafkaUnavailable, class_path
-from benchmarks.compared_loads import DEFAULTS, SAME_DURABILITY, THREE_COPIES, Load
+from benchmarks.compared_loads import DEFAULTS, SAME_DURABILITY, THREE_REPLICAS, Load
 from benchmarks.failover import VICTIMS, pauses_s
 from benchmarks.idle import idle_cluster_percent
 from benchmarks.local_cluster import NODES, local_cluster
@@ -102,7 +102,7 @@ class Comparison:
         fsync, idle_s = self._options.fsync, IDLE_S * self._options.scale
         self._table(f"Three nodes: copies with `fsync={fsync}`, the rest with the default settings")
         with self._reporting("three copies"), local_cluster(settings={"fsync": fsync}) as nodes:
-            self._loads(THREE_COPIES, as_one(nodes))
+            self._loads(THREE_REPLICAS, as_one(nodes))
 
         def idle(index: int) -> Round:
             return [{"broker_core_percent": idle_cluster_percent(idle_s)}]

@@ -116,7 +116,7 @@ SAME_DURABILITY = (
     Load("TLS, produce small batches", _produce(SMALL, tls=True), PER_GB),
     Load("TLS, consume", _consume(tls=True), PER_GB),
 )
-THREE_COPIES = (
+THREE_REPLICAS = (
     Load("three copies, large batches", _produce(LARGE), PER_GB),
     Load("three copies, small batches", _produce(SMALL), PER_GB),
     Load("three copies, small batches, raw client", _raw_small_batches, PER_GB),

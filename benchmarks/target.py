@@ -47,7 +47,7 @@ class Target:
 
     @contextlib.contextmanager
     def topic(self, partitions: int = 1, configs: Mapping[str, str] | None = None) -> Iterator[str]:
-        """Create a topic with a copy on each node, wait until it is usable, and delete it afterwards."""
+        """Create a topic with a replica on each node, wait until it is usable, and delete it afterwards."""
         name = f"benchmark-{time.time_ns():x}-{next(self._numbers)}"
         new = NewTopic(name, partitions, 1 + len(self.other_pids), config=dict(configs or {}))
         self.admin.create_topics([new], request_timeout=PATIENCE_S)[name].result(PATIENCE_S)

@@ -216,11 +216,11 @@ class PartitionServices:
 
     def _peer_handlers(self) -> Mapping[type, PeerHandler]:
         from walrusmq.broker.partitions.peer_requests import PeerRequests
-        from walrusmq.broker.repair.copy_reads import CopyReads
+        from walrusmq.broker.repair.replica_reads import ReplicaReads
         from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 
         reads = PeerRequests(self._parts, self._store, self.led, self._cluster.has_applied)
         handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.sealed.peer_handlers()}
         handlers |= self.replication.peer_handlers()
-        copy_reads = CopyReads(self._store, self._cluster.call)
-        return {**handlers, ReadCopyRequest: copy_reads.answer}
+        replica_reads = ReplicaReads(self._store, self._cluster.call)
+        return {**handlers, ReadCopyRequest: replica_reads.answer}

@@ -171,13 +171,13 @@ SEGMENTS = Metric(
     ("state",),
 )
 HELD_SEGMENTS = Metric(
-    "walrus_held_segments", Kind.GAUGE, "Copies of open and sealed segments on this node.", ("state",)
+    "walrus_held_segments", Kind.GAUGE, "Replicas of open and sealed segments on this node.", ("state",)
 )
 HELD_ENTRIES = Metric(
-    "walrus_held_entries", Kind.GAUGE, "Entries in this node's copies of open and sealed segments.", ("state",)
+    "walrus_held_entries", Kind.GAUGE, "Entries in this node's replicas of open and sealed segments.", ("state",)
 )
 HELD_BYTES = Metric(
-    "walrus_held_bytes", Kind.GAUGE, "Disk used by this node's copies of open and sealed segments.", ("state",)
+    "walrus_held_bytes", Kind.GAUGE, "Disk used by this node's replicas of open and sealed segments.", ("state",)
 )
 ROLLOVERS = Metric(
     "walrus_segment_rollovers_total",
@@ -278,10 +278,10 @@ PARTITIONS_UNDER_REPLICATED = Metric(
 SEALED_UNDER_REPLICATED = Metric(
     "walrus_sealed_segments_under_replicated",
     Kind.GAUGE,
-    "Sealed segments in the cluster that can be read, but have too few live copies.",
+    "Sealed segments in the cluster that can be read, but have too few live replicas.",
 )
 SEALED_UNREADABLE = Metric(
-    "walrus_sealed_segments_unreadable", Kind.GAUGE, "Sealed segments in the cluster that have no live copy."
+    "walrus_sealed_segments_unreadable", Kind.GAUGE, "Sealed segments in the cluster that have no live replica."
 )
 REPAIR_BACKLOG = Metric(
     "walrus_repair_backlog_bytes", Kind.GAUGE, "The total size of the missing replicas of sealed segments."
@@ -302,7 +302,7 @@ FOLLOWER_LAG = Metric(
     ("follower",),
 )
 REPAIRED_SEGMENTS = Metric(
-    "walrus_repaired_segments_total", Kind.COUNTER, "Copies of sealed segments that this node has completed."
+    "walrus_repaired_segments_total", Kind.COUNTER, "Replicas of sealed segments that this node has completed."
 )
 REPAIRED_BYTES = Metric(
     "walrus_repaired_bytes_total", Kind.COUNTER, "Bytes of sealed segments that this node has copied from others."
@@ -310,8 +310,8 @@ REPAIRED_BYTES = Metric(
 SCRUBBED_BYTES = Metric(
     "walrus_scrubbed_bytes_total", Kind.COUNTER, "Bytes of sealed segments that this node has reread and found intact."
 )
-DAMAGED_COPIES = Metric(
-    "walrus_damaged_copies_total", Kind.COUNTER, "Copies of sealed segments that this node found missing or damaged."
+DAMAGED_REPLICAS = Metric(
+    "walrus_damaged_copies_total", Kind.COUNTER, "Replicas of sealed segments that this node found missing or damaged."
 )
 STORE_UPLOADS = Metric(
     "walrus_store_uploads_total", Kind.COUNTER, "Segments and tails that this node has uploaded and verified."
@@ -322,7 +322,7 @@ STORE_UPLOADED_BYTES = Metric(
 STORE_DOWNLOADED_BYTES = Metric(
     "walrus_store_downloaded_bytes_total",
     Kind.COUNTER,
-    "Bytes that this node has read from the object store: for consumers, for copies, and to verify them.",
+    "Bytes that this node has read from the object store: for consumers, for repair, and to verify them.",
 )
 STORE_DELETED_OBJECTS = Metric(
     "walrus_store_deleted_objects_total",

@@ -49,20 +49,20 @@ IN_SYNC_REPLICAS = Metric(
 UNDER_REPLICATED = Metric(
     "kafka_topic_partition_under_replicated_partition",
     Kind.GAUGE,
-    "Whether the open segment has fewer live copies than it should: 1 or 0.",
+    "Whether the open segment has fewer live replicas than it should: 1 or 0.",
     _PARTITION,
 )
 # Strimzi's dashboard expects these two metrics from Kafka itself, not kafka_exporter. It only uses their sums.
 AT_MIN_ISR = Metric(
     "kafka_cluster_partition_atminisr",
     Kind.GAUGE,
-    "Partitions of a topic with exactly min.insync.replicas live copies.",
+    "Partitions of a topic with exactly min.insync.replicas live replicas.",
     ("topic",),
 )
 UNDER_MIN_ISR = Metric(
     "kafka_cluster_partition_underminisr",
     Kind.GAUGE,
-    "Partitions of a topic with fewer live copies than min.insync.replicas.",
+    "Partitions of a topic with fewer live replicas than min.insync.replicas.",
     ("topic",),
 )
 GROUP_OFFSET = Metric(
@@ -118,11 +118,11 @@ GROUP_PROTOCOL = Metric(
 TOPIC_SEGMENTS = Metric(
     "walrus_topic_segments",
     Kind.GAUGE,
-    "Segments of a topic: open, sealed, or unavailable because they have no leader or no live copy.",
+    "Segments of a topic: open, sealed, or unavailable because they have no leader or no live replica.",
     _STATE,
 )
 TOPIC_ENTRIES = Metric("walrus_topic_entries", Kind.GAUGE, "Entries in the segments of a topic, counted once.", _STATE)
-TOPIC_BYTES = Metric("walrus_topic_size_bytes", Kind.GAUGE, "The size of one copy of a topic's segments.", _STATE)
+TOPIC_BYTES = Metric("walrus_topic_size_bytes", Kind.GAUGE, "The size of one replica of a topic's segments.", _STATE)
 LEFT_OUT = Metric(
     "walrus_metrics_left_out",
     Kind.GAUGE,

@@ -90,7 +90,7 @@ class Chain:
         return dropped
 
     def replace(self, place: int, segment: SealedSegment) -> None:
-        """Replace the metadata of the segment at an index, for example after a compaction or a change of its copies."""
+        """Replace the metadata of the segment at an index, for example after a compaction or a change of holders."""
         self._let_go(self.sealed[place].id)
         self.sealed[place], self._first_offsets[place] = segment, segment.first_offset
         self._changed()

@@ -39,7 +39,7 @@ class StoreCounters:
     """Totals since the node started."""
 
     __slots__ = (
-        "damaged_copies",
+        "damaged_replicas",
         "failed_syncs",
         "failed_writes",
         "recent_syncs",
@@ -58,7 +58,7 @@ class StoreCounters:
         """When the running sync began; 0 if there is none."""
         self.recent_syncs: RecentSyncs | None = None
         """Collects each sync for the histograms. None until monitoring sets it."""
-        self.damaged_copies = 0
+        self.damaged_replicas = 0
         """Sealed logs that were found missing or damaged."""
         self.failed_syncs = 0
         self.failed_writes = 0

@@ -88,14 +88,14 @@ class LogConfig:
     """
     local_retention_ms: int = -2
     local_retention_bytes: int = -2
-    """With `local_retention_ms`, the limits at which local copies of uploaded segments are removed.
+    """With `local_retention_ms`, the limits at which local replicas of uploaded segments are removed.
 
     Negative means never.
     """
 
     @property
     def relies_on_store(self) -> bool:
-        """Whether an uploaded segment needs no local copies.
+        """Whether an uploaded segment needs no local replicas.
 
         Internal topics keep theirs, so that coordinators never wait for the object store.
         """

@@ -1,7 +1,7 @@
 """Opens the logs that the last run has left, as the verdict on the data folder demands.
 
 A log's end is known if the *clean shutdown file* lists it, or if its segment was offered in this run.
-Any other log is scanned. A *copy* is this node's replica of an open segment that a failover is about to seal.
+Any other log is scanned. That includes this node's replica of an open segment that a failover is about to seal.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from walrusmq.runtime.recovery_table import Verdict, judge
 from walrusmq.segments.folders import PartitionFolders
-from walrusmq.segments.follower.follower_logs import StoredCopy
+from walrusmq.segments.follower.follower_logs import StoredReplica
 from walrusmq.segments.follower.offers import Offers
 from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, read_clean_shutdown, remove_clean_shutdown
 from walrusmq.segments.log.offset_floors import keep_end_of_short_log
@@ -181,15 +181,15 @@ class LogOpener:
         self.clean_points.pop(key, None)
         return opened
 
-    def stored_copy(
+    def stored_replica(
         self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment
-    ) -> StoredCopy:
+    ) -> StoredReplica:
         """Describe what is here of a replicated segment. Raises OSError."""
         folder = self._folders.own_folder(topic, *key)
         offered = self._offers.open(key, folder, segment)
         point = offered or self.clean_points.get(key)
         has_existed = self._had_folder(folder, ()) or self._synced_bytes(folder, segment, point) > 0
-        return StoredCopy(folder, point, partial(self._scan_of, sealed, point), has_existed, offered is not None)
+        return StoredReplica(folder, point, partial(self._scan_of, sealed, point), has_existed, offered is not None)
 
     def _find_end(
         self, log: OpenLog, sealed: Sequence[SealedSegment], point: RecoveryPoint | None, log_start_offset: int

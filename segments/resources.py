@@ -133,7 +133,7 @@ class StoreResources:
 
     @property
     def elsewhere(self) -> RemoteReader:
-        """The reader for sealed segments of which this node has no copy."""
+        """The reader for sealed segments of which this node has no replica."""
         assert self.callbacks.remote_reader is not None, "a store without a node holds all of its segments"
         return self.callbacks.remote_reader
 

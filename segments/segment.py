@@ -67,7 +67,7 @@ class SealedSegment:
     max_timestamp: int
     max_timestamp_offset: int
     holders: tuple[int, ...]
-    """The nodes that have a copy. Repair and moves change them."""
+    """The nodes that have a replica. Repair and moves change them."""
     generation: int = 0
     """0 for the log as it was sealed. Each compaction increases it, and writes a new file."""
     version: int = 0

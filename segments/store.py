@@ -1,6 +1,6 @@
-"""Holds the partitions and copies that are open in a node's data folder, and closes them.
+"""Holds the partitions and replicas that are open in a node's data folder, and closes them.
 
-The *image* is this node's view of the cluster metadata. A *copy* is a replica of a segment. ``opening`` finds the end
+The *image* is this node's view of the cluster metadata. ``opening`` finds the end
 of each log, and ``folders`` keeps track of the partitions' folders.
 """
 
@@ -35,7 +35,7 @@ from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment
 
 
 class SegmentStore:
-    """Opens, recovers and closes the partitions and copies in `folder`, the node's data folder.
+    """Opens, recovers and closes the partitions and replicas in `folder`, the node's data folder.
 
     No other process uses that folder. The store is called on the event loop's thread.
 
@@ -163,7 +163,7 @@ class SegmentStore:
         return self.node_id is None or self.node_id in segment.holders
 
     def holds_alone(self, segment: SealedSegment) -> bool:
-        """Whether this node has the segment's only copy, counting the object store too."""
+        """Whether this node has the segment's only replica, counting the object store too."""
         return self.node_id is None or (segment.holders == (self.node_id,) and not segment.stored_key)
 
     def found_of(self, topic_ids: Collection[bytes]) -> list[PartitionKey]:
@@ -193,34 +193,34 @@ class SegmentStore:
             self.folders.register_folder(topic_id, index)
 
     def follow(self, topic: str, key: PartitionKey, segment: OpenSegment, config: LogConfig) -> FollowerLog:
-        """Create this node's copy of a new segment. The node must not have restarted since the segment opened."""
-        return self.followed.begin(key, segment, self.opener.stored_copy(topic, key, (), segment), config)
+        """Create this node's replica of a new segment. The node must not have restarted since the segment opened."""
+        return self.followed.begin(key, segment, self.opener.stored_replica(topic, key, (), segment), config)
 
-    async def recover_copy(
+    async def recover_replica(
         self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment, config: LogConfig
     ) -> FollowerLog:
-        """Return this node's copy of an open segment, after recovering it if needed.
+        """Return this node's replica of an open segment, after recovering it if needed.
 
-        The copy may be incomplete or empty. Raises KafkaStorageError.
+        The replica may be incomplete or empty. Raises KafkaStorageError.
         """
-        assert self.node_id is not None, "only a cluster has copies"
+        assert self.node_id is not None, "only a cluster has replicas"
         if self.followed.get(key) is None and self.offers.has(key, segment.id) and self.node_id in segment.members:
             return self.follow(topic, key, segment, config)
-        find = partial(self.opener.stored_copy, topic, key, sealed, segment)
+        find = partial(self.opener.stored_replica, topic, key, sealed, segment)
         follower = await self.followed.recover(key, segment, find, config, self.node_id)
-        self.opener.clean_points.pop(key, None)  # the copy may change now, so the shutdown no longer vouches for it
+        self.opener.clean_points.pop(key, None)  # the replica may change now, so the shutdown no longer vouches for it
         return follower
 
-    def verify_copy(self, key: PartitionKey, segment_id: int) -> None:
-        """Verify this node's copy of a replicated open segment, because another node got bad bytes from it."""
-        copy = self._partitions.get(key) or self.followed.get(key)
-        if copy is not None and copy.log.segment.id == segment_id and copy.log.segment.is_replicated:
-            self.followed.verify(key, copy.log)
+    def verify_replica(self, key: PartitionKey, segment_id: int) -> None:
+        """Verify this node's replica of a replicated open segment, because another node got bad bytes from it."""
+        replica = self._partitions.get(key) or self.followed.get(key)
+        if replica is not None and replica.log.segment.id == segment_id and replica.log.segment.is_replicated:
+            self.followed.verify(key, replica.log)
 
     def step_down(self, partition: Partition) -> None:
         """Stop leading a partition that is failing over.
 
-        Its log becomes a follower's copy, which the failover can use.
+        Its log becomes a follower's replica, which the failover can use.
         """
         key, log, now_ms = (partition.topic_id, partition.index), partition.log, self.resources.clock.now_ms()
         unloaded = partition.unloaded
@@ -229,8 +229,8 @@ class SegmentStore:
         partition.leave(NotLeaderOrFollower)
         self.followed.add(key, log, snapshot, partition.config).stop()
 
-    def end_copy(self, topic: str, key: PartitionKey, segment_id: int) -> None:
-        """Close this node's copy of a replicated segment that was sealed, and remove its obsolete files."""
+    def end_replica(self, topic: str, key: PartitionKey, segment_id: int) -> None:
+        """Close this node's replica of a replicated segment that was sealed, and remove its obsolete files."""
         follower = self.followed.get(key)
         is_tidy = follower is not None and follower.log.position > follower.log.checkpoint_position == 0
         self.followed.end(key)

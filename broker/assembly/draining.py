@@ -14,10 +14,10 @@ from collections.abc import Set
 from typing import Any
 
 from walrusmq.broker.cluster.leaving import counted
-from walrusmq.broker.handlers.cluster_view.copy_counts import ConfigOf, Copies
+from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.members import DRAINING, is_draining, possible_copies
+from walrusmq.broker.metadata.members import DRAINING, is_draining, possible_replicas
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partition_services import PartitionServices
@@ -51,19 +51,19 @@ def is_vote_needed(node_id: int, voters: Set[int], staying: Set[int]) -> bool:
 def count_dependent_partitions(node_id: int, staying: Set[int], image: ClusterImage, config_of: ConfigOf) -> Steps[int]:
     """Count the partitions that the ``staying`` nodes can't fully serve yet, although they should be able to.
 
-    A partition that needs this node even in a healthy cluster, such as one with a single copy, doesn't count.
+    A partition that needs this node even in a healthy cluster, such as one with a single replica, doesn't count.
     """
-    count, copies = 0, Copies(image)
+    count, replicas = 0, Replicas(image)
     for topic in list(image.topics.values()):
         config = config_of(topic)
         for partition in topic.partitions:
-            opened, other_copies = copies.of_open(partition, config), possible_copies(image, partition.copies) - 1
+            opened, other_replicas = replicas.of_open(partition, config), possible_replicas(image, partition.copies) - 1
             in_sync = sum(each in staying for each in opened.in_sync)
-            depends = node_id in opened.in_sync and in_sync < min(opened.min_insync, other_copies)
+            depends = node_id in opened.in_sync and in_sync < min(opened.min_insync, other_replicas)
             has_moved = partition.open.leader != node_id
             # The sealed segments of a coordinator's topic move to the new leader, even with a single replica.
-            is_copied = other_copies or (has_moved and topic.name in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC))
-            held = partition.summary.holder_sets if is_copied else ()
+            is_replicated = other_replicas or (has_moved and topic.name in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC))
+            held = partition.summary.holder_sets if is_replicated else ()
             depends = depends or any(node_id in holders and staying.isdisjoint(holders) for holders in held)
             count += depends
             yield

@@ -353,7 +353,7 @@ class Cluster:
     async def remove_node(self, node_id: int, *, loses_records: bool = False) -> Outcome:
         """Remove a node permanently, and wait until it is gone.
 
-        With ``loses_records``, a dead node is removed even if it has the only copy of some records.
+        With ``loses_records``, a dead node is removed even if it has the only replica of some records.
         """
         from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 

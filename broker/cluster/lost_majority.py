@@ -20,8 +20,8 @@ from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.data_folder import DataFolder, DataFolderError
 from walrusmq.broker.metadata.command_encoding import encode_command
 from walrusmq.broker.metadata.commands import (
-    COPIES_LEVEL,
     NEVER_REGISTERED,
+    REPLICATION_LEVEL,
     Command,
     CompactSegment,
     EndSession,
@@ -159,22 +159,22 @@ class StoppedMember:
 
     def _removal_commands(self, lost: Collection[int]) -> Iterator[Command]:
         """Yield the commands that remove the lost nodes. The caller applies each before taking the next."""
-        has_copies = self._image.feature_level >= COPIES_LEVEL
-        if not has_copies:
+        has_replicas = self._image.feature_level >= REPLICATION_LEVEL
+        if not has_replicas:
             yield from self._emptying_commands(lost)
         for node_id in lost:  # End all their sessions first, so that no lost node inherits a partition from another.
-            if has_copies and self._image.is_live(node_id):
+            if has_replicas and self._image.is_live(node_id):
                 yield EndSession(node_id=node_id, incarnation=self._image.nodes[node_id].incarnation)
         for node_id in sorted(set(lost) - self._image.removed_nodes):
             known = self._image.nodes.get(node_id)
             incarnation = NEVER_REGISTERED if known is None else known.incarnation
-            if has_copies:
+            if has_replicas:
                 yield RemoveNode(node_id=node_id, incarnation=incarnation, loses_records=True, heirs=[self.node_id])
             else:
                 yield UnregisterNode(node_id=node_id, incarnation=incarnation)
 
     def _emptying_commands(self, lost: Collection[int]) -> Iterator[Command]:
-        """Yield commands that move all segments off the lost nodes. Below `COPIES_LEVEL`, removal requires that."""
+        """Yield commands that move all segments off the lost nodes. Below `REPLICATION_LEVEL`, removal needs that."""
         for topic, index, partition in list(self._image.partitions()):
             if partition.open.leader in lost:
                 yield self._begin_anew(topic.id, index, partition)

@@ -16,7 +16,7 @@ from walrusmq.broker.cluster.peer_handlers import PeerHandlers
 from walrusmq.broker.cluster.peer_names import PeerNames, is_name
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
 from walrusmq.broker.data_folder import FORMAT_VERSION
-from walrusmq.broker.metadata.commands import COPIES_LEVEL
+from walrusmq.broker.metadata.commands import REPLICATION_LEVEL
 from walrusmq.broker.metadata.feature_levels import highest_level
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
@@ -159,7 +159,7 @@ class Peers:
         """Update the connections to match the members in the metadata log."""
         if self._me.incarnation > self.transport.identity.incarnation:
             self.transport.registered(self._me.incarnation)
-        if self._image.feature_level >= COPIES_LEVEL:
+        if self._image.feature_level >= REPLICATION_LEVEL:
             self.transport.link_streams()
         core = self._proposer.log.core
         members = core.configuration

@@ -19,7 +19,7 @@ from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, No
 from walrusmq.broker.cluster.leaving import LeavingMarks, counted, held_by, lost_with
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, NEVER_REGISTERED, RemoveNode, UnregisterNode
+from walrusmq.broker.metadata.commands import NEVER_REGISTERED, REPLICATION_LEVEL, RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.feature_levels import raise_level_past_dead_nodes
 from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, NodeNotRegistered, StaleIncarnation
 from walrusmq.broker.node_parts import NodeParts
@@ -211,7 +211,7 @@ class Removal:
             return
         node_id, lost = command.node_id, self._proposed.pop(command.node_id)
         if lost and isinstance(command, RemoveNode) and command.loses_records:
-            logger.error("node %d was removed from the cluster, with the only copy of %s", node_id, lost)
+            logger.error("node %d was removed from the cluster, with the only replica of %s", node_id, lost)
         elif node_id != self._me.node_id:  # a removed node logs its own removal
             logger.warning("node %d was removed from the cluster", node_id)
 
@@ -224,8 +224,8 @@ class Removal:
         lost = await self._slicer.run(lost_with(image, node_id))
         if not lost:
             return ""
-        can_give_up = image.feature_level >= COPIES_LEVEL
-        outdated = [node.id for node in image.live_nodes if node.highest_feature_level < COPIES_LEVEL]
+        can_give_up = image.feature_level >= REPLICATION_LEVEL
+        outdated = [node.id for node in image.live_nodes if node.highest_feature_level < REPLICATION_LEVEL]
         if request.loses_records and not can_give_up and not outdated:
             await raise_level_past_dead_nodes(image, self._proposer)
             raise DecommissionInProgress(f"the upgrade is finished without node {node_id}")
@@ -246,10 +246,10 @@ class Removal:
     async def _check_live(self, node_id: int) -> None:
         """Raise DecommissionInProgress while the node holds data, or UnsupportedVersion if the data can't be moved."""
         image = self._image
-        if image.feature_level < COPIES_LEVEL and any(image.partitions_on(node_id)):
+        if image.feature_level < REPLICATION_LEVEL and any(image.partitions_on(node_id)):
             raise UnsupportedVersion(
-                f"node {node_id} can't hand over its data below feature level {COPIES_LEVEL}: upgrade all nodes first, "
-                "and leave out feature.level.max"
+                f"node {node_id} can't hand over its data below feature level {REPLICATION_LEVEL}: "
+                "upgrade all nodes first, and leave out feature.level.max"
             )
         held = await self._slicer.run(held_by(image, node_id))
         if any(held):
@@ -263,7 +263,7 @@ class Removal:
     async def _propose(self, node_id: int, incarnation: int, *, loses_records: bool) -> None:
         image = self._image
         command: UnregisterNode | RemoveNode = UnregisterNode(node_id=node_id, incarnation=incarnation)
-        if image.feature_level >= COPIES_LEVEL:
+        if image.feature_level >= REPLICATION_LEVEL:
             others = [each for each in image.nodes.values() if each.id != node_id]
             heirs = [each for each in others if each.is_live and not each.is_leaving] or others
             command = RemoveNode(

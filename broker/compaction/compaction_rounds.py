@@ -69,8 +69,8 @@ class _SegmentsGone(Exception):
 class _WhileLed(Pace):
     """Ends a round when its partition leaves this node.
 
-    Below the feature level `COPIES_LEVEL`, the next leader may use the same generation numbers. If the partition then
-    came back, a round that kept running could overwrite files that are in use.
+    Below the feature level `REPLICATION_LEVEL`, the next leader may use the same generation numbers. If the partition
+    then came back, a round that kept running could overwrite files that are in use.
     """
 
     def __init__(self, pace: Pace, partition: Partition) -> None:
@@ -349,7 +349,7 @@ class CompactionRounds:
             except (StaleCompaction, StaleMove, UnknownTopicId):
                 await self._background.run(partial(partition.log.folder.remove_log, segment.id, generation))
                 if len(pieces) > 1 and find_sealed(self._image, name) == current:  # another piece has changed
-                    await self._changes.record(current, current.segment.holders)  # the other nodes drop their copies
+                    await self._changes.record(current, current.segment.holders)  # the other nodes drop their replicas
                 raise
         except (StaleCompaction, StaleMove, UnknownTopicId) as error:
             raise _SegmentsGone from error
@@ -377,7 +377,7 @@ class CompactionRounds:
         if partition.is_gone or find_sealed(image, name_of(current)) != current:
             raise StaleMove("the segment has changed")
         if len(holders) < self._needed(partition):
-            # Raise the segment's version, so that all nodes discard their copies of the new generation.
+            # Raise the segment's version, so that all nodes discard their replicas of the new generation.
             await changes.record(current, current.segment.holders)
             raise NotEnoughReplicas(f"too few nodes have copied the compacted segment {new.id}: {refusals(answers)}")
         await changes.record(current, holders, answers, new, is_compaction=True, merged=merged)

@@ -13,13 +13,13 @@ from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.handlers.steps.partition_changes import Change, Outcome, carry_out, refuse, topic_with
-from walrusmq.broker.metadata.commands import AUTO_COPIES, COPIES_LEVEL, AssignPartition
-from walrusmq.broker.metadata.members import possible_copies
-from walrusmq.broker.metadata.placement import checked_copies, checked_nodes, with_copies
+from walrusmq.broker.metadata.commands import AUTO_REPLICAS, REPLICATION_LEVEL, AssignPartition
+from walrusmq.broker.metadata.members import possible_replicas
+from walrusmq.broker.metadata.placement import checked_nodes, checked_replicas, with_replicas
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, InvalidReplicaAssignment, InvalidReplicationFactor, KafkaError
 from walrusmq.protocol.messages.alter_partition_reassignments import (
-    SAME_COPIES,
+    SAME_REPLICAS,
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
     ReassignablePartition,
@@ -80,32 +80,32 @@ def _plan(
     topic = topic_with(image, name, index)
     if request.to_next_node:
         return partial(node.requested_rollovers.roll_over, topic.id, index)
-    if request.copies != SAME_COPIES:
-        _check_copies(node, request.copies)
-        return partial(_set_copies, node, topic.id, index, request.copies)
+    if request.copies != SAME_REPLICAS:
+        _check_replicas(node, request.copies)
+        return partial(_set_replicas, node, topic.id, index, request.copies)
     if requested.replicas is None:
         return partial(_cancel, node, topic.id, index)
     nodes = checked_nodes(requested.replicas, image)
     if not any(map(image.is_live, nodes)):
         raise InvalidReplicaAssignment(f"node {nodes[0]} isn't live")
     partition = topic.partitions[index]
-    present = possible_copies(image, partition.copies)
+    present = possible_replicas(image, partition.copies)
     if len(nodes) == 1 and (context.client_id, context.api_version) == ROLLOVER_COMMAND:
         return partial(_move_leader, node, topic.id, index, nodes[0])
-    if len(nodes) == present == 1 and image.feature_level < COPIES_LEVEL:
+    if len(nodes) == present == 1 and image.feature_level < REPLICATION_LEVEL:
         return partial(_move_leader, node, topic.id, index, nodes[0])
     if len(nodes) != present and not request.allow_replication_factor_change:
         raise InvalidReplicationFactor(f"The replication factor is changed from {present} to {len(nodes)}")
-    copies = partition.copies if len(nodes) == present else len(nodes)
-    command = AssignPartition(topic_id=topic.id, partition=index, copies=copies, assigned=nodes, is_reassignment=True)
+    factor = partition.copies if len(nodes) == present else len(nodes)
+    command = AssignPartition(topic_id=topic.id, partition=index, copies=factor, assigned=nodes, is_reassignment=True)
     return partial(_reassign, node, command)
 
 
-def _check_copies(node: Services, copies: int) -> None:
-    if copies < AUTO_COPIES:
-        raise InvalidReplicationFactor(f"a partition can't have {copies} copies")
-    if checked_copies(node.image, node.settings, copies) != copies:
-        raise InvalidReplicationFactor(f"Copies need feature level {COPIES_LEVEL}: upgrade all brokers.")
+def _check_replicas(node: Services, factor: int) -> None:
+    if factor < AUTO_REPLICAS:
+        raise InvalidReplicationFactor(f"a partition can't have {factor} copies")
+    if checked_replicas(node.image, node.settings, factor) != factor:
+        raise InvalidReplicationFactor(f"Copies need feature level {REPLICATION_LEVEL}: upgrade all brokers.")
 
 
 async def _move_leader(node: Services, topic_id: bytes, index: int, leader: int) -> None:
@@ -120,9 +120,9 @@ async def _reassign(node: Services, command: AssignPartition) -> None:
     await node.proposer.propose_batched(command)
 
 
-async def _set_copies(node: Services, topic_id: bytes, index: int, copies: int) -> None:
-    if copies != node.image.partition(topic_id, index).copies:
-        await node.proposer.propose_batched(with_copies(node.image, topic_id, index, copies))
+async def _set_replicas(node: Services, topic_id: bytes, index: int, factor: int) -> None:
+    if factor != node.image.partition(topic_id, index).copies:
+        await node.proposer.propose_batched(with_replicas(node.image, topic_id, index, factor))
 
 
 async def _cancel(node: Services, topic_id: bytes, index: int) -> None:

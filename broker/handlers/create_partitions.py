@@ -9,7 +9,7 @@ from walrusmq.broker.handlers.guards.needs import ALTER, each_topic
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import CreatePartitions
 from walrusmq.broker.metadata.image import ClusterImage, TopicImage
-from walrusmq.broker.metadata.members import possible_copies
+from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.metadata.placement import checked_nodes, new_partition, places_of_more_partitions
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, SCHEMAS_TOPIC, is_internal
@@ -134,7 +134,7 @@ def _grown(requested: CreatePartitionsTopic, image: ClusterImage, settings: Sett
 
 
 def _assigned(index: int, requested: list[int], topic: TopicImage, image: ClusterImage) -> list[int]:
-    nodes, replicas = checked_nodes(requested, image), possible_copies(image, topic.partitions[0].copies)
+    nodes, replicas = checked_nodes(requested, image), possible_replicas(image, topic.partitions[0].copies)
     if len(nodes) != replicas:
         raise InvalidReplicaAssignment(
             f"partition {index} is assigned to {len(nodes)} nodes, and those of topic {topic.name} have {replicas}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from walrusmq.broker.handlers.cluster_view.addresses import address_of, controller_for_clients, node_addresses
-from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
+from walrusmq.broker.handlers.cluster_view.replica_counts import count_replicas
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import (
     CLUSTER,
@@ -26,10 +26,10 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.messages.clients import NO_NODE, ClientQuery
 from walrusmq.protocol.messages.describe_cluster import (
-    CopyDetails,
     DescribeClusterBroker,
     DescribeClusterRequest,
     DescribeClusterResponse,
+    ReplicaDetails,
 )
 
 BROKERS = 1
@@ -37,7 +37,7 @@ CONTROLLERS = 2
 CLIENTS_TIMEOUT_MS = 5000
 """How long another node may take to list a page of its clients."""
 MAX_NAMED_TOPICS = 5
-"""The limit on topics in each list of `CopyDetails`."""
+"""The limit on topics in each list of `ReplicaDetails`."""
 
 
 @handles(DescribeClusterRequest, needs=in_handler("DESCRIBE on the cluster, for its details and authorized operations"))
@@ -88,7 +88,7 @@ async def _with_details(
     described = await context.node.cluster.describe_nodes(lambda node_id: address_of(node_id, context))
     response.details, response.problems = described
     if request.include_copies:
-        await _add_copies(response, context)
+        await _add_replicas(response, context)
     response.store_problems = context.node.store_problems()
     response.unstored_age_ms = context.node.unstored_age_ms()
     response.entrances = context.node.entrances()
@@ -96,14 +96,14 @@ async def _with_details(
     return response
 
 
-async def _add_copies(response: DescribeClusterResponse, context: Context) -> None:
+async def _add_replicas(response: DescribeClusterResponse, context: Context) -> None:
     node = context.node
     counts = await node.shared_work.outcome(
-        CopyDetails, lambda: node.slicer.run(count_copies(node.image, node.led.log_config))
+        ReplicaDetails, lambda: node.slicer.run(count_replicas(node.image, node.led.log_config))
     )
     for details in response.details:
         details.copies = counts.held_segments[details.node_id]
-    response.copies = CopyDetails(
+    response.copies = ReplicaDetails(
         feature_level=node.image.feature_level,
         partitions_without_leader=counts.partitions_without_leader,
         partitions_under_min_insync=counts.partitions_under_min_insync,

@@ -55,7 +55,7 @@ async def describe_topic_partitions(
     if request.include_segments:
         await _add_segments(response, request, start, context)
     if request.include_copies:
-        await _add_copies(response, context)
+        await _add_replicas(response, context)
     elif request.include_segments and names == [OFFSETS_TOPIC]:
         await _hide_draining(response, context)
     response.topics += hidden
@@ -176,7 +176,7 @@ async def _sealed_details(sealed: list[SealedSegment], context: Context) -> list
     ]
 
 
-async def _add_copies(response: DescribeTopicPartitionsResponse, context: Context) -> None:
+async def _add_replicas(response: DescribeTopicPartitionsResponse, context: Context) -> None:
     image = context.node.image
     async for topic in context.slicer.each(response.topics):
         known = image.topics.get(topic.topic_id)

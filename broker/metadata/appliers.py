@@ -17,10 +17,10 @@ from walrusmq.broker.metadata.command_checks import (
 )
 from walrusmq.broker.metadata.commands import (
     AGEING_LEVEL,
-    AUTO_COPIES,
-    COPIES_LEVEL,
+    AUTO_REPLICAS,
     DERIVED_EPOCH,
     EXPLICIT_EPOCHS_LEVEL,
+    REPLICATION_LEVEL,
     TRANSACTIONS_LEVEL,
     TURNS_LEVEL,
     AllocateProducerIds,
@@ -105,7 +105,7 @@ def _register_node(image: ImageState, index: int, command: RegisterNode) -> int:
         software_version=command.software_version,
         highest_feature_level=command.highest_feature_level,
     )
-    if image.feature_level >= COPIES_LEVEL:
+    if image.feature_level >= REPLICATION_LEVEL:
         node.run_id = command.run_id
         if before is not None:
             node.is_leaving, node.losses = before.is_leaving, _losses(before, index, command)
@@ -200,7 +200,7 @@ def _new_partitions(
 ) -> Steps[list[PartitionImage]]:
     if not command.partitions:
         raise InvalidPartitions("at least one partition is needed")
-    _check_copies(command.copies)
+    _check_replicas(command.copies)
     # thousands of partitions share a few node sets, so each set is checked once
     places: dict[tuple[tuple[int, ...], tuple[int, ...]], _Place] = {}
     added = []
@@ -231,14 +231,14 @@ def _place(
     return _Place(assigned, first, incarnations_of(image, members))
 
 
-def _check_copies(copies: int) -> None:
-    if copies < AUTO_COPIES:
-        raise InvalidReplicaAssignment(f"a partition can't have {copies} copies")
+def _check_replicas(factor: int) -> None:
+    if factor < AUTO_REPLICAS:
+        raise InvalidReplicaAssignment(f"a partition can't have {factor} copies")
 
 
 def _assign_partition(image: ImageState, index: int, command: AssignPartition) -> None:
     partition = image.partition(command.topic_id, command.partition)
-    _check_copies(command.copies)
+    _check_replicas(command.copies)
     assigned = node_set(image, command.assigned, "the assigned nodes") if command.assigned else partition.assigned
     partition.assign(assigned, command.copies, is_reassignment=command.is_reassignment)
 
@@ -311,9 +311,9 @@ def _set_feature_level(image: ImageState, index: int, command: SetFeatureLevel) 
         # At level 1, nodes may disagree about leader epochs. A common floor makes them agree from the next epoch on.
         for topic in image.topics.values():
             topic.epoch_floor = min(index, HIGHEST_FIRST_EPOCH)
-    if image.feature_level < COPIES_LEVEL <= command.level and OFFSETS_TOPIC in image.topics_by_name:
+    if image.feature_level < REPLICATION_LEVEL <= command.level and OFFSETS_TOPIC in image.topics_by_name:
         for partition in image.topics_by_name[OFFSETS_TOPIC].partitions:
-            partition.copies = AUTO_COPIES
+            partition.copies = AUTO_REPLICAS
     image.feature_level = command.level
 
 

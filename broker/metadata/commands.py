@@ -29,7 +29,7 @@ FEATURE_LEVEL = 6
 EXPLICIT_EPOCHS_LEVEL = 2
 """From this level on, commands can name leader epochs, and `RaiseFloors` exists."""
 
-COPIES_LEVEL = 3
+REPLICATION_LEVEL = 3
 """From this level on, a segment can have several members and several holders."""
 TRANSACTIONS_LEVEL = SECURITY_LEVEL = 4
 """From this level on, the metadata has open transactions, group configs, users, ACLs and quotas."""
@@ -47,7 +47,7 @@ REGISTRY_LEVEL = 5
 """From this level on, nodes pass requests for the schema registry on to each other."""
 AGEING_LEVEL = 6
 """From this level on, nodes may write what 0.5.0 can't read, so a cluster can no longer go back to that release."""
-AUTO_COPIES = 0
+AUTO_REPLICAS = 0
 """As a replication factor, this means three replicas, or one on each node of a smaller cluster."""
 MAX_BATCHED = 100
 """The limit on the commands of one `CommandBatch`. They are applied in one iteration of the event loop."""
@@ -215,7 +215,7 @@ class LostSegment:
 class RegisterNode:
     """A node has started. Its incarnation is the index of this command, and replaces the previous one.
 
-    The tagged fields take effect at `COPIES_LEVEL` and above. They are tags instead of a new version, because a
+    The tagged fields take effect at `REPLICATION_LEVEL` and above. They are tags instead of a new version, because a
     starting node doesn't know the cluster's feature level yet.
     """
 
@@ -380,10 +380,10 @@ class CompactSegment:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class MoveSegment:
-    """The node ``target`` has a whole copy of a sealed segment, and holds it in place of the node ``source``.
+    """The node ``target`` has a whole replica of a sealed segment, and holds it in place of the node ``source``.
 
-    It is refused if the source no longer holds this generation, or if the target has restarted since it got the copy.
-    So a repeat has no effect.
+    It is refused if the source no longer holds this generation, or if the target has restarted since it got the
+    replica. So a repeat has no effect.
     """
 
     topic_id: bytes = field(Uuid, "0+")
@@ -492,7 +492,7 @@ class RecordSnapshot:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class AssignPartition:
-    """A partition should have this many copies, on these nodes. An empty ``assigned`` keeps the current nodes."""
+    """A partition should have this many replicas, on these nodes. An empty ``assigned`` keeps the current nodes."""
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")

@@ -10,7 +10,7 @@ from enum import Enum
 
 from walrusmq.broker.metadata.chain_summary import Tally
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
-from walrusmq.broker.metadata.members import is_draining, min_insync, possible_copies, ring_after, with_racks_apart
+from walrusmq.broker.metadata.members import is_draining, min_insync, possible_replicas, ring_after, with_racks_apart
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import SealedSegment
 
@@ -18,7 +18,7 @@ from walrusmq.segments.segment import SealedSegment
 class Shortage(Enum):
     """What a sealed segment lacks."""
 
-    COPIES = "copies"
+    REPLICAS = "copies"
     """The segment can be read, but has fewer live holders than the replication factor."""
     LIVE_HOLDER = "live holder"
     """No holder is live, so the segment can't be read."""
@@ -45,7 +45,7 @@ def _shortage(image: ClusterImage, partition: PartitionImage, unstored: SealedSe
         return None
     if not (live := sum(map(image.is_live, unstored.holders))):
         return Shortage.LIVE_HOLDER
-    return Shortage.COPIES if live < possible_copies(image, partition.copies) else None
+    return Shortage.REPLICAS if live < possible_replicas(image, partition.copies) else None
 
 
 def in_sync_nodes(image: ClusterImage, partition: PartitionImage) -> list[int]:
@@ -87,7 +87,7 @@ def wanted_holders(
     able = [node.id for node in image.live_nodes if not node.is_leaving and node.id not in passed_over]
     if not segment.size_bytes:  # there is nothing to copy, but a node can't leave while a segment names it
         return list(present) if len(staying) == len(present) else staying or able[:1] or list(present)
-    count = possible_copies(image, partition.copies)
+    count = possible_replicas(image, partition.copies)
     if is_left_to_store(segment, config):
         if config.compaction is None:
             return []

@@ -52,7 +52,7 @@ class NodeImage:
     is_leaving: bool = False
     """Whether it is about to be removed."""
     run_id: bytes = ZERO_UUID
-    """The random id of the node's last start. It is zero if the node started before `COPIES_LEVEL`."""
+    """The random id of the node's last start. It is zero if the node started before `REPLICATION_LEVEL`."""
     losses: tuple[int, ...] = NO_LOSSES
     """Two incarnations: the last that reported a data `Loss` of either kind, and the last that reported `Loss.ANY`."""
 
@@ -104,7 +104,7 @@ class PartitionImage:
     open: OpenSegment
     member_incarnations: tuple[int, ...]
     copies: int = 1
-    """The replication factor, or `AUTO_COPIES`."""
+    """The replication factor, or `AUTO_REPLICAS`. Stored and wire formats call it ``copies``, so the image does too."""
     former_assigned: tuple[int, ...] = ()
     former_copies: int = 1
     """The nodes and the replication factor from before a reassignment, which a cancellation restores.
@@ -145,13 +145,13 @@ class PartitionImage:
             len(at) > limit or not assigned.issubset(at) for at in places
         )
 
-    def assign(self, assigned: tuple[int, ...], copies: int, *, is_reassignment: bool) -> None:
+    def assign(self, assigned: tuple[int, ...], factor: int, *, is_reassignment: bool) -> None:
         """Set the nodes and the replication factor. Cancelling restores the state before the first reassignment."""
         if not is_reassignment:
             self.former_assigned = ()
         elif not self.is_reassigning:
             self.former_assigned, self.former_copies = self.assigned, self.copies
-        self.assigned, self.copies = assigned, copies
+        self.assigned, self.copies = assigned, factor
         self.segments_changed()
 
     def segments_changed(self) -> None:
@@ -208,7 +208,7 @@ class PartitionImage:
             self.segments_changed()
         elif command.next_assigned:
             self.assigned = tuple(command.next_assigned)
-        elif command.next_assigned is not None:  # the partition may have gained copies
+        elif command.next_assigned is not None:  # the partition may have gained replicas
             added = [node_id for node_id in next_members if node_id not in self.assigned]
             self.assigned += tuple(added[: max(0, len(next_members) - len(self.assigned))])
         elif not set(next_members) <= set(self.assigned):

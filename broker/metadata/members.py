@@ -1,4 +1,4 @@
-"""Decides how many replicas (*copies*) a partition has, and which nodes write its open segment (*members*). No I/O."""
+"""Decides how many replicas a partition has, and which nodes write its open segment (*members*). No I/O."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from walrusmq.broker.settings.value_types import Boolean
 from walrusmq.segments.log_config import LogConfig
 
 DRAINING = "node.draining"
-USUAL_COPIES = 3
-"""The number of copies that `AUTO_COPIES` stands for in a cluster that is large enough."""
+USUAL_REPLICAS = 3
+"""The number of replicas that `AUTO_REPLICAS` stands for in a cluster that is large enough."""
 USUAL_MIN_INSYNC = 2
-"""The default ``min.insync.replicas`` with three or more copies. One disk may then fail, or one node be down."""
+"""The default ``min.insync.replicas`` with three or more replicas. One disk may then fail, or one node be down."""
 
 
 def is_draining(image: ClusterImage, node_id: int) -> bool:
@@ -23,20 +23,20 @@ def is_draining(image: ClusterImage, node_id: int) -> bool:
     return text is not None and Boolean().parse(text)
 
 
-def possible_copies(image: ClusterImage, copies: int) -> int:
-    """The number of copies, limited to the cluster's size. Dead nodes count, but nodes that are leaving don't."""
-    return max(1, min(copies or USUAL_COPIES, sum(not node.is_leaving for node in image.nodes.values())))
+def possible_replicas(image: ClusterImage, factor: int) -> int:
+    """The number of replicas, limited to the cluster's size. Dead nodes count, but nodes that are leaving don't."""
+    return max(1, min(factor or USUAL_REPLICAS, sum(not node.is_leaving for node in image.nodes.values())))
 
 
 def min_insync(image: ClusterImage, partition: PartitionImage, config: LogConfig) -> int:
     """The minimum number of replicas for writing the open segment, and for sealing it."""
-    copies = possible_copies(image, partition.copies)
-    return min(config.min_insync_replicas or usual_min_insync(copies), copies)
+    factor = possible_replicas(image, partition.copies)
+    return min(config.min_insync_replicas or usual_min_insync(factor), factor)
 
 
-def usual_min_insync(copies: int) -> int:
-    """The default of ``min.insync.replicas`` for this many copies."""
-    return USUAL_MIN_INSYNC if copies >= USUAL_COPIES else 1
+def usual_min_insync(factor: int) -> int:
+    """The default of ``min.insync.replicas`` for this many replicas."""
+    return USUAL_MIN_INSYNC if factor >= USUAL_REPLICAS else 1
 
 
 def ring_after(node_ids: Iterable[int], node_id: int) -> list[int]:

@@ -5,34 +5,34 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, AssignPartition, NewPartition
+from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, AssignPartition, NewPartition
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
-from walrusmq.broker.metadata.members import is_draining, possible_copies, wanted_members, with_racks_apart
+from walrusmq.broker.metadata.members import is_draining, possible_replicas, wanted_members, with_racks_apart
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import COMPACT
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
 
 
-def checked_copies(image: ClusterImage, settings: Settings, copies: int) -> int:
+def checked_replicas(image: ClusterImage, settings: Settings, factor: int) -> int:
     """Validate a requested replication factor, and return the factor to use. Raises InvalidReplicationFactor."""
-    refusal = f"Unable to replicate the partition {copies} time(s): "
-    if copies > len(image.nodes) and not settings.allow_fewer_replicas:
+    refusal = f"Unable to replicate the partition {factor} time(s): "
+    if factor > len(image.nodes) and not settings.allow_fewer_replicas:
         raise InvalidReplicationFactor(
-            f"{refusal}The target replication factor of {copies} cannot be reached because only {len(image.nodes)} "
+            f"{refusal}The target replication factor of {factor} cannot be reached because only {len(image.nodes)} "
             "broker(s) are registered. With allow.fewer.replicas=true, the other copies are made as brokers join."
         )
-    if image.feature_level >= COPIES_LEVEL:
-        return copies
-    if copies > 1:
+    if image.feature_level >= REPLICATION_LEVEL:
+        return factor
+    if factor > 1:
         raise InvalidReplicationFactor(
-            f"{refusal}The cluster is at feature level {image.feature_level}, and copies need {COPIES_LEVEL}: upgrade "
-            "all brokers, and leave feature.level.max unset."
+            f"{refusal}The cluster is at feature level {image.feature_level}, and copies need {REPLICATION_LEVEL}: "
+            "upgrade all brokers, and leave feature.level.max unset."
         )
     return 1
 
 
 def places_of_new_topic(
-    image: ClusterImage, led_counts: Counter[int], topic_id: bytes, copies: int, partitions: int
+    image: ClusterImage, led_counts: Counter[int], topic_id: bytes, factor: int, partitions: int
 ) -> list[NewPartition]:
     """Assign nodes round-robin, starting with the node that leads the fewest partitions. The topic id breaks ties.
 
@@ -41,7 +41,7 @@ def places_of_new_topic(
     ring = _live_ring(image)
     minimum = min(led_counts[node] for node in ring)
     starts = [place for place, node in enumerate(ring) if led_counts[node] == minimum]
-    placed = _placed(image, ring, starts[int.from_bytes(topic_id[:4]) % len(starts)], copies, range(partitions))
+    placed = _placed(image, ring, starts[int.from_bytes(topic_id[:4]) % len(starts)], factor, range(partitions))
     led_counts.update(each.assigned[0] for each in placed)
     return placed
 
@@ -67,8 +67,8 @@ def checked_nodes(nodes: Sequence[int], image: ClusterImage) -> list[int]:
             raise InvalidReplicaAssignment(
                 f"The manual partition assignment includes broker {node}, but no such broker is registered."
             )
-    if len(nodes) > 1 and image.feature_level < COPIES_LEVEL:
-        raise InvalidReplicaAssignment(f"Several replicas need feature level {COPIES_LEVEL}: upgrade all brokers.")
+    if len(nodes) > 1 and image.feature_level < REPLICATION_LEVEL:
+        raise InvalidReplicaAssignment(f"Several replicas need feature level {REPLICATION_LEVEL}: upgrade all brokers.")
     return list(nodes)
 
 
@@ -78,15 +78,15 @@ def new_partition(image: ClusterImage, assigned: list[int]) -> NewPartition:
     return NewPartition(assigned=assigned, members=[] if len(live) == len(assigned) else live or assigned[:1])
 
 
-def with_copies(image: ClusterImage, topic_id: bytes, index: int, copies: int) -> AssignPartition:
+def with_replicas(image: ClusterImage, topic_id: bytes, index: int, factor: int) -> AssignPartition:
     """The command that sets a partition's replication factor. If the factor shrinks, the leader keeps its replica."""
-    partition, count = image.partition(topic_id, index), possible_copies(image, copies)
+    partition, count = image.partition(topic_id, index), possible_replicas(image, factor)
     assigned: list[int] = []
     if len(partition.assigned) > count:
         nodes = [each for each in (*partition.open.members, *partition.assigned) if each in image.nodes]
         live_first = sorted(dict.fromkeys(nodes), key=lambda each: not image.is_live(each))
         assigned = with_racks_apart(image, live_first[:1], live_first, count)
-    return AssignPartition(topic_id=topic_id, partition=index, copies=copies, assigned=assigned)
+    return AssignPartition(topic_id=topic_id, partition=index, copies=factor, assigned=assigned)
 
 
 def assigned_with(image: ClusterImage, partition: PartitionImage, leader: int) -> list[int]:
@@ -136,9 +136,9 @@ def _live_ring(image: ClusterImage) -> list[int]:
     return ring
 
 
-def _placed(image: ClusterImage, ring: Sequence[int], start: int, copies: int, partitions: range) -> list[NewPartition]:
+def _placed(image: ClusterImage, ring: Sequence[int], start: int, factor: int, partitions: range) -> list[NewPartition]:
     """Give partition 0 the leader ``ring[start]``, and each later partition the next. Dead nodes are used last."""
-    count, staying = possible_copies(image, copies), [node.id for node in image.nodes.values() if not node.is_leaving]
+    count, staying = possible_replicas(image, factor), [node.id for node in image.nodes.values() if not node.is_leaving]
     places = [
         new_partition(image, with_racks_apart(image, wanted_members(image, leader, count), staying, count))
         for leader in ring

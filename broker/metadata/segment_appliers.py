@@ -19,8 +19,8 @@ from walrusmq.broker.metadata.command_checks import (
 )
 from walrusmq.broker.metadata.commands import (
     AGEING_LEVEL,
-    COPIES_LEVEL,
     DERIVED_EPOCH,
+    REPLICATION_LEVEL,
     CompactSegment,
     ForgetTails,
     MarkCleaned,
@@ -101,7 +101,7 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
 
 def _check_closer(image: ImageState, partition: PartitionImage, command: RolloverSegment) -> None:
     """Check who seals the segment. Only a failover may seal a fenced segment, and only the leader any other."""
-    if image.feature_level < COPIES_LEVEL or not partition.open.is_replicated:
+    if image.feature_level < REPLICATION_LEVEL or not partition.open.is_replicated:
         check_incarnation(image, command.leader, command.leader_incarnation)
     elif (is_fenced := image.is_fenced(partition)) != (command.reason == RolloverReason.LEADER_LOST):
         raise StaleRollover(f"segment {command.segment_id} {'is' if is_fenced else 'is not'} fenced")
@@ -109,7 +109,7 @@ def _check_closer(image: ImageState, partition: PartitionImage, command: Rollove
 
 def _check_holders(image: ImageState, old: OpenSegment, command: RolloverSegment) -> None:
     """Check the nodes of a rollover. If either segment is replicated, every listed node must have confirmed it."""
-    if image.feature_level < COPIES_LEVEL or not (old.is_replicated or len(command.next_members) > 1):
+    if image.feature_level < REPLICATION_LEVEL or not (old.is_replicated or len(command.next_members) > 1):
         if not set(command.members) <= set(old.members):
             raise InvalidReplicaAssignment(f"{command.members} aren't all members of segment {old.id}: {old.members}")
         return
@@ -150,7 +150,7 @@ def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> 
     if compacted is None:
         image.sealed_segment_count -= 1
         return None
-    if image.feature_level >= COPIES_LEVEL:  # no other holder has confirmed the new log
+    if image.feature_level >= REPLICATION_LEVEL:  # no other holder has confirmed the new log
         writer = command.written_by if command.written_by >= 0 else partition.open.leader
         compacted = replace(compacted, holders=image.intern([writer]))
     _erase_cleaned(image, index, partition)
@@ -173,8 +173,8 @@ def _mark_cleaned(image: ImageState, index: int, command: MarkCleaned) -> None:
 
 
 def _changed_segment(image: ImageState, partition: PartitionImage, place: int, segment: SealedSegment) -> SealedSegment:
-    """Store a changed segment. Its version rises only at `COPIES_LEVEL` or above, as older snapshots lack it."""
-    if image.feature_level >= COPIES_LEVEL:
+    """Store a changed segment. Its version rises only at `REPLICATION_LEVEL` or above, as older snapshots lack it."""
+    if image.feature_level >= REPLICATION_LEVEL:
         segment = replace(segment, version=segment.version + 1)
     partition.sealed[place] = segment
     partition.segments_changed()

@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 from walrusmq.broker.metadata.acls import Acls, SavedAcl, loaded_acls, saved_acls
 from walrusmq.broker.metadata.commands import (
     AGEING_LEVEL,
-    COPIES_LEVEL,
     EXPLICIT_EPOCHS_LEVEL,
+    REPLICATION_LEVEL,
     CommandAbort,
     CommandListener,
     CommandTail,
@@ -42,7 +42,7 @@ from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.segment import EpochSpan, OpenSegment, SealedSegment
 
 SNAPSHOT_VERSION = 8
-"""Version 1 added generations; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors; 6, copies;
+"""Version 1 added generations; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors; 6, replicas;
 7, transactions, security and the object store; 8, what feature level 6 needs."""
 LEVEL_5_VERSION = 7
 LEVEL_3_VERSION = 6
@@ -332,7 +332,7 @@ def _version_for(image: ImageState) -> int:
         return ZERO_EPOCHS_VERSION if image.has_zero_epochs else LEVEL_1_VERSION
     if image.feature_level >= AGEING_LEVEL:
         return SNAPSHOT_VERSION
-    older = {EXPLICIT_EPOCHS_LEVEL: LEVEL_2_VERSION, COPIES_LEVEL: LEVEL_3_VERSION}
+    older = {EXPLICIT_EPOCHS_LEVEL: LEVEL_2_VERSION, REPLICATION_LEVEL: LEVEL_3_VERSION}
     return older.get(image.feature_level, LEVEL_5_VERSION)
 
 

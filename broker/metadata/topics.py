@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata import appliers
 from walrusmq.broker.metadata.commands import (
     AGEING_LEVEL,
-    AUTO_COPIES,
-    COPIES_LEVEL,
+    AUTO_REPLICAS,
+    REPLICATION_LEVEL,
     CreateTopic,
     NamedValue,
     NewPartition,
 )
-from walrusmq.broker.metadata.members import possible_copies, usual_min_insync
-from walrusmq.broker.metadata.placement import checked_copies, checked_nodes, new_partition, places_of_new_topic
+from walrusmq.broker.metadata.members import possible_replicas, usual_min_insync
+from walrusmq.broker.metadata.placement import checked_nodes, checked_replicas, new_partition, places_of_new_topic
 from walrusmq.broker.settings.config_rows import ConfigRow, with_defaults
 from walrusmq.broker.settings.topic_configs import check_together, describe, syncs_each_batch, validate
 from walrusmq.broker.settings.topic_defaults import PROTECTION, TOPIC_CONFIGS
@@ -83,25 +83,25 @@ def configs_in_effect(name: str, configs: Mapping[str, str], settings: Settings)
     return configs
 
 
-def default_copies(settings: Settings, name: str) -> int:
-    """The replication factor in the setting ``name``, or `AUTO_COPIES` if the setting has its default."""
-    copies: int = settings.value(name)
-    return copies if copies > 1 or settings.is_given(name) else AUTO_COPIES
+def default_replicas(settings: Settings, name: str) -> int:
+    """The replication factor in the setting ``name``, or `AUTO_REPLICAS` if the setting has its default."""
+    factor: int = settings.value(name)
+    return factor if factor > 1 or settings.is_given(name) else AUTO_REPLICAS
 
 
 def describe_topic_configs(
-    image: ClusterImage, configs: Mapping[str, str], copies: int, settings: Settings
+    image: ClusterImage, configs: Mapping[str, str], factor: int, settings: Settings
 ) -> list[ConfigRow]:
-    """All configs of a topic whose partitions should have this many copies."""
-    min_insync = usual_min_insync(possible_copies(image, copies))
+    """All configs of a topic whose partitions should have this many replicas."""
+    min_insync = usual_min_insync(possible_replicas(image, factor))
     return with_defaults(describe(configs, settings), {"min.insync.replicas": min_insync})
 
 
 def cluster_defaults(image: ClusterImage, settings: Settings) -> dict[str, int]:
     """The effective values of the replication settings while they are unset."""
-    copies = possible_copies(image, AUTO_COPIES) if image.feature_level >= COPIES_LEVEL else 1
-    of_new_topics = possible_copies(image, default_copies(settings, DEFAULT_FACTOR) or copies)
-    return {DEFAULT_FACTOR: copies, OFFSETS_FACTOR: copies, "min.insync.replicas": usual_min_insync(of_new_topics)}
+    factor = possible_replicas(image, AUTO_REPLICAS) if image.feature_level >= REPLICATION_LEVEL else 1
+    of_new_topics = possible_replicas(image, default_replicas(settings, DEFAULT_FACTOR) or factor)
+    return {DEFAULT_FACTOR: factor, OFFSETS_FACTOR: factor, "min.insync.replicas": usual_min_insync(of_new_topics)}
 
 
 def validate_topic_name(name: str) -> None:
@@ -185,9 +185,9 @@ class TopicPlanner:
             check_known_to_all(self._image, each.name)
         if requested.assignments:
             partitions = [new_partition(self._image, nodes) for nodes in self._assigned_by_hand(requested)]
-            copies = len(partitions[0].assigned)
+            factor = len(partitions[0].assigned)
         else:
-            copies, partitions = self._placed(requested, topic_id)
+            factor, partitions = self._placed(requested, topic_id)
         own = configs_in_effect(requested.name, {each.name: each.value or "" for each in configs}, self._settings)
         return CreateTopic(
             topic_id=topic_id,
@@ -195,7 +195,7 @@ class TopicPlanner:
             partitions=partitions,
             configs=configs,
             leader_epoch=self._image.first_epochs.of(requested.name),
-            copies=copies,
+            copies=factor,
             is_synced=len(partitions[0].assigned) > 1 and syncs_each_batch(own, self._settings),
         )
 
@@ -217,10 +217,10 @@ class TopicPlanner:
         return self._names_by_metric_name.get(_metric_name(name))
 
     def _placed(self, requested: CreatableTopic, topic_id: bytes) -> tuple[int, list[NewPartition]]:
-        """The number of copies, and each partition's nodes."""
+        """The number of replicas, and each partition's nodes."""
         replicas = requested.replication_factor
         if replicas == DEFAULT_COUNT:
-            replicas = default_copies(self._settings, COORDINATORS_FACTORS.get(requested.name, DEFAULT_FACTOR))
+            replicas = default_replicas(self._settings, COORDINATORS_FACTORS.get(requested.name, DEFAULT_FACTOR))
         elif replicas < 1:
             raise InvalidReplicationFactor("Replication factor must be larger than 0, or -1 to use the default value.")
         partitions = requested.num_partitions
@@ -230,10 +230,10 @@ class TopicPlanner:
             raise InvalidPartitions("Number of partitions was set to an invalid non-positive value.")
         if requested.name in COORDINATORS_FACTORS and requested.replication_factor == DEFAULT_COUNT:
             # Internal topics are created even if the cluster has fewer nodes than their replication factor.
-            copies = replicas if self._image.feature_level >= COPIES_LEVEL else 1
+            factor = replicas if self._image.feature_level >= REPLICATION_LEVEL else 1
         else:
-            copies = checked_copies(self._image, self._settings, replicas)
-        return copies, places_of_new_topic(self._image, self._led_counts, topic_id, copies, partitions)
+            factor = checked_replicas(self._image, self._settings, replicas)
+        return factor, places_of_new_topic(self._image, self._led_counts, topic_id, factor, partitions)
 
     def _assigned_by_hand(self, requested: CreatableTopic) -> list[list[int]]:
         if requested.replication_factor != DEFAULT_COUNT:

@@ -1,6 +1,6 @@
 """Keeps a restarted node unready until its replicas are back, so that a rolling restart can safely stop the next node.
 
-The node waits only for replicas (*copies*) that the cluster can give it now, and never for a node that is down. Once it
+The node waits only for replicas that the cluster can give it now, and never for a node that is down. Once it
 has caught up, it isn't checked again.
 """
 
@@ -11,12 +11,12 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from walrusmq.broker.handlers.cluster_view.copy_counts import SEGMENTS_PER_STEP, ConfigOf, Copies
+from walrusmq.broker.handlers.cluster_view.replica_counts import SEGMENTS_PER_STEP, ConfigOf, Replicas
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.metadata.commands import COPIES_LEVEL
+from walrusmq.broker.metadata.commands import REPLICATION_LEVEL
 from walrusmq.broker.metadata.holders import live_holders, wanted_holders
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
-from walrusmq.broker.metadata.members import possible_copies, wanted_members
+from walrusmq.broker.metadata.members import possible_replicas, wanted_members
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.segments.log_config import LogConfig
@@ -28,13 +28,13 @@ LOOK_AGAIN_S = 0.1
 PAUSE_FACTOR = 10
 """The pause between two checks is at least this many times the duration of a check, which grows with the cluster."""
 PATIENCE_S = 120.0
-"""After ``replica.rejoin.ms`` plus this time without progress, the node reports ready although it lacks copies."""
+"""After ``replica.rejoin.ms`` plus this time without progress, the node reports ready although it lacks replicas."""
 CHECKING = "checking its copies of segments"
 
 
 @dataclass(slots=True)
 class Lacking:
-    """The copies that a node should have, and can get."""
+    """The replicas that a node should have, and can get."""
 
     open_segments: int = 0
     sealed_segments: int = 0
@@ -43,8 +43,8 @@ class Lacking:
 
 
 def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[Lacking]:
-    """Count the under-replicated segments of which this node should get a copy."""
-    lacking, copies = Lacking(), Copies(image)
+    """Count the under-replicated segments of which this node should get a replica."""
+    lacking, replicas = Lacking(), Replicas(image)
     for topic in list(image.topics.values()):
         config = config_of(topic)
         answers: dict[object, tuple[bool, dict[tuple[int, ...], bool]]] = {}
@@ -54,7 +54,7 @@ def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[
         """
         for partition in topic.partitions:
             yield
-            opened = copies.of_open(partition, config)
+            opened = replicas.of_open(partition, config)
             if opened.awaited or opened.replicas == 1:
                 continue
             key = partition.open.members, partition.assigned, partition.copies
@@ -77,29 +77,29 @@ def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[
 
 def _is_wanted(node_id: int, image: ClusterImage, partition: PartitionImage) -> bool:
     leader, preferred = partition.open.leader, (*partition.assigned, *partition.open.members)
-    count = possible_copies(image, partition.copies)
+    count = possible_replicas(image, partition.copies)
     return image.is_live(leader) and node_id in wanted_members(image, leader, count, preferred)
 
 
 def _is_owed(
     node_id: int, image: ClusterImage, partition: PartitionImage, segment: SealedSegment, config: LogConfig
 ) -> bool:
-    """Whether the node must get a copy of this sealed segment before it is ready.
+    """Whether the node must get a replica of this sealed segment before it is ready.
 
-    A copy that only replaces a dead node's copy doesn't count. Otherwise all nodes might be unready at once.
+    A replica that only replaces a dead node's replica doesn't count. Otherwise all nodes might be unready at once.
     """
     if not live_holders(image, segment):
         return False
     staying = sum(each in image.nodes and not image.nodes[each].is_leaving for each in segment.holders)
-    is_short = staying < possible_copies(image, partition.copies)
+    is_short = staying < possible_replicas(image, partition.copies)
     return is_short and node_id in wanted_holders(image, partition, segment, config)
 
 
 class CatchingUp:
-    """Counts the copies that this node still lacks after its start. Once it has caught up, that never changes."""
+    """Counts the replicas that this node still lacks after its start. Once it has caught up, that never changes."""
 
     def __init__(self, node: Services, is_checking_files: Callable[[], bool]) -> None:
-        """While ``is_checking_files``, the metadata may still name this node for copies that it has lost."""
+        """While ``is_checking_files``, the metadata may still name this node for replicas that it has lost."""
         self._node = node
         self._is_checking_files = is_checking_files
         self._tasks = Tasks(logger)
@@ -111,12 +111,12 @@ class CatchingUp:
     def start(self) -> None:
         """Call this just before the node serves. A one-node cluster has nothing to wait for."""
         image = self._node.image
-        if len(image.nodes) > 1 and image.feature_level >= COPIES_LEVEL and image.topics:
+        if len(image.nodes) > 1 and image.feature_level >= REPLICATION_LEVEL and image.topics:
             self.waits_for = [CHECKING]
-            self._tasks.run(self._watch(), "waiting for this node's copies")
+            self._tasks.run(self._watch(), "waiting for this node's replicas")
 
     async def stop(self) -> None:
-        """Stop checking for missing copies."""
+        """Stop checking for missing replicas."""
         await self._tasks.end()
 
     async def _watch(self) -> None:

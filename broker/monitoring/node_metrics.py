@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import walrusmq
 from walrusmq.broker.handlers import HANDLER_MODULES
-from walrusmq.broker.handlers.cluster_view.copy_counts import CopyCounts, count_copies
+from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts, count_replicas
 from walrusmq.consensus.raft.types import Role
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.metrics import LoopLag, Metrics, catalogue
@@ -53,7 +53,7 @@ def provide_node_metrics(
     metrics.provide(catalogue.FSYNCS, lambda: store.counters.syncs)
     metrics.provide(catalogue.FSYNC_SECONDS, lambda: store.counters.sync_seconds)
     metrics.provide(catalogue.FAILED_FSYNCS, lambda: store.counters.failed_syncs)
-    metrics.provide(catalogue.DAMAGED_COPIES, lambda: store.counters.damaged_copies)
+    metrics.provide(catalogue.DAMAGED_REPLICAS, lambda: store.counters.damaged_replicas)
     metrics.provide(catalogue.FAILED_WRITES, lambda: store.counters.failed_writes)
     metrics.provide(catalogue.SLOW_WRITES, lambda: store.counters.slow_writes)
     metrics.provide(catalogue.LOOP_LAG, lambda: lag.last_seconds)
@@ -145,7 +145,7 @@ class ScrapeTotals:
         self._segments: dict[str, int] = {}
         self._entries: dict[str, int] = {}
         self._bytes: dict[str, int] = {}
-        self._copies = CopyCounts()
+        self._replicas = ReplicaCounts()
         self._members = 0
         self._syncs = node.store.counters.recent_syncs = RecentSyncs(node.metrics.count_syncs)
         provide, topics = node.metrics.provide, node.led.traffic.by_topic
@@ -153,15 +153,15 @@ class ScrapeTotals:
         provide(catalogue.HELD_SEGMENTS, lambda: by_one_label(self._segments))
         provide(catalogue.HELD_ENTRIES, lambda: by_one_label(self._entries))
         provide(catalogue.HELD_BYTES, lambda: by_one_label(self._bytes))
-        provide(catalogue.PARTITIONS_WITHOUT_LEADER, lambda: self._copies.partitions_without_leader)
-        provide(catalogue.PARTITIONS_UNDER_MIN_ISR, lambda: self._copies.partitions_under_min_insync)
-        provide(catalogue.PARTITIONS_UNDER_REPLICATED, lambda: self._copies.under_replicated_partitions)
-        provide(catalogue.SEALED_UNDER_REPLICATED, lambda: self._copies.under_replicated_segments)
-        provide(catalogue.SEALED_UNREADABLE, lambda: self._copies.unreadable_segments)
-        provide(catalogue.REPAIR_BACKLOG, lambda: self._copies.repair_bytes)
-        provide(catalogue.STORED_SEGMENTS, lambda: self._copies.stored_segments)
-        provide(catalogue.STORED_BYTES, lambda: self._copies.stored_bytes)
-        provide(catalogue.STORE_BACKLOG, lambda: self._copies.upload_bytes)
+        provide(catalogue.PARTITIONS_WITHOUT_LEADER, lambda: self._replicas.partitions_without_leader)
+        provide(catalogue.PARTITIONS_UNDER_MIN_ISR, lambda: self._replicas.partitions_under_min_insync)
+        provide(catalogue.PARTITIONS_UNDER_REPLICATED, lambda: self._replicas.under_replicated_partitions)
+        provide(catalogue.SEALED_UNDER_REPLICATED, lambda: self._replicas.under_replicated_segments)
+        provide(catalogue.SEALED_UNREADABLE, lambda: self._replicas.unreadable_segments)
+        provide(catalogue.REPAIR_BACKLOG, lambda: self._replicas.repair_bytes)
+        provide(catalogue.STORED_SEGMENTS, lambda: self._replicas.stored_segments)
+        provide(catalogue.STORED_BYTES, lambda: self._replicas.stored_bytes)
+        provide(catalogue.STORE_BACKLOG, lambda: self._replicas.upload_bytes)
         provide(catalogue.GROUP_MEMBERS, lambda: self._members)
         provide(catalogue.OPEN_TRANSACTIONS, lambda: self._open_transactions)
         provide(catalogue.OLDEST_TRANSACTION, lambda: self._oldest_open_s)
@@ -192,11 +192,11 @@ class ScrapeTotals:
 
     def _count_segments(self) -> Steps[None]:
         image, led, me = self._node.image, self._node.led, self._node.me.node_id
-        copies = yield from count_copies(image, led.log_config)
+        counts = yield from count_replicas(image, led.log_config)
         in_cluster = {
-            "open": max(0, image.partition_count - copies.partitions_without_leader),
-            "sealed": max(0, image.sealed_segment_count - copies.unreadable_segments),
-            "unavailable": copies.partitions_without_leader + copies.unreadable_segments,
+            "open": max(0, image.partition_count - counts.partitions_without_leader),
+            "sealed": max(0, image.sealed_segment_count - counts.unreadable_segments),
+            "unavailable": counts.partitions_without_leader + counts.unreadable_segments,
         }
         segments, entries, size_bytes = ({"open": 0, "sealed": 0} for _ in range(3))
         for chain in (chain for topic in list(image.topics.values()) for chain in topic.partitions):
@@ -218,5 +218,5 @@ class ScrapeTotals:
             entries["open"] += partition.high_watermark - partition.log.segment.first_offset
             size_bytes["open"] += partition.log.position
             yield
-        self._copies, self._held_back = copies, held_back
+        self._replicas, self._held_back = counts, held_back
         self._in_cluster, self._segments, self._entries, self._bytes = in_cluster, segments, entries, size_bytes

@@ -49,7 +49,7 @@ class Readiness:
         self._unopened = unopened
 
     def unready(self) -> list[str]:
-        """The lines of a 503 from /readyz: the `reasons`, or else the copies that the node waits for."""
+        """The lines of a 503 from /readyz: the `reasons`, or else the replicas that the node waits for."""
         return self.reasons() or ([] if self._catching_up.has_given_up else self._catching_up.waits_for)
 
     def reasons(self) -> list[str]:
@@ -111,7 +111,7 @@ class Readiness:
         lines = [f"warning: {line}" for line in self.outvoted()]
         lines += [f"warning: {why}" for why in islice(self._unopened.values(), MAX_REASONS)]
         lines += [f"warning: {name} was set aside: the log says why and what to do" for name in names[:MAX_REASONS]]
-        if is_full:  # the node may be ready all the same: other nodes take over the partitions that have copies
+        if is_full:  # the node may be ready all the same: other nodes take over the partitions that have replicas
             lines.append("warning: No space left on the disk. Make room, and the node takes segments again")
         if self._catching_up.has_given_up:
             lines += [f"warning: it is still {line}" for line in self._catching_up.waits_for]

@@ -6,7 +6,7 @@
   fails. ``scans`` walks through the metadata's segments.
 - ``backlog`` tracks what isn't stored yet, and how long it has been ``waiting``. It has the new bytes of open segments
   uploaded as ``tails``.
-- ``uploads`` stores segments, ``local_retention`` drops the nodes' copies, and the ``sweeper`` deletes objects
+- ``uploads`` stores segments, ``local_retention`` drops the nodes' replicas, and the ``sweeper`` deletes objects
   that its ``listings`` find unused. ``stand_ins`` says when a node uploads in place of another. ``repairs`` handles
   missing and damaged objects.
 - ``downloads`` gets and verifies the parts of an object. ``reads`` serves consumers from the ``cache``.

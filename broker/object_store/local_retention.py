@@ -40,9 +40,9 @@ Due = tuple[SegmentName, str]
 
 
 class LocalRetention:
-    """Drops the nodes' copies of old uploaded segments, for the partitions that this node leads.
+    """Drops the nodes' replicas of old uploaded segments, for the partitions that this node leads.
 
-    A copy is only dropped after its object was read whole, from the cluster's own folder.
+    A replica is only dropped after its object was read whole, from the cluster's own folder.
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class LocalRetention:
         self._known_at: dict[Due, int] = {}
         """The index of the metadata log at which each drop was queued. One later turn covers all these drops."""
         self._checks = WorkQueue(self._check, 1, logger, "applying local retention")
-        self._drops = WorkQueue(self._drop, AT_ONCE, logger, "dropping the local copies of a segment")
+        self._drops = WorkQueue(self._drop, AT_ONCE, logger, "dropping the local replicas of a segment")
 
     async def stop(self) -> None:
         await self._checks.stop()
@@ -149,4 +149,4 @@ class LocalRetention:
         except StoreError as error:
             self._health.failed(WHAT, error)
         except (KafkaError, OSError) as error:
-            logger.info("%s: segment %d keeps its copies until the next check: %s", partition, segment.id, error)
+            logger.info("%s: segment %d keeps its replicas until the next check: %s", partition, segment.id, error)

@@ -93,7 +93,7 @@ class OldFolders:
         old = origins[-1].folder
         try:
             if origins[-1].is_whole:
-                await self._verify_copies()
+                await self._verify_objects()
             reason = await why_needed(origins[-1], self._downloads, slicer)
         except StoreError as error:
             logger.info("the copies of the segments in %s are verified after the next snapshot: %s", old, error)
@@ -104,7 +104,7 @@ class OldFolders:
         else:
             logger.warning("all stored segments are in %s now. But keep the folder %s: %s", folder, old, reason)
 
-    async def _verify_copies(self) -> None:
+    async def _verify_objects(self) -> None:
         """Verify this cluster's objects of the restored segments. Raises StoreError.
 
         A restored segment is recognised by a leader epoch below its topic's `epoch_floor`.

@@ -195,7 +195,8 @@ class Repairs:
             if (held := find_sealed(self._image, name)) is not None:
                 await changes.record(held, [])
         logger.error(
-            "%s-%d: %s, and no node has a copy. %d of %d bytes are left: consumers skip the rest of offsets %d to %d",
+            "%s-%d: %s, and no node has a replica. %d of %d bytes are left: "
+            "consumers skip the rest of offsets %d to %d",
             current.topic, current.index, fault, kept_bytes, old.size_bytes, old.first_offset, old.end_offset - 1,
         )  # fmt: skip
 

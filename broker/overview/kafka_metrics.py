@@ -7,7 +7,7 @@ slice at a time.
 from __future__ import annotations
 
 from walrusmq.broker.cluster.registration import advertised_addresses
-from walrusmq.broker.handlers.cluster_view.copy_counts import ConfigOf, Copies
+from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
@@ -45,7 +45,7 @@ class KafkaMetrics:
         self._activity = activity
         self._lags = lags
         self._config_of = config_of
-        self._copies = Copies(image)
+        self._replicas = Replicas(image)
         self._defaults = {name: inherited_text(name, settings) for name in (*NUMERIC_CONFIGS, POLICY)}
         self._samples: dict[Metric, list[str]] = {metric: [] for metric in kafka_names.KAFKA_CATALOGUE}
         self._room = dict.fromkeys(("partitions", "group_partitions"), settings.metrics_partitions)
@@ -117,18 +117,18 @@ class KafkaMetrics:
         for index in range(self._reserve_series("partitions", len(topic.partitions))):
             partition = topic.partitions[index]
             opened, labels = partition.open, f'partition="{index}",topic="{name}"'
-            copies = self._copies.of_open(partition, log_config)
+            health = self._replicas.of_open(partition, log_config)
             if (
-                copies.has_leader and opened.leader in self._activity.nodes
+                health.has_leader and opened.leader in self._activity.nodes
             ):  # rate() would mistake a low estimate for a reset
                 self._add(kafka_names.CURRENT_OFFSET, labels, self._activity.high_watermark(topic, index))
             self._add(kafka_names.OLDEST_OFFSET, labels, partition.log_start_offset)
-            if copies.has_leader:  # as in kafka_exporter: alerts look for the missing series
+            if health.has_leader:  # as in kafka_exporter: alerts look for the missing series
                 self._add(kafka_names.LEADER, labels, opened.leader)
             self._add(kafka_names.LEADER_IS_PREFERRED, labels, 1)
-            self._add(kafka_names.REPLICAS, labels, copies.replicas)
-            self._add(kafka_names.IN_SYNC_REPLICAS, labels, copies.isr_size)
-            self._add(kafka_names.UNDER_REPLICATED, labels, int(copies.isr_size < copies.replicas))
+            self._add(kafka_names.REPLICAS, labels, health.replicas)
+            self._add(kafka_names.IN_SYNC_REPLICAS, labels, health.isr_size)
+            self._add(kafka_names.UNDER_REPLICATED, labels, int(health.isr_size < health.replicas))
             yield
 
     def _add_segments(self, topic: TopicImage) -> Steps[None]:
@@ -147,11 +147,11 @@ class KafkaMetrics:
             for each in partition.summary.tallies:
                 is_readable = not each.size_bytes or each.is_stored or not live.isdisjoint(each.holders)
                 add("sealed" if is_readable else "unavailable", each.segments, each.entries, each.size_bytes)
-            end, copies = self._activity.end_of(topic, index), self._copies.of_open(partition, config)
-            state = "open" if copies.has_leader else "unavailable"
+            end, health = self._activity.end_of(topic, index), self._replicas.of_open(partition, config)
+            state = "open" if health.has_leader else "unavailable"
             add(state, 1, end.high_watermark - partition.open.first_offset, end.size_bytes)
-            at_min += len(copies.in_sync) == copies.min_insync
-            under_min += copies.is_under_min_insync
+            at_min += len(health.in_sync) == health.min_insync
+            under_min += health.is_under_min_insync
             yield
         self._add(kafka_names.AT_MIN_ISR, f'topic="{topic.name}"', at_min)
         self._add(kafka_names.UNDER_MIN_ISR, f'topic="{topic.name}"', under_min)

@@ -15,7 +15,7 @@ from typing import Any
 
 from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.data_folder import NodeIdentity
-from walrusmq.broker.handlers.cluster_view.copy_counts import ConfigOf, CopyCounts, count_copies
+from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, ReplicaCounts, count_replicas
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.commands import (
     AssignPartition,
@@ -114,7 +114,7 @@ class LivePicture:
         self._groups: dict[str, Json] = {}
         self._groups_left_out = 0
         self._health = Health(image, activity)
-        self._counts = CopyCounts()
+        self._counts = ReplicaCounts()
         self._counted_index = -1
         self._next_count_s = 0.0
         self._nodes: object = None
@@ -225,7 +225,7 @@ class LivePicture:
         is_due = began_s >= self._next_count_s or self._counts.unwritable_partitions
         if self._is_outdated or (is_due and self._counted_index != image.applied_index):
             self._nodes, self._counted_index = (image.feature_level, nodes), image.applied_index
-            self._counts = await self._slicer.run(count_copies(image, self._config_of))
+            self._counts = await self._slicer.run(count_replicas(image, self._config_of))
             self._next_count_s = began_s + (clock() - began_s) / COUNTING_FRACTION
         self._health.update(self._counts, self._controller(), clock())
 

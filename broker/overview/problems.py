@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from copy import copy
 from dataclasses import replace
 
-from walrusmq.broker.handlers.cluster_view.copy_counts import CopyCounts
+from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.lag import Lag, roughly
@@ -47,7 +47,7 @@ class Health:
         image.nodes = image.nodes | {node_id: replace(image.nodes[node_id], is_live=False) for node_id in silent}
         return image
 
-    def update(self, counts: CopyCounts, controller: int, now_s: float) -> None:
+    def update(self, counts: ReplicaCounts, controller: int, now_s: float) -> None:
         """Judge the latest reports, and the counts of the `reachable` image."""
         activity = self._activity
         if controller != NOBODY and not activity.silent and not counts.unwritable_partitions:
@@ -75,7 +75,7 @@ class Health:
         self._disturbed_since_s, self._has_lasted = None, False
 
 
-def _outage(image: ClusterImage, counts: CopyCounts, aside: Collection[int]) -> list[str]:
+def _outage(image: ClusterImage, counts: ReplicaCounts, aside: Collection[int]) -> list[str]:
     """Describe an outage: a headline, and then what to do."""
     internal = counts.unwritable_group_partitions + counts.unwritable_transaction_partitions
     unwritable = counts.unwritable_partitions - internal
@@ -99,7 +99,7 @@ def _outage(image: ClusterImage, counts: CopyCounts, aside: Collection[int]) -> 
     return lines
 
 
-def warnings(image: ClusterImage, activity: ClusterActivity, counts: CopyCounts, lags: list[Lag]) -> list[str]:
+def warnings(image: ClusterImage, activity: ClusterActivity, counts: ReplicaCounts, lags: list[Lag]) -> list[str]:
     """Problems that need attention, but don't affect clients."""
     aside = _aside(image, activity)
     found = [f"Node {node_id} has stepped aside: {why}. It comes back by itself." for node_id, why in aside.items()]
@@ -143,7 +143,7 @@ def transaction_warnings(transactions: list[LongTransaction]) -> list[str]:
     )
 
 
-def _shortage(activity: ClusterActivity, counts: CopyCounts) -> list[str]:
+def _shortage(activity: ClusterActivity, counts: ReplicaCounts) -> list[str]:
     """Describe the under-replicated partitions and segments, and the progress of their repair."""
     internal, segments = counts.short_internal_partitions, counts.under_replicated_segments
     partitions = counts.under_replicated_partitions - counts.unwritable_partitions - internal

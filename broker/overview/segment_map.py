@@ -7,8 +7,8 @@ from collections.abc import Container
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.handlers.cluster_view.copy_counts import ConfigOf, Copies, Sums, holders_of, sum_by_holders
-from walrusmq.broker.metadata.members import possible_copies
+from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas, Sums, holders_of, sum_by_holders
+from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.client.gaps import count_between, joined
@@ -36,7 +36,7 @@ class SegmentMap:
         self._image = image
         self._activity = activity
         self._config_of = config_of
-        self._copies = Copies(image)
+        self._replicas = Replicas(image)
 
     def topic(self, topic: TopicImage) -> Steps[str]:
         """A topic with its chains, as JSON. ``full`` has the entries and bytes at which a segment is sealed."""
@@ -64,7 +64,7 @@ class SegmentMap:
         - ``hidden`` are the offset ranges of transaction markers and aborted records near the end.
         """
         partition, end = topic.partitions[index], self._activity.end_of(topic, index)
-        opened, copies = partition.open, self._copies.of_open(partition, self._config_of(topic))
+        opened, health = partition.open, self._replicas.of_open(partition, self._config_of(topic))
         shown = partition.sealed[-MAX_SEALED_SHOWN:]
         chain = {
             "start": partition.log_start_offset,
@@ -73,9 +73,9 @@ class SegmentMap:
                 for each in shown
             ],
             "open": [opened.id, opened.leader, opened.first_offset, end.high_watermark, end.size_bytes, opened.members],
-            "copies": possible_copies(self._image, partition.copies),
-            "inSync": copies.in_sync,
-            "hasLeader": copies.has_leader,
+            "copies": possible_replicas(self._image, partition.copies),
+            "inSync": health.in_sync,
+            "hasLeader": health.has_leader,
             "gaps": nlargest(MAX_GAPS, gaps_of(partition), key=lambda gap: gap[1] - gap[0]),
             "hidden": self._activity.hidden(topic, index),
         }

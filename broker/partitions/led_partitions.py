@@ -522,7 +522,7 @@ class LedPartitions:
         elif new != old:
             switch_holders(partition, new)
         if new != old:
-            partition.notify()  # a reader may wait for a damaged copy to be mended
+            partition.notify()  # a reader may wait for a damaged replica to be mended
 
     def _follow_heir(self, partition: Partition, segment_id: int) -> None:
         """Update the segment before a removed segment. It may have inherited the removed one's aborted transactions."""

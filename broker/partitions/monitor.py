@@ -8,8 +8,8 @@ import logging
 import math
 from typing import Any
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, MoveLogStart, SetConfigs, SetFeatureLevel
-from walrusmq.broker.metadata.members import USUAL_COPIES
+from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, MoveLogStart, SetConfigs, SetFeatureLevel
+from walrusmq.broker.metadata.members import USUAL_REPLICAS
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.retention import Retention
@@ -47,7 +47,7 @@ class Monitor:
         self._urgent_until_s = -math.inf
         self._tasks = Tasks(logger)
         self._last_retention_s = 0.0
-        self._has_checked_copies = False
+        self._has_checked_replicas = False
 
     def start(self) -> None:
         """Start the periodic checks. Retention may wait for other nodes, so it has a task of its own."""
@@ -75,14 +75,18 @@ class Monitor:
         if self._proposer.log.is_disk_failing:
             await self._try_metadata_log()
         image = self._image
-        if not self._has_checked_copies and len(image.nodes) >= USUAL_COPIES and image.feature_level >= COPIES_LEVEL:
-            self._has_checked_copies = True
-            await self._warn_of_single_copies()
+        if (
+            not self._has_checked_replicas
+            and len(image.nodes) >= USUAL_REPLICAS
+            and image.feature_level >= REPLICATION_LEVEL
+        ):
+            self._has_checked_replicas = True
+            await self._warn_of_single_replicas()
 
-    async def _warn_of_single_copies(self) -> None:
-        """Warn of topics that have only one copy.
+    async def _warn_of_single_replicas(self) -> None:
+        """Warn of topics that have only one replica.
 
-        Topics from before an upgrade keep their single copy, and nothing else would show that until a disk is lost.
+        Topics from before an upgrade keep their single replica, and nothing else would show that until a disk is lost.
         """
         names = []
         for count, topic in enumerate(list(self._image.topics.values()), 1):
@@ -91,8 +95,8 @@ class Monitor:
                 await asyncio.sleep(0)
         if names:
             logger.warning(
-                "one lost disk would lose records of the topics that have only one copy (%d, such as %s). To give all "
-                "topics three, run `walrusmq topics alter --all --replicas auto`",
+                "one lost disk would lose records of the topics that have only one replica (%d, such as %s). "
+                "To give all topics three, run `walrusmq topics alter --all --replicas auto`",
                 len(names),
                 names[0],
             )

@@ -1,4 +1,4 @@
-"""How much of each partition is on this node: its copies of the open segment and of sealed ones."""
+"""How much of each partition is on this node: its replicas of the open segment and of sealed ones."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from walrusmq.segments.store import SegmentStore
 
 
 class Held(NamedTuple):
-    """The size of a node's copies: the number of offsets from the log start on, and the bytes of all batches."""
+    """The size of a node's replicas: the number of offsets from the log start on, and the bytes of all batches."""
 
     entries: int
     size_bytes: int
 
 
 def held_of(topic: TopicImage, index: int, store: SegmentStore) -> Held | None:
-    """Measure this node's copies of a partition's segments. Returns None if the node has no copy."""
+    """Measure this node's replicas of a partition's segments. Returns None if the node has no replica."""
     partition = topic.partitions[index]
     here = [each for each in partition.summary.tallies if store.node_id is None or store.node_id in each.holders]
     if not here and store.node_id not in partition.open.members:

@@ -1,7 +1,7 @@
 """Reads of sealed segments that other nodes hold, for the partitions that this node leads.
 
 Leadership moves from segment to segment, so a leader often lacks older segments. It asks a *holder*, which is a node
-with a copy. Whenever a consumer receives a chunk, the next chunk is prefetched. An uploaded segment is read from the
+with a replica. Whenever a consumer receives a chunk, the next chunk is prefetched. An uploaded segment is read from the
 object store if no live node holds it, or its holders fail.
 """
 
@@ -210,7 +210,7 @@ class RemoteReads:
                         error = outcome
                     elif isinstance(outcome, ReadSegmentResponse) and outcome.next_offset < 0:
                         # an older release sends even the batches that it knows to be damaged
-                        error = KafkaStorageError(f"the copy on node {holder} is damaged")
+                        error = KafkaStorageError(f"the replica on node {holder} is damaged")
                     else:
                         self._slow.discard(holder)
                         return outcome

@@ -1,7 +1,7 @@
 """Retention: deletes a partition's oldest segments once they exceed ``retention.ms`` or ``retention.bytes``.
 
 It only proposes the new log start. Once that command is applied, `move_log_start` removes the leader's files, and
-`Inventory` removes the copies on other nodes.
+`Inventory` removes the replicas on other nodes.
 
 On full disks, the open segment can't be sealed. Retention then counts it as if it were, and moves the log start to its
 end once it has expired. That lets its rollover use the reserve of disk space (see ``replication/seals.py``).

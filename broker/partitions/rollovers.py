@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from walrusmq.broker.metadata.commands import RolloverReason, RolloverSegment
 from walrusmq.broker.metadata.image import StaleIncarnation
-from walrusmq.broker.metadata.members import possible_copies
+from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.metadata.placement import next_in_ring, spread_over_others
 from walrusmq.broker.metadata.transaction_facts import command_aborts, command_transactions
 from walrusmq.consensus.transport.errors import TransportError
@@ -273,7 +273,7 @@ class Rollovers:
         if known.former_assigned and requested is None and reason in ROTATING:
             requested, leaders = self._me.node_id, ()  # rotation pauses during a reassignment
         if (
-            possible_copies(self._image, known.copies) > 1
+            possible_replicas(self._image, known.copies) > 1
             or partition.log.segment.is_replicated
             or known.former_assigned
         ):

@@ -1,9 +1,9 @@
-"""Keeps the copies of sealed segments intact, and on the right nodes. ``assembly`` builds the parts.
+"""Keeps the replicas of sealed segments intact, and on the right nodes. ``assembly`` builds the parts.
 
-A *holder* is a node that the metadata lists as having a copy of a segment.
+A *holder* is a node that the metadata lists as having a replica of a segment.
 
 - On a partition's leader, ``reconciler`` decides which holders to add or drop, and ``holder_changes`` does it.
 - On each holder, ``inventory``, ``scrubber`` and ``read_errors`` find damage, and ``mending`` handles it.
-- ``transfers`` copies a segment to this node through ``copy_reads``, if ``repair_room`` finds enough disk space.
-- ``before_copies`` supports a rolling upgrade from a release without replication.
+- ``transfers`` copies a segment to this node through ``replica_reads``, if ``repair_room`` finds enough disk space.
+- ``before_replication`` supports a rolling upgrade from a release without replication.
 """

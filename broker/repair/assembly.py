@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.commands import RemoveNode
 from walrusmq.broker.metadata.image import ImageReplaced
-from walrusmq.broker.repair.before_copies import BeforeCopies
-from walrusmq.broker.repair.copy_reads import CopyReads
+from walrusmq.broker.repair.before_replication import BeforeReplication
 from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.broker.repair.inventory import Inventory
 from walrusmq.broker.repair.reconciler import Reconciler
 from walrusmq.broker.repair.repair_room import RepairRoom
+from walrusmq.broker.repair.replica_reads import ReplicaReads
 from walrusmq.broker.repair.transfers import Transfers
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
@@ -34,17 +34,17 @@ class RepairServices:
         log_config: Callable[[TopicImage], LogConfig],
     ) -> None:  # fmt: skip
         self._image = parts.image
-        copy_reads = CopyReads(store, call_peer)
-        self.transfers = Transfers(parts, store, copy_reads, RepairRoom(parts, store, log_config).check)
-        self._before_copies = BeforeCopies(parts, store, self.transfers, call_peer)
-        self.changes = HolderChanges(parts, self.transfers, self._before_copies, call_peer)
+        replica_reads = ReplicaReads(store, call_peer)
+        self.transfers = Transfers(parts, store, replica_reads, RepairRoom(parts, store, log_config).check)
+        self._before_replication = BeforeReplication(parts, store, self.transfers, call_peer)
+        self.changes = HolderChanges(parts, self.transfers, self._before_replication, call_peer)
         self.reconciler = Reconciler(parts, self.changes, log_config)
-        self.inventory = Inventory(parts, store, self.changes, copy_reads, log_config)
+        self.inventory = Inventory(parts, store, self.changes, replica_reads, log_config)
         self._was_started = False
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
-        return {HoldSegmentRequest: self.transfers.answer, CopySegmentRequest: self._before_copies.store_pushed}
+        return {HoldSegmentRequest: self.transfers.answer, CopySegmentRequest: self._before_replication.store_pushed}
 
     def start(self) -> None:
         """Start repairs, after the node has registered and recovered its partitions. A second call does nothing."""

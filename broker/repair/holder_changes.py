@@ -1,4 +1,4 @@
-"""Changes a sealed segment's *holders* (the nodes with a copy) or its *generation* (the version of its log file).
+"""Changes a sealed segment's *holders* (the nodes with a replica) or its *generation* (the version of its log file).
 
 Repair, moves and compaction all use the same two steps. First, `HolderChanges.ask` has nodes copy the segment and
 confirm that. Then `HolderChanges.record` writes the result to the metadata log.
@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, Confirmation, MergedPiece, SetHolders
+from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, Confirmation, MergedPiece, SetHolders
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.metadata.transaction_facts import command_aborts
 from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, find_sealed, name_of
@@ -23,7 +23,7 @@ from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.broker.repair.before_copies import BeforeCopies
+    from walrusmq.broker.repair.before_replication import BeforeReplication
     from walrusmq.broker.repair.transfers import Transfers
     from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import SealedSegment
@@ -39,13 +39,13 @@ class HolderChanges:
     """
 
     def __init__(
-        self, parts: NodeParts, transfers: Transfers, before_copies: BeforeCopies, call_peer: CallPeer
+        self, parts: NodeParts, transfers: Transfers, before_replication: BeforeReplication, call_peer: CallPeer
     ) -> None:
         self._me = parts.me
         self._image = parts.image
         self._proposer = parts.proposer
         self._call_peer = call_peer
-        self.before_copies = before_copies
+        self.before_replication = before_replication
         self.transfers = transfers
 
     def own_confirmation(self) -> Answers:
@@ -97,14 +97,14 @@ class HolderChanges:
         """
         name, image = name_of(current), self._image
         last = max(self.transfers.kept_generations(name) | {current.segment.generation})
-        if image.feature_level >= COPIES_LEVEL and image.applied_index <= last:
+        if image.feature_level >= REPLICATION_LEVEL and image.applied_index <= last:
             # An earlier attempt has used this number. Record the same holders again, which advances the log index. It
             # also raises the segment's version, so the earlier attempt's command is refused if it still arrives.
             await self.record(current, current.segment.holders)
             current = replace(current, segment=replace(current.segment, version=current.segment.version + 1))
         if find_sealed(image, name) != current:
             raise StaleMove(f"segment {name.segment_id} has changed")
-        generation = max(last + 1, image.applied_index if image.feature_level >= COPIES_LEVEL else 0)
+        generation = max(last + 1, image.applied_index if image.feature_level >= REPLICATION_LEVEL else 0)
         self.transfers.keep(current, generation)
         return current, generation
 
@@ -120,11 +120,11 @@ class HolderChanges:
         """
         segment, holders = new or current.segment, list(holders)
         confirmed = [answer for each in holders if isinstance(answer := answers.get(each), Confirmation)]
-        if self._image.feature_level < COPIES_LEVEL:
+        if self._image.feature_level < REPLICATION_LEVEL:
             if new is None:
-                await self.before_copies.record_move(current, confirmed[0])
+                await self.before_replication.record_move(current, confirmed[0])
             else:
-                await self.before_copies.record_compaction(current, new)
+                await self.before_replication.record_compaction(current, new)
             return
         command = SetHolders(
             **name_of(current)._asdict(),

@@ -17,7 +17,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.commands import (
-    COPIES_LEVEL,
+    REPLICATION_LEVEL,
     CompactSegment,
     DeleteTopic,
     MoveLogStart,
@@ -32,8 +32,8 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import Pauses, WorkQueue
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
-from walrusmq.segments.sealed.copied_files import cut, first_offsets_in, is_of_another_segment
 from walrusmq.segments.sealed.local_segments import LocalSegment
+from walrusmq.segments.sealed.replica_files import cut, first_offsets_in, is_of_another_segment
 from walrusmq.segments.segment import merged_over, place_of
 
 if TYPE_CHECKING:
@@ -41,8 +41,8 @@ if TYPE_CHECKING:
 
     from walrusmq.broker.metadata.image import PartitionImage, TopicImage
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.broker.repair.copy_reads import CopyReads
     from walrusmq.broker.repair.holder_changes import HolderChanges
+    from walrusmq.broker.repair.replica_reads import ReplicaReads
     from walrusmq.segments.log_config import LogConfig
     from walrusmq.segments.segment import PartitionKey, SealedSegment
     from walrusmq.segments.store import SegmentStore
@@ -79,7 +79,7 @@ class Inventory:
     """
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, changes: HolderChanges, copy_reads: CopyReads,
+        self, parts: NodeParts, store: SegmentStore, changes: HolderChanges, replica_reads: ReplicaReads,
         log_config: Callable[[TopicImage], LogConfig],
     ) -> None:  # fmt: skip
         self._parts = parts
@@ -87,7 +87,7 @@ class Inventory:
         self._store = store
         self._transfers = changes.transfers
         self._log_config = log_config
-        self._mending = Mending(parts, store, changes, copy_reads)
+        self._mending = Mending(parts, store, changes, replica_reads)
         self._tasks = Tasks(logger)
         self._checks = WorkQueue(self._check_segment, SEGMENTS_AT_ONCE, logger, "checking a segment's files", PAUSES)
         self._relistings = WorkQueue(self._list, 1, logger, "listing a partition's files", PAUSES)
@@ -111,7 +111,7 @@ class Inventory:
 
     @property
     def is_checking(self) -> bool:
-        """Whether checks are still running. Until they end, the metadata may list copies that this node has lost."""
+        """Whether checks are still running. Until they end, the metadata may list replicas that this node has lost."""
         return bool(len(self._listings) or self._mismatched)
 
     def catch_up(self) -> None:
@@ -141,14 +141,14 @@ class Inventory:
             case CompactSegment() if self._store.get(command.topic_id, command.partition) is None:
                 self._tasks.run(self._list((command.topic_id, command.partition)), "listing a partition's files")
             case DeleteTopic() | MoveLogStart():
-                self._tasks.run(self._check_kept(), "looking at the copies that were kept")
+                self._tasks.run(self._check_kept(), "looking at the replicas that were kept")
             case _ if self._state != self._relevant_state():
                 self.catch_up()
 
     def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
         """See `StoreResources.report_damage`."""
         name = SegmentName(folder.topic_id, folder.index, segment.id)
-        if self._image.feature_level < COPIES_LEVEL or self._mending.is_given_up(name, segment):
+        if self._image.feature_level < REPLICATION_LEVEL or self._mending.is_given_up(name, segment):
             return False
         findings = self._findings.setdefault(name, _Findings())
         if segment.generation not in findings.damage:
@@ -158,7 +158,7 @@ class Inventory:
 
     def _record_damage(self, folder: PartitionFolder, segment: SealedSegment, findings: _Findings, why: str) -> None:
         findings.damage[segment.generation] = why
-        self._store.counters.damaged_copies += 1
+        self._store.counters.damaged_replicas += 1
         self._mending.log(logging.WARNING, "%s (%s) is damaged: %s", folder.log_of(segment), folder.topic, why)
 
     def _changed(self, command: Any, segments: Iterable[SealedSegment]) -> None:
@@ -240,7 +240,7 @@ class Inventory:
                     self._mismatched.add(name := SegmentName(topic_id, index, segment.id))
                     self._add(name, sizes, URGENT)
                     self._findings[name].may_be_put_back |= is_first and self._log_config(topic).compaction is None
-        # Only a partition with one copy can have segments that restored metadata doesn't know. In a replicated
+        # Only a partition with one replica can have segments that restored metadata doesn't know. In a replicated
         # partition, the other replicas have kept the metadata current. So there, a segment that the metadata lacks was
         # removed by compaction.
         is_doubted = is_first and self._store.is_restored and not topic.partitions[index].open.is_replicated
@@ -320,7 +320,7 @@ class Inventory:
     ) -> bool:
         """Return whether a log that this node should have is complete. If it isn't, start its repair."""
         segment, name = held.segment, SegmentName(held.topic_id, held.index, held.segment.id)
-        if size < segment.size_bytes and self._image.feature_level < COPIES_LEVEL:
+        if size < segment.size_bytes and self._image.feature_level < REPLICATION_LEVEL:
             findings.unneeded_since_s.clear()
             return False
         if size < segment.size_bytes and not findings.damage and not self._mending.is_given_up(name, segment):
@@ -377,7 +377,7 @@ class Inventory:
                 since_s = findings.unneeded_since_s[generation] = findings.unneeded_since_s[generation] or now_s
                 if (wait_s := since_s + config.file_delete_delay_ms / 1000 - now_s) > 0:
                     return wait_s
-            if is_known and current is not None and await self._is_last_copy(current):
+            if is_known and current is not None and await self._is_last_replica(current):
                 return None
         if find_sealed(self._image, name) == current and generation not in self._transfers.kept_generations(name):
             await self._transfers.run(name, work)
@@ -387,7 +387,7 @@ class Inventory:
     async def _is_needed(self, current: LocalSegment, generation: int, size: int) -> bool:
         """Whether a repair may need this log, although the metadata doesn't list it. Raises KafkaError, OSError."""
         image, segment = self._image, current.segment
-        # For a segment in the object store, `_is_last_copy` decides, just before the removal.
+        # For a segment in the object store, `_is_last_replica` decides, just before the removal.
         if self._store.holds(segment) or not segment.size_bytes or segment.stored_key:
             return False
         is_current = generation == segment.generation
@@ -398,18 +398,18 @@ class Inventory:
         return is_current and shortage(image, image.partition(current.topic_id, current.index), segment) is not None
 
     async def _is_any_in_need(self, topic: TopicImage, index: int, segments: Iterable[SealedSegment]) -> bool:
-        """Whether a log from before or after a merge may be the last copy of one. Raises KafkaError, OSError."""
+        """Whether a log from before or after a merge may be the last replica of one. Raises KafkaError, OSError."""
         for segment in segments:
             other = LocalSegment(topic.name, topic.id, index, segment)
             if self._store.holds(segment):
                 size, findings = await self._transfers.size_of(other), self._findings.get(name_of(other))
                 if size < segment.size_bytes or (findings is not None and findings.damage):
                     return True
-            elif await self._is_needed(other, -1, 0) or await self._is_last_copy(other):
+            elif await self._is_needed(other, -1, 0) or await self._is_last_replica(other):
                 return True
         return False
 
-    async def _is_last_copy(self, current: LocalSegment) -> bool:
+    async def _is_last_replica(self, current: LocalSegment) -> bool:
         """Whether an uploaded segment has no other live holder, and no intact object either. Raises KafkaError."""
         segment, stored = current.segment, self._transfers.stored
         if not segment.stored_key or self._store.holds(segment) or await self._mending.is_held_elsewhere(current):

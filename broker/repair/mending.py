@@ -1,7 +1,7 @@
-"""Handles a missing, truncated or damaged copy of a sealed segment on this node.
+"""Handles a missing, truncated or damaged replica of a sealed segment on this node.
 
-A *holder* is a node that the metadata lists as having a copy. If another holder has the segment, this node removes
-itself from that list, and `Reconciler` then arranges for a new copy. If this node is the last holder, it asks all
+A *holder* is a node that the metadata lists as having a replica. If another holder has the segment, this node removes
+itself from that list, and `Reconciler` then arranges for a new replica. If this node is the last holder, it asks all
 live nodes and the object store for the missing batches. If that fails too, it *salvages* the segment: the intact
 batches become a new generation of its log, and the others are lost. A single node takes the same steps.
 """
@@ -16,11 +16,11 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL
+from walrusmq.broker.metadata.commands import REPLICATION_LEVEL
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.metadata.tails import with_aborts_of
-from walrusmq.broker.repair.copy_reads import CopyReads, LogName
+from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
@@ -28,7 +28,7 @@ from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.whole_files import opened
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log.scanner import LogPlace
-from walrusmq.segments.sealed.copied_files import first_offsets_in, is_intact
+from walrusmq.segments.sealed.replica_files import first_offsets_in, is_intact
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -52,18 +52,20 @@ MAX_LINES_PER_MINUTE = 20
 
 
 class Mending:
-    """Takes the next step for a damaged copy that the inventory has found.
+    """Takes the next step for a damaged replica that the inventory has found.
 
     It gives records up only as the last holder, and only if no live node and no object store has them.
     """
 
-    def __init__(self, parts: NodeParts, store: SegmentStore, changes: HolderChanges, copy_reads: CopyReads) -> None:
+    def __init__(
+        self, parts: NodeParts, store: SegmentStore, changes: HolderChanges, replica_reads: ReplicaReads
+    ) -> None:
         self._parts = parts
         self._image = parts.image
         self._store = store
         self._changes = changes
         self._transfers = changes.transfers
-        self._copy_reads = copy_reads
+        self._replica_reads = replica_reads
         self._given_up: dict[SegmentName, SealedSegment] = {}
         """The segments whose missing batches no node has, and that aren't salvaged: the file is gone, or the disk full.
 
@@ -87,10 +89,13 @@ class Mending:
         for holder in live_holders(self._image, current.segment):
             if holder == self._parts.me.node_id:
                 continue
-            if self._image.feature_level < COPIES_LEVEL and not await self._changes.before_copies.can_transfer(holder):
+            if (
+                self._image.feature_level < REPLICATION_LEVEL
+                and not await self._changes.before_replication.can_transfer(holder)
+            ):
                 return not self._store.is_restored
             try:
-                if await self._copy_reads.read(holder, LogName(*current.key), LOG, size - 1, size):
+                if await self._replica_reads.read(holder, LogName(*current.key), LOG, size - 1, size):
                     return True
             except TransportError as error:
                 unreachable = ReplicaNotAvailable(f"node {holder} can't be reached: {error}")
@@ -99,7 +104,7 @@ class Mending:
         return False
 
     async def mend(self, held: LocalSegment, *, has_bytes: bool, spare_generation: int | None) -> None:
-        """Take the next step to mend a copy. Raises KafkaError, OSError.
+        """Take the next step to mend a replica. Raises KafkaError, OSError.
 
         ``spare_generation`` is another generation of the segment that has a log here, as it may after a restore.
         """
@@ -113,7 +118,7 @@ class Mending:
             await self._mend_last(held, has_bytes, spare_generation, sources)
         elif not (has_bytes or spare_generation is not None or sources) or await self.is_held_elsewhere(held):
             await self._changes.record(held, others)
-        elif all(map(self._image.is_live, others)):  # no copy is whole, so one node must gather what is left
+        elif all(map(self._image.is_live, others)):  # no replica is whole, so one node must gather what is left
             if (lacking := held.segment.id - max((each.segment_id for each in sources), default=held.segment.id)) > 0:
                 await asyncio.sleep(GATHER_WAIT_S * lacking / (lacking + 1))
                 now = find_sealed(self._image, name_of(held))
@@ -124,9 +129,9 @@ class Mending:
             raise ReplicaNotAvailable(f"segment {held.segment.id} of {held.topic}-{held.index} waits for its holders")
 
     async def adopt(self, current: LocalSegment) -> None:
-        """Become a holder of a segment that no live holder has, if the copy here is whole. Raises KafkaError."""
+        """Become a holder of a segment that no live holder has, if the replica here is whole. Raises KafkaError."""
         log = LogName(*current.key)
-        if self._image.feature_level < COPIES_LEVEL or log in self._not_adopted:
+        if self._image.feature_level < REPLICATION_LEVEL or log in self._not_adopted:
             return
         confirmed = self._changes.own_confirmation()
         try:
@@ -224,11 +229,11 @@ class Mending:
         if is_leaving:
             await self._changes.record(held, [])
             self._given_up.pop(name, None)
-            logger.error("%s for good: %s is missing, no live node has a copy, and this node is leaving", what, path)
+            logger.error("%s for good: %s is missing, no live node has a replica, and this node is leaving", what, path)
         else:
             self._give_up(held)
             advice = "Consumers skip them. If there is a copy of the file, put it back and start again"
-            self.log(logging.ERROR, "%s: %s is missing, and no live node has a copy. %s", what, path, advice)
+            self.log(logging.ERROR, "%s: %s is missing, and no live node has a replica. %s", what, path, advice)
 
     def _give_up(self, held: LocalSegment) -> None:
         self._given_up[name_of(held)] = held.segment
@@ -276,8 +281,8 @@ class Mending:
             logger.warning("%s (%s) is intact, and consumers get its records again", path, held.topic)
             return True
         logger.error(
-            "%s is damaged, and no live node has a better copy. Consumers of %s-%d skip %s. If a backup has this file "
-            "with all %d bytes, stop the node and put it back, unless the topic is compacted or replicated",
+            "%s is damaged, and no live node has a better replica. Consumers of %s-%d skip %s. If a backup has this "
+            "file with all %d bytes, stop the node and put it back, unless the topic is compacted or replicated",
             path, held.topic, held.index, missing, old.size_bytes,
         )  # fmt: skip
         return True

@@ -1,7 +1,7 @@
 """Starts a repair when the disk can't read a segment's file, as it would for a bad checksum.
 
 - A replicated open segment is sealed, because only sealed segments can be repaired.
-- A sealed log is repaired from another copy. Rewriting a bad sector makes the disk remap it.
+- A sealed log is repaired from another replica. Rewriting a bad sector makes the disk remap it.
 - An index file is removed, and later rebuilt from the log. A list of gaps is removed, and later copied again.
 """
 
@@ -50,10 +50,10 @@ class ReadErrors:
         if place is None or suffix not in OF_A_LOG or (segment := partition.sealed[place]).generation != generation:
             return False
         folder = store.folder_of(topic.name, *key)
-        if suffix != LOG:  # even if this node has given up its copy, or the file would fail each new copy too
+        if suffix != LOG:  # even if this node has given up its replica, or the file would fail each new replica too
             store.resources.file_thread(folder).start(f"removing {path}", partial(remove_if_present, store.files, path))
             return False
-        # Don't give up the only copy: the error may be temporary, and consumers never return to what they skipped.
+        # Don't give up the only replica: the error may be temporary, and consumers never return to what they skipped.
         if store.holds_alone(segment) or not store.holds(segment):
             return False
         return store.resources.report_damage(folder, segment, f"it can't be read: {reason}")

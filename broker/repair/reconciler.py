@@ -1,7 +1,8 @@
 """Keeps each sealed segment on the right nodes, for the partitions that this node leads.
 
-It compares a segment's *holders* (the nodes with a copy) with the result of `wanted_holders`, and adds or drops copies.
-It needs only the cluster metadata, so a partition needn't be open. Segments with the fewest live copies go first.
+It compares a segment's *holders* (the nodes with a replica) with the result of `wanted_holders`, and adds or drops
+replicas. It needs only the cluster metadata, so a partition needn't be open. Segments with the fewest live replicas go
+first.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.commands import (
-    COPIES_LEVEL,
+    REPLICATION_LEVEL,
     AssignPartition,
     Confirmation,
     MoveSegment,
@@ -30,7 +31,7 @@ from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.runtime.bursts import Bursts
 from walrusmq.runtime.work_queue import Pauses, WorkQueue
-from walrusmq.segments.sealed.copied_files import PART_BYTES
+from walrusmq.segments.sealed.replica_files import PART_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
@@ -57,7 +58,7 @@ Scope = tuple[bytes, int] | bytes | None
 
 
 class Reconciler:
-    """Finds the segments whose holders should change, and changes them. A new holder must first confirm its copy."""
+    """Finds the segments whose holders should change, and changes them. A new holder must first confirm its replica."""
 
     def __init__(self, parts: NodeParts, changes: HolderChanges, log_config: Callable[[TopicImage], LogConfig]) -> None:
         self._parts = parts
@@ -128,7 +129,7 @@ class Reconciler:
             self._give_up()
 
     def _give_up(self) -> None:
-        """Find the nodes that have been dead for ``repair.delay.ms``, and start a scan that replaces their copies."""
+        """Find the nodes that have been dead for ``repair.delay.ms``, and start a scan that replaces their replicas."""
         loop = asyncio.get_running_loop()
         now_s, delay_s = self._parts.awake.monotonic(), self._parts.settings.repair_delay_ms / 1000
         dead = [node.id for node in self._image.nodes.values() if not node.is_live]
@@ -232,8 +233,8 @@ class Reconciler:
         If a node refuses, another node is asked in its place.
         """
         image, present = self._image, current.segment.holders
-        for node_id in (*present, *self._wanted(current)) if image.feature_level < COPIES_LEVEL else ():
-            if image.is_live(node_id) and not await self._changes.before_copies.can_transfer(node_id):
+        for node_id in (*present, *self._wanted(current)) if image.feature_level < REPLICATION_LEVEL else ():
+            if image.is_live(node_id) and not await self._changes.before_replication.can_transfer(node_id):
                 return  # until it has been upgraded
         answers: Answers = {}
         refusing: list[int] = []
@@ -245,12 +246,12 @@ class Reconciler:
             unasked = [each for each in wanted if each not in answers and image.is_live(each)]
             if not unasked:
                 break
-            # if only one live copy will be left, verify it first: no other could mend it later
+            # if only one live replica will be left, verify it first: no other could mend it later
             is_last = sum(map(image.is_live, wanted)) == 1
             answers |= await self._changes.ask(current, unasked, must_verify=is_last or leaves_store)
             refusing = [each for each, answer in answers.items() if isinstance(answer, KafkaError)]
             errors = [answers[each] for each in refusing if each not in present]
-            # the source is damaged: have the holders verify their copies
+            # the source is damaged: have the holders verify their replicas
             if any(isinstance(error, CorruptMessage) for error in errors):
                 await self._changes.ask(current, live_holders(image, current.segment), must_verify=True)
             if any(isinstance(error, CorruptMessage | ReplicaNotAvailable) for error in errors):
@@ -264,7 +265,7 @@ class Reconciler:
             await self._changes.record(current, wanted, answers, stored_key="")
             return
         if set(wanted) == set(present) or (
-            image.feature_level < COPIES_LEVEL and not isinstance(answers.get(wanted[0]), Confirmation)
+            image.feature_level < REPLICATION_LEVEL and not isinstance(answers.get(wanted[0]), Confirmation)
         ):
             raise ReplicaNotAvailable(refusals(answers) or "too few nodes are live")
         await self._changes.record(current, wanted, answers)
@@ -273,6 +274,7 @@ class Reconciler:
         self.problem = f"segment {current.segment.id} of {current.topic}-{current.index} can't be copied: {error}"
         queue, rank = self._place(current.segment)
         if pause_s := queue.retry(name_of(current), rank):
-            # The first failures aren't worth a warning, because nodes refuse copies briefly while they start or stop.
+            # The first failures aren't worth a warning, because nodes refuse transfers briefly while they start or
+            # stop.
             level = logging.WARNING if pause_s >= 1 else logging.DEBUG
             logger.log(level, "%s; retrying in %.0f s", self.problem, pause_s)

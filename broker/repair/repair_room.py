@@ -1,4 +1,4 @@
-"""Stops repair from filling the remaining nodes' disks when it replaces the copies of a dead node."""
+"""Stops repair from filling the remaining nodes' disks when it replaces the replicas of a dead node."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ RECOUNT_S = 1.0
 
 
 class RepairRoom:
-    """Decides whether this node has room for another copy of a sealed segment.
+    """Decides whether this node has room for another replica of a sealed segment.
 
-    The last part of the disk is kept for new records. Only an urgent copy may use it.
+    The last part of the disk is kept for new records. Only an urgent transfer may use it.
     """
 
     def __init__(self, parts: NodeParts, store: SegmentStore, log_config: Callable[[TopicImage], LogConfig]) -> None:
@@ -37,14 +37,14 @@ class RepairRoom:
         self._held_bytes = 0
         self._counted_s = -math.inf
 
-    async def check(self, copy: LocalSegment, space: DiskSpace) -> None:
-        """Raise NotLeaderOrFollower if the copy doesn't fit.
+    async def check(self, replica: LocalSegment, space: DiskSpace) -> None:
+        """Raise NotLeaderOrFollower if the replica doesn't fit.
 
         ``space`` describes the disk as it would be after copying.
         """
         if space.is_full:
             raise NotLeaderOrFollower(str(space))
-        if space.has_room_for_repair(space.total_bytes) or not self._can_wait(copy):
+        if space.has_room_for_repair(space.total_bytes) or not self._can_wait(replica):
             return
         parts = self._parts
         if parts.clock.monotonic() > self._counted_s + RECOUNT_S:
@@ -53,17 +53,17 @@ class RepairRoom:
         if not space.has_room_for_repair(self._held_bytes):
             raise NotLeaderOrFollower(f"{space}, which it keeps for new records: add a node, or make room")
 
-    def _can_wait(self, copy: LocalSegment) -> bool:
-        """Whether a copy isn't urgent.
+    def _can_wait(self, replica: LocalSegment) -> bool:
+        """Whether the transfer of a replica isn't urgent.
 
         It is urgent if it is a new generation (compaction frees space), if this node leads a partition that needs all
         its segments here, or if fewer than ``min.insync.replicas`` live nodes hold the segment.
         """
         image = self._parts.image
-        if find_sealed(image, name_of(copy)) != copy:
+        if find_sealed(image, name_of(replica)) != replica:
             return False
-        topic = image.topics[copy.topic_id]
-        partition, config = topic.partitions[copy.index], self._log_config(topic)
+        topic = image.topics[replica.topic_id]
+        partition, config = topic.partitions[replica.index], self._log_config(topic)
         if is_gathered(config) and partition.open.leader == self._parts.me.node_id:
             return False
-        return len(live_holders(image, copy.segment)) >= min_insync(image, partition, config)
+        return len(live_holders(image, replica.segment)) >= min_insync(image, partition, config)

@@ -1,6 +1,7 @@
-"""Slowly verifies all sealed segments on this node, to find disk corruption while other copies are still intact.
+"""Slowly verifies all sealed segments on this node, to find disk corruption while other replicas are still intact.
 
-A single node has no other copy to repair from. It reports the damage early, while a backup may still have the records.
+A single node has no other replica to repair from. It reports the damage early, while a backup may still have the
+records.
 """
 
 from __future__ import annotations
@@ -75,23 +76,23 @@ class Scrubber:
 
     async def _scrub(self, topic_id: bytes, index: int, segment_id: int) -> None:
         from walrusmq.broker.repair.transfers import SegmentName, find_sealed
-        from walrusmq.segments.sealed.copied_files import LogCopy
+        from walrusmq.segments.sealed.replica_files import SealedReplica
 
         image, transfers, name = self._parts.image, self._transfers(), SegmentName(topic_id, index, segment_id)
         held = find_sealed(image, name)
         if held is None or not self._store.holds(held.segment):
             return
         folder = transfers.folder_of(held)
-        copy = LogCopy(self._store.files, folder, held.segment)
-        while not copy.is_whole and find_sealed(image, name) == held:
-            begin = copy.position
-            damage = await transfers.run(name, copy.check)
-            self._parts.metrics.scrubbed_bytes += copy.position - begin
-            # A read error may be temporary, so a single node doesn't give its only copy up. `ReadErrors` logs it.
-            may_pass = copy.is_unreadable and len(image.nodes) == 1 and self._store.holds_alone(held.segment)
+        replica = SealedReplica(self._store.files, folder, held.segment)
+        while not replica.is_whole and find_sealed(image, name) == held:
+            begin = replica.position
+            damage = await transfers.run(name, replica.check)
+            self._parts.metrics.scrubbed_bytes += replica.position - begin
+            # A read error may be temporary, so a single node doesn't give its only replica up. `ReadErrors` logs it.
+            may_pass = replica.is_unreadable and len(image.nodes) == 1 and self._store.holds_alone(held.segment)
             if damage is not None and not may_pass and find_sealed(image, name) == held:
                 self._store.resources.report_damage(folder, held.segment, damage)
-            await self._throttle.spend(max(copy.position - begin, MIN_READ_BYTES))
+            await self._throttle.spend(max(replica.position - begin, MIN_READ_BYTES))
             if damage is not None:
                 return
 

@@ -1,8 +1,8 @@
 """Copies sealed segments to this node. It verifies the bytes that are already here, and fetches the rest.
 
-A *holder* is a node that the metadata lists as having a copy. A new copy isn't listed yet, so `Inventory` would remove
-it. It is therefore marked as *kept* until the segment's metadata changes. The mark needn't survive a restart, because
-the command that makes this node a holder is refused if the node has restarted.
+A *holder* is a node that the metadata lists as having a replica. A new replica isn't listed yet, so `Inventory` would
+remove it. It is therefore marked as *kept* until the segment's metadata changes. The mark needn't survive a restart,
+because the command that makes this node a holder is refused if the node has restarted.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import ClusterImage, StaleMove
 from walrusmq.broker.metadata.tails import Tail, of_segment
-from walrusmq.broker.repair.copy_reads import CopyReads, LogName
+from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
     CorruptMessage,
@@ -34,14 +34,14 @@ from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.throttle import Throttle
 from walrusmq.runtime.whole_files import write_whole
 from walrusmq.segments.log.partition_folder import GAPS, LOG, PartitionFolder
-from walrusmq.segments.sealed.copied_files import (
+from walrusmq.segments.sealed.local_segments import LocalSegment
+from walrusmq.segments.sealed.replica_files import (
     PART_BYTES,
-    LogCopy,
+    SealedReplica,
     first_epoch_in,
     first_offsets_in,
     set_aside_surplus,
 )
-from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import STORE, SealedSegment, merged, merged_over, place_of
 
 if TYPE_CHECKING:
@@ -53,7 +53,7 @@ logger = logging.getLogger("walrusmq.repair")
 
 T = TypeVar("T")
 CheckRoom = Callable[[LocalSegment, DiskSpace], Awaitable[None]]
-"""Raises a KafkaError unless the node may take a copy that leaves it this much space."""
+"""Raises a KafkaError unless the node may take a replica that leaves it this much space."""
 
 THREADS = 8
 """Several threads work on files, so that small segments share the disk's syncs, and don't wait for large ones."""
@@ -89,7 +89,7 @@ class SegmentName(NamedTuple):
 
 @dataclass(slots=True)
 class Transfer:
-    """A copy that is being completed."""
+    """A replica that is being completed."""
 
     held: LocalSegment
     done_bytes: int = 0
@@ -124,18 +124,20 @@ def _described(failures: dict[int, Exception]) -> list[str]:
 
 
 class Transfers:
-    """Completes and verifies this node's copies of sealed segments.
+    """Completes and verifies this node's replicas of sealed segments.
 
-    A copy that this node has confirmed is kept until the segment changes. All work on one segment's files runs on one
-    thread, in order.
+    A replica that this node has confirmed is kept until the segment changes. All work on one segment's files runs on
+    one thread, in order.
     """
 
-    def __init__(self, parts: NodeParts, store: SegmentStore, copy_reads: CopyReads, check_room: CheckRoom) -> None:
+    def __init__(
+        self, parts: NodeParts, store: SegmentStore, replica_reads: ReplicaReads, check_room: CheckRoom
+    ) -> None:
         self._check_room = check_room
         self._parts = parts
         self._image = parts.image
         self._store = store
-        self._copy_reads = copy_reads
+        self._replica_reads = replica_reads
         self._threads = BackgroundPool("walrus-copies", THREADS)
         self._slots = asyncio.Semaphore(MAX_SMALL_PULLS), asyncio.Semaphore(MAX_LARGE_PULLS)
         self._kept: dict[SegmentName, dict[int, _Kept]] = {}
@@ -236,7 +238,7 @@ class Transfers:
         return sealed[first : last + 1]
 
     async def complete(self, current: LocalSegment, sources: Sequence[int]) -> None:
-        """Make this node's copy whole, and keep it.
+        """Make this node's replica whole, and keep it.
 
         Raises CorruptMessage if a batch is damaged or missing in all sources, ReplicaNotAvailable if a source that may
         have it is unreachable, and other KafkaErrors.
@@ -248,7 +250,7 @@ class Transfers:
         await self._outcome(kept, None)
 
     async def is_mended(self, held: LocalSegment) -> bool:
-        """Verify this node's copy. Returns True if it is damaged and a repair will follow. Raises OSError."""
+        """Verify this node's replica. Returns True if it is damaged and a repair will follow. Raises OSError."""
         try:
             await self.verified(held)
         except CorruptMessage as damage:
@@ -261,13 +263,13 @@ class Transfers:
         Raises ReplicaNotAvailable while a holder that may have it can't send it, StaleMove, OSError.
         """
         image, segment = self._image, held.segment
-        copy = LogCopy(self._store.files, self.folder_of(held), segment)
-        if not segment.size_bytes or not await self.run(name_of(held), copy.lacks_gaps):
+        replica = SealedReplica(self._store.files, self.folder_of(held), segment)
+        if not segment.size_bytes or not await self.run(name_of(held), replica.lacks_gaps):
             return
         others = [each for each in segment.holders if each != self._parts.me.node_id and each in image.nodes]
         down = [f"node {each} is down" for each in others if not image.is_live(each)]
-        failures = await self._pull_gaps(held, copy, list(filter(image.is_live, others)))
-        if await self.run(name_of(held), copy.lacks_gaps) and (why := "; ".join(down + _described(failures))):
+        failures = await self._pull_gaps(held, replica, list(filter(image.is_live, others)))
+        if await self.run(name_of(held), replica.lacks_gaps) and (why := "; ".join(down + _described(failures))):
             raise ReplicaNotAvailable(f"segment {segment.id} needs the .gaps file of another holder ({why})")
 
     async def caught_up(self, name: SegmentName, applied_index: int) -> LocalSegment:
@@ -302,7 +304,7 @@ class Transfers:
         if not self.is_serving:
             work.close()
             raise NotLeaderOrFollower("it is stopping")
-        task = asyncio.get_running_loop().create_task(work, name="completing a copy")
+        task = asyncio.get_running_loop().create_task(work, name="completing a replica")
         self._running.add(task)
         task.add_done_callback(self._ended)
         return task
@@ -310,7 +312,7 @@ class Transfers:
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
         if not task.cancelled() and (error := task.exception()) and not isinstance(error, KafkaError | OSError):
-            logger.error("completing a copy failed", exc_info=error)
+            logger.error("completing a replica failed", exc_info=error)
 
     async def _outcome(self, kept: _Kept, timeout_s: float | None) -> bool:
         """Whether the work has ended in time. Raises its error as a KafkaError."""
@@ -341,45 +343,45 @@ class Transfers:
             self._store.resources.report_damage(self.folder_of(held), held.segment, str(damage))
             raise
 
-    async def verified(self, held: LocalSegment) -> LogCopy:
-        """Read all of this node's copy. Raises CorruptMessage, OSError."""
-        copy = LogCopy(self._store.files, self.folder_of(held), held.segment)
-        while not copy.is_whole:
-            if (damage := await self.run(name_of(held), copy.check)) is not None:
+    async def verified(self, held: LocalSegment) -> SealedReplica:
+        """Read all of this node's replica. Raises CorruptMessage, OSError."""
+        replica = SealedReplica(self._store.files, self.folder_of(held), held.segment)
+        while not replica.is_whole:
+            if (damage := await self.run(name_of(held), replica.check)) is not None:
                 raise CorruptMessage(damage)
-        return copy
+        return replica
 
     async def _complete(self, held: LocalSegment, sources: Sequence[int]) -> None:
         log, segment = LogName(*held.key), held.segment
         async with self._slots[segment.size_bytes > PART_BYTES]:
             transfer = self.in_progress[log] = Transfer(held)
             try:
-                copy = await self.begin_copy(held)
-                failures = await self._pull_gaps(held, copy, sources)
+                replica = await self.begin_replica(held)
+                failures = await self._pull_gaps(held, replica, sources)
                 is_cut_off = sources and all(isinstance(failures.get(each), TransportError) for each in sources)
                 if is_cut_off and not self._objects_of(held):
                     raise ReplicaNotAvailable(f"no node can be reached ({'; '.join(_described(failures))})")
-                while not copy.is_whole:
+                while not replica.is_whole:
                     self._check_wanted(held)
-                    if await self.run(name_of(held), copy.check) is not None:
-                        await self._pull(transfer, copy, sources)
-                    transfer.done_bytes = copy.position
+                    if await self.run(name_of(held), replica.check) is not None:
+                        await self._pull(transfer, replica, sources)
+                    transfer.done_bytes = replica.position
                 is_undated = segment.max_timestamp < 0 and transfer.source != -1
                 written_ms = await self._written_ms(transfer.source, held) if is_undated else -1
-                await self.run(name_of(held), partial(copy.finish, written_ms))
+                await self.run(name_of(held), partial(replica.finish, written_ms))
             finally:
                 del self.in_progress[log]
                 if transfer.source != -1:
                     self.register_folder(held)
         self._parts.metrics.repaired_segments += 1
-        if copy.was_damaged:
-            logger.warning("%s (%s) had damage, and was repaired from another copy", copy.path, held.topic)
+        if replica.was_damaged:
+            logger.warning("%s (%s) had damage, and was repaired from another replica", replica.path, held.topic)
 
     async def set_aside_surplus(self, name: SegmentName) -> None:
         """Save a log's batches beyond its sealed end, before the log is truncated or removed. Raises OSError.
 
         This applies only after a failover in which all answering replicas had restarted. Their disks may have lost
-        acknowledged records, which this copy still has.
+        acknowledged records, which this replica still has.
         """
         topic = self._image.topics.get(name.topic_id)
         if topic is None or name.segment_id > topic.partitions[name.partition].unwitnessed_id:
@@ -410,22 +412,22 @@ class Transfers:
                     "other nodes' disks have lost them", folder.file(name.segment_id, LOG), topic.name, end_offset,
                 )  # fmt: skip
 
-    async def begin_copy(self, held: LocalSegment) -> LogCopy:
-        """Get ready to write a copy, if there is room for it. Raises StaleMove, NotLeaderOrFollower, OSError."""
+    async def begin_replica(self, held: LocalSegment) -> SealedReplica:
+        """Get ready to write a replica, if there is room for it. Raises StaleMove, NotLeaderOrFollower, OSError."""
         store = self._store
         # This node may have been a follower of the segment, so wait for its pending writes.
         await store.resources.file_thread(self.folder_of(held)).drained()
         await self.set_aside_surplus(name_of(held))
         self._check_wanted(held)
-        copy = LogCopy(store.files, self.folder_of(held), held.segment)
+        replica = SealedReplica(store.files, self.folder_of(held), held.segment)
 
         is_mended = held == find_sealed(self._image, name_of(held)) and store.holds(held.segment)
         if not is_mended and (missing := held.segment.size_bytes - await self.size_of(held)) > 0:
             space = await self.run(name_of(held), partial(DiskSpace.of, store.files, store.folder))
             await self._check_room(held, space.after(missing))
             self._check_wanted(held)
-        await self.run(name_of(held), copy.begin)
-        return copy
+        await self.run(name_of(held), replica.begin)
+        return replica
 
     def register_folder(self, held: LocalSegment) -> None:
         """Tell the store that a transfer may have created the partition's folder.
@@ -441,7 +443,9 @@ class Transfers:
         if current is None or current.segment.generation > held.segment.generation:
             raise StaleMove(f"segment {held.segment.id} is gone, or was compacted")
 
-    async def _pull_gaps(self, held: LocalSegment, copy: LogCopy, sources: Sequence[int]) -> dict[int, Exception]:
+    async def _pull_gaps(
+        self, held: LocalSegment, replica: SealedReplica, sources: Sequence[int]
+    ) -> dict[int, Exception]:
         """Get a compacted log's list of gaps, if any source has one. Raises StaleMove, OSError.
 
         Returns the errors of the sources that may have the list, but couldn't send it.
@@ -449,63 +453,63 @@ class Transfers:
         name = name_of(held)
         failures: dict[int, Exception] = {}
         for source in sources if held.segment.generation else ():
-            if not await self.run(name, copy.lacks_gaps):
+            if not await self.run(name, replica.lacks_gaps):
                 break
             data = bytearray()
             try:
-                while part := await self._copy_reads.read(source, LogName(*held.key), GAPS, len(data)):
+                while part := await self._replica_reads.read(source, LogName(*held.key), GAPS, len(data)):
                     data += part
             except InvalidRequest as error:  # older releases don't know this file
                 logger.debug("the gaps of segment %d can't be copied: %s", held.segment.id, error)
             except (TransportError, KafkaError) as error:
                 failures[source] = error
             self._check_wanted(held)
-            await self.run(name, partial(self._add_gaps, held, copy, bytes(data)))
+            await self.run(name, partial(self._add_gaps, held, replica, bytes(data)))
         return failures
 
-    def _add_gaps(self, held: LocalSegment, copy: LogCopy, data: bytes) -> None:
+    def _add_gaps(self, held: LocalSegment, replica: SealedReplica, data: bytes) -> None:
         """Use another node's list of gaps, if it is valid. Called on a thread. Raises OSError."""
-        copy.add_gaps(data)
-        # Compaction and salvage read the list from the disk, even if `copy` is never finished.
-        if not copy.lacks_gaps() and self._store.files.exists(copy.path):
+        replica.add_gaps(data)
+        # Compaction and salvage read the list from the disk, even if `replica` is never finished.
+        if not replica.lacks_gaps() and self._store.files.exists(replica.path):
             path = self.folder_of(held).file(held.segment.id, GAPS, held.segment.generation)
             write_whole(self._store.files, path, data)
 
-    async def _pull(self, transfer: Transfer, copy: LogCopy, sources: Sequence[int]) -> None:
+    async def _pull(self, transfer: Transfer, replica: SealedReplica, sources: Sequence[int]) -> None:
         """Get at least the next batch, from the first source that has it intact. Raises as `complete`."""
-        begin, problems = copy.position, []
+        begin, problems = replica.position, []
         kind: type[KafkaError] = CorruptMessage
         sources = [*sources, STORE] if self._objects_of(transfer.held) else sources
         for source in sorted(sources, key=lambda each: each != transfer.source):
             try:
-                problem = await self._pull_from(source, transfer.held, copy)
+                problem = await self._pull_from(source, transfer.held, replica)
             except TransportError as error:
                 kind, problem = ReplicaNotAvailable, str(error)
             except KafkaError as error:
                 kind, problem = ReplicaNotAvailable if source == STORE else kind, str(error)
-            if copy.position > begin:
+            if replica.position > begin:
                 transfer.source = source
-                self._parts.metrics.repaired_bytes += copy.position - begin
+                self._parts.metrics.repaired_bytes += replica.position - begin
                 return
             problems.append(f"{'the object store' if source == STORE else f'node {source}'}: {problem}")
-            copy.forget_added()
+            replica.forget_added()
         raise kind(f"no node can send the batch at byte {begin} ({'; '.join(problems) or 'no other is live'})")
 
-    async def _pull_from(self, source: int, held: LocalSegment, copy: LogCopy) -> str | None:
+    async def _pull_from(self, source: int, held: LocalSegment, replica: SealedReplica) -> str | None:
         """Fetch at least one batch from a source.
 
-        Returns a description of any damage in the source's copy. Raises KafkaError, TransportError, OSError.
+        Returns a description of any damage in the source's replica. Raises KafkaError, TransportError, OSError.
         """
-        begin, log, end = copy.position, LogName(*held.key), held.segment.size_bytes
-        while copy.position == begin:
+        begin, log, end = replica.position, LogName(*held.key), held.segment.size_bytes
+        while replica.position == begin:
             if source == STORE:
-                data = await self._read_stored(held, copy.wanted_position)
+                data = await self._read_stored(held, replica.wanted_position)
             else:
-                data = await self._copy_reads.read(source, log, LOG, copy.wanted_position, end)
+                data = await self._replica_reads.read(source, log, LOG, replica.wanted_position, end)
             if not data:
-                return "its copy is missing or short"
+                return "its replica is missing or short"
             await self._throttle.spend(len(data))
-            if (damage := await self.run(name_of(held), partial(copy.add, data))) is not None:
+            if (damage := await self.run(name_of(held), partial(replica.add, data))) is not None:
                 return damage
         return None
 
@@ -527,14 +531,14 @@ class Transfers:
 
         A lost tail leaves a hole. Returns the log's size. Raises KafkaError, OSError.
         """
-        copy, size = LogCopy(self._store.files, self.folder_of(held), held.segment), await self.size_of(held)
+        replica, size = SealedReplica(self._store.files, self.folder_of(held), held.segment), await self.size_of(held)
         for start, stored in self._objects_of(held):
             while (position := max(size, start)) < start + stored.size_bytes:
                 if not (data := await self._stored().read_log(stored, position - start)):
                     break
                 if position and not size:
-                    await self.run(name_of(held), partial(copy.write_unverified, 0, b""))
-                await self.run(name_of(held), partial(copy.write_unverified, position, data))
+                    await self.run(name_of(held), partial(replica.write_unverified, 0, b""))
+                await self.run(name_of(held), partial(replica.write_unverified, position, data))
                 size = position + len(data)
         return size
 
@@ -553,6 +557,6 @@ class Transfers:
         if source == STORE:
             return await self._stored().written_ms(held.segment) if held.segment.stored_key else -1
         try:
-            return await self._copy_reads.written_ms(source, LogName(*held.key))
+            return await self._replica_reads.written_ms(source, LogName(*held.key))
         except TransportError as error:
             raise ReplicaNotAvailable(f"node {source}: {error}") from error

@@ -30,7 +30,7 @@ from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
-from walrusmq.broker.repair.copy_reads import CopyReads
+from walrusmq.broker.repair.replica_reads import ReplicaReads
 from walrusmq.broker.replication.close_requests import CloseHandler, CloseRequests
 from walrusmq.broker.replication.failover import Failover
 from walrusmq.broker.replication.followers import Followers
@@ -67,7 +67,7 @@ class ReplicationServices:
             on_failed_sync=self.report_failed_sync,
         )  # fmt: skip
         self._followers = Followers(parts, store, led.log_config, has_opened)
-        self.close_handler = CloseHandler(parts, store, CopyReads(store, cluster.call), led.log_config, has_opened)
+        self.close_handler = CloseHandler(parts, store, ReplicaReads(store, cluster.call), led.log_config, has_opened)
         requests = CloseRequests(parts, cluster.call, self.close_handler, patience)
         self.seals = Seals(parts, requests, self.rejoins)
         self.failover = Failover(
@@ -122,7 +122,7 @@ class ReplicationServices:
     def _rolled_over(self, command: RolloverSegment) -> None:
         key, me = (command.topic_id, command.partition), self._parts.me.node_id
         if command.confirmed_by and (command.leader != me or command.reason == RolloverReason.LEADER_LOST):
-            self._store.end_copy(self._parts.image.topics[command.topic_id].name, key, command.segment_id)
+            self._store.end_replica(self._parts.image.topics[command.topic_id].name, key, command.segment_id)
         else:
             self._store.followed.end(key)
         if command.reason == RolloverReason.LEADER_LOST:

@@ -3,8 +3,8 @@
 The sender is called the *closer*. It is the segment's leader, or in a failover another *member* (replica). A segment is
 *fenced* once its leader's session has ended. A request carries *questions*, each for one step of one segment:
 
-- DESCRIBE: report the size of your copy.
-- HOLD: complete your copy to this size, and sync it.
+- DESCRIBE: report the size of your replica.
+- HOLD: complete your replica to this size, and sync it.
 - OFFER: agree to be a member of the next segment.
 """
 
@@ -20,7 +20,7 @@ from walrusmq.broker.cluster.peer_handlers import CallPeer
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
-from walrusmq.broker.repair.copy_reads import CopyReads, LogName
+from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.broker.replication.patience import Patience
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
@@ -69,10 +69,10 @@ _UNFINISHED = Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it i
 
 
 class CloseHandler:
-    """Answers CloseSegments. Once a copy's size has been reported, that copy takes no more batches from the leader."""
+    """Answers CloseSegments. Once a replica's size has been reported, it takes no more batches from the leader."""
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, reads: CopyReads, log_config: Callable[[TopicImage], LogConfig],
+        self, parts: NodeParts, store: SegmentStore, reads: ReplicaReads, log_config: Callable[[TopicImage], LogConfig],
         has_opened: asyncio.Event,
     ) -> None:  # fmt: skip
         self._parts = parts
@@ -128,7 +128,7 @@ class CloseHandler:
                 raise InvalidRequest(f"there is no step {question.step} for {question.size_bytes} bytes")
             if question.step == Step.OFFER:
                 return await self._accept_offer(question)
-            follower = await self.stopped_copy(question, closer)
+            follower = await self.stopped_replica(question, closer)
             if question.step == Step.HOLD:
                 await self.complete(follower, question, closer)
                 await follower.finish(question.size_bytes)
@@ -154,8 +154,8 @@ class CloseHandler:
         may_lead = await accept_offer(self._parts, self._store, offer)
         return Answer(may_lead=may_lead, is_synced=self._log_config(topic).effective_durability is Durability.BATCH)
 
-    async def stopped_copy(self, question: Question, closer: int) -> FollowerLog:
-        """Stop this node's copy from taking the leader's batches, and return it. Raises KafkaError.
+    async def stopped_replica(self, question: Question, closer: int) -> FollowerLog:
+        """Stop this node's replica from taking the leader's batches, and return it. Raises KafkaError.
 
         The segment must be fenced, unless its own leader asks this node to hold it. So the size that a failover is told
         is final.
@@ -168,9 +168,11 @@ class CloseHandler:
         if (known := store.followed.get(key)) is not None and known.log.sync_error is not None:
             await known.written()
             if store.followed.get(key) is known:
-                store.followed.end(key)  # close the copy, so that `recover_copy` rewrites and syncs it
+                store.followed.end(key)  # close the replica, so that `recover_replica` rewrites and syncs it
             self._open(question)
-        follower = await store.recover_copy(topic.name, key, partition.sealed, partition.open, self._log_config(topic))
+        follower = await store.recover_replica(
+            topic.name, key, partition.sealed, partition.open, self._log_config(topic)
+        )
         follower.stop()
         await follower.written()
         return follower
@@ -198,7 +200,7 @@ class CloseHandler:
         return None
 
     async def complete(self, follower: FollowerLog, question: Question, source: int) -> None:
-        """Fetch the missing bytes of this node's copy from the node ``source``. Raises KafkaError, TransportError."""
+        """Fetch the local replica's missing bytes from the node ``source``. Raises KafkaError, TransportError."""
         name = LogName(question.topic_id, question.partition, question.segment_id)
         while follower.log.position < question.size_bytes:
             await self._pulls.outcome(name, partial(self._pull, follower, name, question.size_bytes, source))
@@ -210,7 +212,9 @@ class CloseHandler:
             try:
                 part = await self._reads.read(source, name, LOG, position + len(pulled), size_bytes)
                 if not part:
-                    raise KafkaStorageError(f"the copy on node {source} is damaged, or ends before byte {size_bytes}")
+                    raise KafkaStorageError(
+                        f"the replica on node {source} is damaged, or ends before byte {size_bytes}"
+                    )
             except KafkaStorageError:
                 await self._reads.doubt(source, name)
                 raise

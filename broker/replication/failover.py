@@ -3,10 +3,10 @@
 A segment's replicas are its *members*. When the metadata log records that the leader has died or restarted, the segment
 is *fenced*: members acknowledge no more batches. One live member, the *closer*, then takes these steps:
 
-1. It asks the members for the sizes of their copies. Each member applies the fence before it answers, so the old leader
-   can't get anything acknowledged beyond that size.
+1. It asks the members for the sizes of their replicas. Each member applies the fence before it answers, so the old
+   leader can't get anything acknowledged beyond that size.
 2. It picks the segment's end, by the rule in ``failover_end.py``.
-3. It completes its own copy. Only then does it know the producer state and the open transactions at that end.
+3. It completes its own replica. Only then does it know the producer state and the open transactions at that end.
 4. `Seals` has enough nodes store the whole segment, and records the seal and the next leader.
 
 If the closer makes no progress, the next member tries too. That is safe, because the metadata log accepts only one seal
@@ -85,8 +85,8 @@ class Failover:
     ) -> None:  # fmt: skip
         """Create the failover, which does nothing until `check_soon` is called.
 
-        - ``store`` has this node's copies, and ``led`` the topics' settings.
-        - ``requests`` asks the members, and ``handler`` stops and completes the local copy.
+        - ``store`` has this node's replicas, and ``led`` the topics' settings.
+        - ``requests`` asks the members, and ``handler`` stops and completes the local replica.
         - ``seals`` records the result.
         - ``slots`` limits how many segments are closed at once.
         - ``is_copy`` says whether this node has started from a copy of its data folder.
@@ -246,7 +246,7 @@ class Failover:
         end = safe_end(members, sizes, needed, unable=unable, allows_unclean=allows_unclean)
         if end is None:
             raise ReplicaNotAvailable(why_waiting(members, sizes, unable))
-        follower = await self._handler.stopped_copy(question, me)
+        follower = await self._handler.stopped_replica(question, me)
         question.size_bytes = end.size_bytes
         cant_seal: KafkaError | None = None
         if me not in closers(image, members, 0):
@@ -259,13 +259,15 @@ class Failover:
             cant_seal = error
         log = follower.log
         size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
-        assert cant_seal or size_bytes >= max(sizes.values()), "the closer's copy is as long as every reported copy"
+        assert cant_seal or size_bytes >= max(sizes.values()), (
+            "the closer's replica is as long as every reported replica"
+        )
         still_open = log.transactions.still_open()
         if me not in members.witnesses:
             borrowed = await self._handler.borrow_producers(key, log, [each for each in sizes if each != me])
             snapshot = snapshot if borrowed is None else borrowed
         sealed = await self._store.resources.file_thread(log.folder).run(partial(metadata_of, self._store.files, log))
-        # Another closer may have extended this copy meanwhile. The producer snapshot would then not match its end.
+        # Another closer may have extended this replica meanwhile. The producer snapshot would then not match its end.
         if log.position != size_bytes:
             raise ReplicaNotAvailable("another node is closing its segment")
         sealed = replace(sealed, end_offset=max(sealed.end_offset, partition.log_start_offset))
@@ -345,7 +347,7 @@ class Failover:
         logger.info("%s continues after a gap, at offset %d", name, next_first_offset)
 
     async def _describe(self, question: Question, members: Members, live: list[int]) -> tuple[dict[int, int], set[int]]:
-        """The size of each member's copy, and the members that can't read theirs."""
+        """The size of each member's replica, and the members that can't read theirs."""
         loop, now_s = asyncio.get_running_loop(), self._parts.awake.monotonic
         asking = {loop.create_task(self._requests.ask(node_id, question)): node_id for node_id in live}
         sizes: dict[int, int] = {}

@@ -1,8 +1,9 @@
 """Where a failover ends a segment (`safe_end`), and which node does it (`closers`). No I/O.
 
 An open segment is written by its *members*: its leader and its followers. When the leader's session ends, the segment
-is *fenced*, and takes no more records. A live member then asks all members how long their copies are. The segment ends
-where the longest copy does, even if that copy is empty. The question is how many answers it takes to be sure.
+is *fenced*, and takes no more records. A live member then asks all members how long their replicas are. The segment
+ends where the longest replica does, even if that replica is empty. The question is how many answers it takes to be
+sure.
 
 A record was acknowledged only if all members had it. But a disk can lose records without its node noticing, so what an
 answer is worth depends on where it comes from:
@@ -45,7 +46,7 @@ class Members(NamedTuple):
 
 
 class End(NamedTuple):
-    """Where a failover ends the segment: the member with the longest copy, and that copy's size."""
+    """Where a failover ends the segment: the member with the longest replica, and that replica's size."""
 
     node_id: int
     size_bytes: int
@@ -80,7 +81,7 @@ def is_enough(members: Members, answered: Container[int], min_insync: int) -> bo
 
 
 def has_acknowledged(members: Members, sizes: Mapping[int, int], node_id: int, min_insync: int) -> bool:
-    """Whether this node's copy has every acknowledged record, even if another copy is longer."""
+    """Whether this node's replica has every acknowledged record, even if another replica is longer."""
     return is_enough(members, [each for each, size in sizes.items() if size <= sizes[node_id]], min_insync)
 
 
@@ -90,7 +91,7 @@ def safe_end(
 ) -> End | None:  # fmt: skip
     """Pick the segment's end from the sizes that members have reported. Returns None if more answers are needed.
 
-    The ``unable`` members have answered that they can't read their copies, so there is no use in waiting for them.
+    The ``unable`` members have answered that they can't read their replicas, so there is no use in waiting for them.
     """
     is_awaited = any(node_id not in sizes and node_id not in unable for node_id in members.running)
     if not sizes or (is_awaited and not has_witness(members, sizes)):

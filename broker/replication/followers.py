@@ -2,7 +2,7 @@
 
 A leader sends *frames* (StreamBatches requests), each with *chunks* of batches for several segments. A follower accepts
 a chunk only if the segment is open, and the follower hasn't restarted since it opened. When the leader's session ends,
-the segment is *fenced*. The follower then acknowledges nothing more, so a failover can rely on the size of its copy.
+the segment is *fenced*. The follower then acknowledges nothing more, so a failover can rely on the size of its replica.
 """
 
 from __future__ import annotations
@@ -174,7 +174,7 @@ class Followers:
         return topic.partitions[key[1]] if topic is not None and 0 <= key[1] < len(topic.partitions) else None
 
     def node_changed(self, node_id: int) -> None:
-        """Stop the copies that may no longer be written, after a leader or this node has died or restarted."""
+        """Stop the replicas that may no longer be written, after a leader or this node has died or restarted."""
         for key, follower in self._store.followed:
             if node_id in (self._me.node_id, follower.log.segment.leader) and not follower.is_stopped:
                 partition = self._partition(key)
@@ -182,13 +182,13 @@ class Followers:
                     follower.stop()
 
     def catch_up(self) -> None:
-        """Bring all copies in line with the image, after a snapshot or a change of settings."""
+        """Bring all replicas in line with the image, after a snapshot or a change of settings."""
         for key, follower in self._store.followed:
             partition, segment_id = self._partition(key), follower.log.segment.id
             if partition is None:
                 self._store.followed.end(key)
             elif partition.open.id != segment_id:
-                self._store.end_copy(follower.log.folder.topic, key, segment_id)
+                self._store.end_replica(follower.log.folder.topic, key, segment_id)
             else:
                 follower.config = self._log_config(self._image.topics[key[0]])
                 if not self._follows(partition):

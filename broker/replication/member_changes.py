@@ -10,7 +10,7 @@ import logging
 from collections.abc import Set
 
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
-from walrusmq.broker.metadata.members import is_draining, min_insync, possible_copies, wanted_members
+from walrusmq.broker.metadata.members import is_draining, min_insync, possible_replicas, wanted_members
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
@@ -53,7 +53,7 @@ def wanted_change(
         return "reassigned", partition.assigned[0]
     if leader not in partition.assigned and (assigned := [each for each in partition.assigned if each in takers]):
         return "reassigned", assigned[0]
-    count = possible_copies(image, partition.copies)
+    count = possible_replicas(image, partition.copies)
     wanted = wanted_members(image, leader, count, (*partition.assigned, *segment.members), passed_over)
     if set(wanted) != set(segment.members) and len(wanted) >= min_insync(image, partition, config):
         return "replica_gained" if len(wanted) > len(segment.members) else "reassigned", None

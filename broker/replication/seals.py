@@ -24,7 +24,7 @@ from walrusmq.broker.metadata.members import (
     confirmations,
     is_draining,
     min_insync,
-    possible_copies,
+    possible_replicas,
     ring_after,
     wanted_members,
 )
@@ -76,7 +76,7 @@ class Seal:
     relies_on: Sequence[int] = ()
     """In a failover, the nodes whose answers determined the segment's end."""
     failed: dict[int, str] = field(default_factory=dict)
-    """The nodes that haven't confirmed their copies in this attempt, with the reason."""
+    """The nodes that haven't confirmed their replicas in this attempt, with the reason."""
 
     accepted: dict[int, Answer] = field(default_factory=dict)
     """The answers of the nodes that have accepted the next segment."""
@@ -188,7 +188,7 @@ class Seals:
         await propose_rollover(self._parts.proposer, command, led)
 
     async def _gather_holders(self, seal: Seal, needed: int) -> list[int]:
-        """Return the nodes that confirm a complete copy. If too few members do, other nodes copy the segment."""
+        """Return the nodes that confirm a complete replica. If too few members do, other nodes copy the segment."""
         if seal.is_discard:
             return []
         me = self._me.node_id
@@ -261,7 +261,7 @@ class Seals:
             return []
         preferred = () if seal.rotates else (*assigned_with(image, partition, leader), *seal.members)
         unable = {*seal.unable, *(image.nodes.keys() - seal.confirmed.keys())}
-        count = possible_copies(image, partition.copies)
+        count = possible_replicas(image, partition.copies)
         members = wanted_members(image, leader, count, preferred, unable | self._resting(seal))
         return members if len(members) >= needed else wanted_members(image, leader, needed, members, unable)
 
@@ -274,7 +274,7 @@ class Seals:
 
         A node that is down stays assigned, unless there are enough other members to replace it.
         """
-        count, leader = possible_copies(self._image, partition.copies), members[0]
+        count, leader = possible_replicas(self._image, partition.copies), members[0]
         if seal.rotates:
             nodes = [*members, *partition.assigned]
         elif seal.reason in REASSIGNING and leader != partition.open.leader:

@@ -45,7 +45,7 @@ SHORTAGES = {
 }
 
 
-def copies() -> tuple[list[Panel], list[Panel]]:
+def replicas() -> tuple[list[Panel], list[Panel]]:
     """Two rows of panels, on missing replicas and on the replication that restores them."""
     lag = of("walrus_follower_lag_seconds", ALL)
     return [
@@ -153,7 +153,7 @@ def cluster() -> str:
                 SEVERITIES,
             ).no_value("None"),
         ],
-        *copies(),
+        *replicas(),
         [
             stack(
                 "Records per second",

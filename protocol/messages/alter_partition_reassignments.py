@@ -10,7 +10,7 @@ from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String
 from walrusmq.protocol.schema import field, message, struct
 
-SAME_COPIES = -1
+SAME_REPLICAS = -1
 
 
 @struct
@@ -40,7 +40,7 @@ class AlterPartitionReassignmentsRequest:
     allow_replication_factor_change: bool = field(Bool, "1+", default=True)
     topics: list[ReassignableTopic] = field(Array(ReassignableTopic), "0+")
     to_next_node: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
-    copies: int = field(Int16, "0+", tag=FIRST_OWN_TAG + 1, default=SAME_COPIES)
+    copies: int = field(Int16, "0+", tag=FIRST_OWN_TAG + 1, default=SAME_REPLICAS)
     """The new number of replicas, which overrides ``replicas``. 0 means three, or fewer in a smaller cluster."""
 
 

@@ -76,7 +76,7 @@ class NodeDetails:
 
 
 @struct
-class CopyDetails:
+class ReplicaDetails:
     """Counts of the cluster's under-replicated and unavailable data. The lists of topics are truncated.
 
     ``feature_level`` is -1 if the broker doesn't report these details.
@@ -138,7 +138,7 @@ class DescribeClusterResponse:
     problems: list[str] = field(Array(String), "0+", tag=FIRST_OWN_TAG + 1)
     clock_ms: int = field(Int64, "0+", tag=FIRST_OWN_TAG + 2, default=UNKNOWN)
     """The time of the node that answers, in ms since 1970."""
-    copies: CopyDetails = field(CopyDetails, "0+", tag=FIRST_OWN_TAG + 3)
+    copies: ReplicaDetails = field(ReplicaDetails, "0+", tag=FIRST_OWN_TAG + 3)
     store_problems: list[str] = field(Array(String), "0+", tag=FIRST_OWN_TAG + 4)
     """The answering node's problems with the object store."""
     node_problems: list[str] = field(Array(ErrorText), "0+", tag=FIRST_OWN_TAG + 5)

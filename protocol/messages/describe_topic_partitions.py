@@ -1,6 +1,6 @@
 """DescribeTopicPartitions: topics and their partitions, page by page (KIP-966).
 
-Segments and copies, which Kafka has no fields for, come in tagged fields of our own, and only on request.
+Segments and replicas, which Kafka has no fields for, come in tagged fields of our own, and only on request.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class DescribeTopicPartitionsRequest:
     cursor: Cursor | None = field(Cursor, "0+", nullable="0+", default=None)
     include_segments: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
     include_copies: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 1)
-    """Sent by clients that know that a segment can have several copies."""
+    """Sent by clients that know that a segment can have several replicas."""
     sealed_segment_limit: int = field(Int32, "0+", tag=FIRST_OWN_TAG + 2, default=-1)
     """A page ends after this many sealed segments, even within a partition. With 0, only open segments are listed.
 

@@ -1,4 +1,4 @@
-"""A follower's copy of an open segment. The file is byte for byte a prefix of the leader's log.
+"""A follower's replica of an open segment. The file is byte for byte a prefix of the leader's log.
 
 The follower also maintains the indexes, transactions and producer state, so that it can seal the segment if the leader
 fails.
@@ -267,6 +267,6 @@ class FollowerLog:
 
     def _fail(self, why: str, error: type[KafkaError] = KafkaStorageError) -> None:
         if self.failure is None:
-            logger.warning("this node's copy %s %s: other nodes continue the segment without it", self, why)
-            self.failure = error(f"its copy {why}")
+            logger.warning("this node's replica %s %s: other nodes continue the segment without it", self, why)
+            self.failure = error(f"its replica {why}")
             self._stored.fail(self.failure)

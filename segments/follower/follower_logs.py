@@ -1,8 +1,8 @@
-"""Creates, recovers and closes this node's copies of the open segments that other nodes lead.
+"""Creates, recovers and closes this node's replicas of the open segments that other nodes lead.
 
-A segment's replicas are its *members*. A failover relies on their copies. So a member that finds its copy damaged
+A segment's replicas are its *members*. A failover relies on them. So a member that finds its replica damaged
 reports a possible loss to the cluster before it truncates the file. If it knew the log's end, from memory or from a
-clean shutdown, the report names only that segment. If it had to scan for the end, the report covers all its copies:
+clean shutdown, the report names only that segment. If it had to scan for the end, the report covers all its replicas:
 whatever damaged this log may have shortened others, and no scan would notice that.
 """
 
@@ -26,17 +26,17 @@ from walrusmq.segments.log.producers import Producers, ProducerTotals, Snapshot
 from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.resources import StoreResources
-from walrusmq.segments.sealed.copied_files import is_intact
+from walrusmq.segments.sealed.replica_files import is_intact
 from walrusmq.segments.segment import OpenSegment, PartitionKey
 
 logger = logging.getLogger("walrusmq.segments")
 
 MAX_SINGLE_REPORTS = 100
-"""How many copies a start reports one by one. Each report makes the node register again, which delays all failovers."""
+"""How many replicas a start reports one by one. Each report makes the node register again, which delays failovers."""
 
 
-class StoredCopy(NamedTuple):
-    """The facts that the store provides for opening or recovering a copy."""
+class StoredReplica(NamedTuple):
+    """The facts that the store provides for opening or recovering a replica."""
 
     folder: PartitionFolder
     point: RecoveryPoint | None
@@ -48,7 +48,7 @@ class StoredCopy(NamedTuple):
 
 
 class FollowerLogs:
-    """A store's `FollowerLog`s, one for each partition. A copy that was never written has no object and no file."""
+    """A store's `FollowerLog`s, one for each partition. A replica that was never written has no object and no file."""
 
     def __init__(self, resources: StoreResources, register_folder: Callable[[bytes, int], None]) -> None:
         """``register_folder`` tells the store that a partition has a folder now."""
@@ -59,9 +59,9 @@ class FollowerLogs:
         self._recoveries = SharedWork()
         self._recovering: dict[PartitionKey, int] = {}
         self._damaged: dict[PartitionKey, int] = {}
-        """The segments whose copies were closed as damaged. Their next recovery scans them from the start."""
+        """The segments whose replicas were closed as damaged. Their next recovery scans them from the start."""
         self._scanned: dict[PartitionKey, int] = {}
-        """The segments whose copies have no other proof of their ends than a scan."""
+        """The segments whose replicas have no other proof of their ends than a scan."""
         self._report_count = 0
         self._has_reported_all = False
         self.get = self._logs.get
@@ -83,8 +83,8 @@ class FollowerLogs:
         )
         return follower
 
-    def begin(self, key: PartitionKey, segment: OpenSegment, stored: StoredCopy, config: LogConfig) -> FollowerLog:
-        """Begin a copy that this node has never written to."""
+    def begin(self, key: PartitionKey, segment: OpenSegment, stored: StoredReplica, config: LogConfig) -> FollowerLog:
+        """Begin a replica that this node has never written to."""
         snapshot = [] if stored.point is None else decode_snapshot(stored.point.producers)
         log = self._resources.make_log(stored.folder, segment)
         # an offer with producers has created the file, and synced its name
@@ -92,11 +92,16 @@ class FollowerLogs:
         return self.add(key, log, snapshot, config)
 
     async def recover(
-        self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredCopy], config: LogConfig, node_id: int
+        self,
+        key: PartitionKey,
+        segment: OpenSegment,
+        find: Callable[[], StoredReplica],
+        config: LogConfig,
+        node_id: int,
     ) -> FollowerLog:
-        """Open a copy from whatever is on the disk, unless that has been done. Raises KafkaStorageError.
+        """Open a replica from whatever is on the disk, unless that has been done. Raises KafkaStorageError.
 
-        A copy with known damage is refused, until `verify` has had it truncated to its intact batches.
+        A replica with known damage is refused, until `verify` has had it truncated to its intact batches.
         """
         follower = self._logs.get(key)
         if follower is None:
@@ -105,11 +110,11 @@ class FollowerLogs:
             follower = await self._recoveries.outcome((key, segment.id), work)
         if follower.log.is_damaged:
             self.verify(key, follower.log)
-            raise KafkaStorageError("its copy is damaged, and is being checked")
+            raise KafkaStorageError("its replica is damaged, and is being checked")
         return follower
 
     async def _recover(
-        self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredCopy], config: LogConfig, *,
+        self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredReplica], config: LogConfig, *,
         is_member: bool,
     ) -> FollowerLog:  # fmt: skip
         resources, producers = self._resources, Producers(self._resources.producer_expiration_ms)
@@ -136,7 +141,7 @@ class FollowerLogs:
             elif is_member and stored.has_existed:
                 await self._report_old(key, log)
         except OSError as error:
-            raise KafkaStorageError(f"its copy can't be read: {error}") from error
+            raise KafkaStorageError(f"its replica can't be read: {error}") from error
         self._check_open(key, segment)
         del self._recovering[key]
         self._damaged.pop(key, None)
@@ -145,7 +150,7 @@ class FollowerLogs:
         return follower
 
     async def producers_at_end(self, key: PartitionKey, log: OpenLog, at_start: Snapshot) -> Snapshot:
-        """Compute the producer state at a copy's end from that at its start. Raises KafkaStorageError."""
+        """Compute the producer state at a replica's end from that at its start. Raises KafkaStorageError."""
         resources, producers = self._resources, Producers(self._resources.producer_expiration_ms)
         producers.restore(at_start)
         now_ms = resources.clock.now_ms()
@@ -155,12 +160,12 @@ class FollowerLogs:
             )
         except (DamagedLog, OSError) as error:
             self.verify(key, log)
-            raise KafkaStorageError(f"its copy can't be read: {error}") from error
+            raise KafkaStorageError(f"its replica can't be read: {error}") from error
         return producers.snapshot(now_ms)
 
     async def _report_old(self, key: PartitionKey, log: OpenLog) -> None:
         """Report a log from before the node started, unless an earlier report has covered all of those."""
-        logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
+        logger.error("%s (%s) is damaged or missing: other replicas replace it", log.file.path, log.folder.topic)
         self._report_count += 1
         if not self._has_reported_all:
             await self._report(key, log.segment.id, may_name=self._report_count <= MAX_SINGLE_REPORTS)
@@ -173,7 +178,7 @@ class FollowerLogs:
     def verify(self, key: PartitionKey, log: OpenLog) -> None:
         """Scan a log in the background.
 
-        If it is damaged, report a loss, and close a follower's copy so that it is recovered from disk.
+        If it is damaged, report a loss, and close a follower's replica so that it is recovered from disk.
         """
         self._recoveries.task((key, log.segment.id, "verify"), partial(self._verify, key, log))
 
@@ -184,7 +189,7 @@ class FollowerLogs:
             log.is_damaged = not await resources.searches.run(check)
             if not log.is_damaged:
                 return
-            logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
+            logger.error("%s (%s) is damaged or missing: other replicas replace it", log.file.path, log.folder.topic)
             await self._report(key, segment.id)
             if (follower := self._logs.get(key)) is not None and follower.log is log:
                 await follower.written()
@@ -202,7 +207,7 @@ class FollowerLogs:
             raise KafkaStorageError(f"segment {segment.id} isn't open any more")
 
     def end(self, key: PartitionKey) -> None:
-        """Close a partition's copy, because its segment was sealed or deleted, or the node is shutting down."""
+        """Close a partition's replica, because its segment was sealed or deleted, or the node is shutting down."""
         self._recovering.pop(key, None)
         self._scanned.pop(key, None)
         self._damaged.pop(key, None)

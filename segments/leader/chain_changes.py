@@ -57,11 +57,11 @@ def switch_generation(partition: Partition, segment_id: int, segment: SealedSegm
 
 
 def switch_holders(partition: Partition, segment: SealedSegment) -> None:
-    """Update which nodes have copies of a sealed segment. `Inventory` removes the local copy if it is obsolete."""
+    """Update which nodes have replicas of a sealed segment. `Inventory` removes the local replica if it is obsolete."""
     place = place_of(partition.chain.sealed, segment.id)
     if place is not None:
         partition.chain.replace(place, segment)
-        partition.notify()  # readers may be waiting for an intact copy
+        partition.notify()  # readers may be waiting for an intact replica
 
 
 def _remove_segments(files: Files, log: OpenLog, segments: Sequence[SealedSegment]) -> None:

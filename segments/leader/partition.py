@@ -612,7 +612,7 @@ class Partition:
     def was_sealed(self, sealed: SealedSegment) -> None:
         """Acknowledge all of a replicated segment, because the metadata log has recorded its seal.
 
-        A seal requires complete copies on enough nodes, so a failed follower no longer holds back the high watermark.
+        A seal requires complete replicas on enough nodes, so a failed follower no longer holds back the high watermark.
         """
         if self.followers is not None and (sealed.id, sealed.end_offset) == (self.log.segment.id, self.log.end_offset):
             self._acknowledge((sealed.end_offset, sealed.size_bytes, sealed.max_timestamp))
@@ -751,7 +751,7 @@ class Partition:
         self.unreadable.add(start, end)
 
     def mark_suspect(self, offset: int) -> None:
-        """Start the repair of the segment that contains this damaged offset, if this node has a copy of it."""
+        """Start the repair of the segment that contains this damaged offset, if this node has a replica of it."""
         if offset >= self.log.segment.first_offset:
             self.mark_open_log_suspect()
         elif (place := self.chain.at_offset(offset)) >= 0 and self.chain.holds(self.chain.sealed[place]):

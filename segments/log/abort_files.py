@@ -27,9 +27,9 @@ _VALUE_BYTES = 8
 
 def write_aborts(files: Files, path: str, aborts: Aborts, position: int, end_offset: int) -> None:
     """Store the aborts before the batch boundary at `position` and `end_offset`. Raises OSError."""
-    copy = aborts.before(end_offset)
-    columns = copy.producer_ids, copy.first_offsets, copy.marker_offsets
-    payload = _HEAD.pack(position, len(copy)) + b"".join(little_endian(column).tobytes() for column in columns)
+    earlier = aborts.before(end_offset)
+    columns = earlier.producer_ids, earlier.first_offsets, earlier.marker_offsets
+    payload = _HEAD.pack(position, len(earlier)) + b"".join(little_endian(column).tobytes() for column in columns)
     write_whole(files, path, wrap(_KIND, _VERSION, payload))
 
 

@@ -265,7 +265,7 @@ class PartitionFolder:
 
         A log with records is removed only if it was replaced or dropped, and every file in the metadata exists.
         Otherwise it is set aside. A log after the open segment is set aside too, because its rollover wasn't recorded.
-        Segments that have copies elsewhere are skipped, because `Inventory` decides about their files and pieces.
+        Segments that have replicas elsewhere are skipped, because `Inventory` decides about their files and pieces.
         """
         generations = {segment.id: segment.generation for segment in sealed}
         shared = {segment.id for segment in sealed if not holds_alone(segment)}

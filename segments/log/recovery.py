@@ -345,7 +345,7 @@ class LogRecovery:
     def _record_verdict(self, verdict: Verdict, size: int) -> None:
         """Record the verdict, and log a short or missing file.
 
-        For a replicated segment, other copies may have the records, so the caller of `scan_prefix` reports it.
+        For a replicated segment, other replicas may have the records, so the caller of `scan_prefix` reports it.
         """
         self.recovery.verdict = verdict
         if verdict not in (Verdict.SHORT, Verdict.MISSING) or self._log.segment.is_replicated:

@@ -110,5 +110,5 @@ def cut_remote(records: bytes, stable_offset: int, end_offset: int, leader_epoch
                 break
             size = position + header.size_bytes
     if not size:
-        raise KafkaStorageError("the copy on another node is damaged")
+        raise KafkaStorageError("the replica on another node is damaged")
     return Cut(records[:size], [each for each in aborts if each.first_offset < stable_offset], stable_offset)

@@ -84,7 +84,7 @@ class FoundSegments:
             found = sources_of(segment, strays)
             if any(each.includes(segment) for each in found):
                 included.add(segment.id)
-            # Incomplete files must not replace a segment that has a copy elsewhere.
+            # Incomplete files must not replace a segment that has a replica elsewhere.
             if found and (self._holds(segment) or (segment.id in included and opened.leader in segment.holders)):
                 generations = (generation for segment_id, generation in logs if segment_id == segment.id)
                 wanted.append((segment, max([segment.generation, *generations]) + 1))

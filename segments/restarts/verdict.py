@@ -83,7 +83,7 @@ class Finding(Enum):
     MAYBE_MOVED = "the copy may be the node's latest state", Action.ALLOW_MOVE
     LOST_JOURNAL = "any log may lack its last records", _OUTDATED
     UNMOUNTED_TOPICS = "the topics' volume may not be mounted", Action.AWAIT_TOPICS
-    LOST_TOPICS = "the records are gone, and other nodes have copies", _OUTDATED
+    LOST_TOPICS = "the records are gone, and other nodes have replicas", _OUTDATED
     FORGOTTEN_METADATA = "the node has forgotten its votes", Action.ABSTAIN
     MISSING_METADATA = "nobody can say what the records belong to", Action.REFUSE
 

@@ -2,5 +2,5 @@
 
 - ``compaction`` decides which records stay, and ``compacted_files`` writes them.
 - ``merging`` chooses small segments to join, and ``gathering`` sorts out files from before or after a merge.
-- For other nodes: ``local_segments`` reads records, and ``copied_files`` reads, verifies and completes whole files.
+- For other nodes: ``local_segments`` reads records, and ``replica_files`` reads, verifies and completes whole files.
 """

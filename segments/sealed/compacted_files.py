@@ -297,7 +297,7 @@ class CompactedFiles:
             size = self._files.size(fd)
             if size < segment.size_bytes:
                 raise DamagedLog(size, f"{segment.size_bytes - size} bytes are missing")
-            # Verify every batch: the new generation replaces all replicas, so damage in this copy would spread.
+            # Verify every batch: the new generation replaces all replicas, so damage in this one would spread.
             read, place = partial(read_exactly, self._files, fd), self._place(segment)
             for position, header in scan_log(read, 0, segment.size_bytes, segment.first_offset, place):
                 self._pace.step()

@@ -22,7 +22,7 @@ from walrusmq.segments.log.partition_folder import CHECKPOINT, GAPS, LOG, Partit
 from walrusmq.segments.log.scanner import LogPlace
 from walrusmq.segments.sealed.compacted_files import intact_batches, read_readable, write_salvaged
 from walrusmq.segments.sealed.compaction import Kept
-from walrusmq.segments.sealed.copied_files import first_offsets_in
+from walrusmq.segments.sealed.replica_files import first_offsets_in
 from walrusmq.segments.segment import NO_TIMESTAMP, EpochSpan, OpenSegment, SealedSegment, extend_spans, span_at
 
 logger = logging.getLogger("walrusmq.segments")

@@ -1,4 +1,4 @@
-"""Reads this node's copies of sealed segments on behalf of the nodes that now lead their partitions."""
+"""Reads this node's replicas of sealed segments on behalf of the nodes that now lead their partitions."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ import pytest
 from benchmarks import compare
 from benchmarks.apache_kafka import KafkaUnavailable, class_path
 from benchmarks.compare import BEGIN, END, Comparison, write_pages
-from benchmarks.compared_loads import DEFAULTS, SAME_DURABILITY, THREE_COPIES, Load
+from benchmarks.compared_loads import DEFAULTS, SAME_DURABILITY, THREE_REPLICAS, Load
 from benchmarks.everyday import Everyday
 from benchmarks.side_by_side import one_round, row
 from benchmarks.target import own_broker
@@ -97,7 +97,7 @@ def test_a_small_comparison_gives_every_row():
     table = subprocess.check_output(command, cwd=ROOT, text=True)
     names = {load.name for load in DEFAULTS + SAME_DURABILITY} | {"start"}
     assert {line.split(" | ")[0][2:] for line in table.splitlines() if line.endswith(") |")} == names
-    for name in *(load.name for load in THREE_COPIES), "three idle nodes", "a leader is killed":
+    for name in *(load.name for load in THREE_REPLICAS), "three idle nodes", "a leader is killed":
         assert f"| {name} |" in table
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from support.nodes.copied_topic import copied_topic
+from support.nodes.replicated_topic import replicated_topic
 from support.timing.clocks import pausable
 from support.waiting import until
 
@@ -23,14 +23,14 @@ SETTINGS = {"drain_on_stop_ms": "1h", "replica_rejoin_ms": 1}
 
 @pytest.mark.parametrize("assigned", [(3, 1, 2), (3,)])
 async def test_a_node_moves_even_its_idle_partitions(tmp_path: Path, assigned: tuple[int, ...]) -> None:
-    async with copied_topic(tmp_path, **SETTINGS) as nodes:
+    async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(*assigned, partitions=4)
         await nodes[3].drain()
         assert {nodes.partition(index).open.leader for index in range(4)} == {1, 2}
 
 
 async def test_a_node_serves_until_the_one_that_is_down_is_back_in_sync(tmp_path: Path, caplog) -> None:
-    async with copied_topic(tmp_path, **SETTINGS | {"replica_rejoin_ms": 1500}) as nodes:
+    async with replicated_topic(tmp_path, **SETTINGS | {"replica_rejoin_ms": 1500}) as nodes:
         await nodes.create(3, 1, 2)
         await nodes.pop(2).stop()
         drain = asyncio.create_task(nodes[3].drain())
@@ -44,7 +44,7 @@ async def test_a_node_serves_until_the_one_that_is_down_is_back_in_sync(tmp_path
 
 
 async def test_two_nodes_that_are_stopped_together_take_turns(tmp_path: Path, caplog) -> None:
-    async with copied_topic(tmp_path, **SETTINGS) as nodes:
+    async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(3, 1, 2)
         drains = {asyncio.create_task(nodes[each].drain()): each for each in (2, 3)}
         (first,), (second,) = await asyncio.wait(drains, return_when=asyncio.FIRST_COMPLETED)
@@ -56,7 +56,7 @@ async def test_two_nodes_that_are_stopped_together_take_turns(tmp_path: Path, ca
 
 
 async def test_no_node_waits_if_all_are_stopped(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, **SETTINGS) as nodes:
+    async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(3, 1, 2)
         await nodes.pop(2).stop()
         drains = asyncio.gather(nodes[1].drain(), nodes[3].drain())
@@ -65,7 +65,7 @@ async def test_no_node_waits_if_all_are_stopped(tmp_path: Path) -> None:
 
 async def test_a_node_without_a_majority_doesnt_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(draining, "NO_MAJORITY_S", 0.1)
-    async with copied_topic(tmp_path, lease_ms=2000, **SETTINGS) as nodes:
+    async with replicated_topic(tmp_path, lease_ms=2000, **SETTINGS) as nodes:
         await nodes.kill(1, 2)
         await until(asyncio.create_task(nodes[3].drain()).done)
 
@@ -74,7 +74,7 @@ async def test_a_node_without_a_majority_doesnt_wait(tmp_path: Path, monkeypatch
 async def test_a_pause_neither_ends_nor_shortens_the_wait(tmp_path: Path, monkeypatch, caplog, pause_s: int) -> None:
     pause = pausable(monkeypatch)
     monkeypatch.setattr(draining, "WARN_EVERY_S", 0)
-    async with copied_topic(tmp_path, **SETTINGS) as nodes:
+    async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.pop(2).stop()
         drain = asyncio.create_task(nodes[3].drain())
         await until(lambda: "can't stop yet" in caplog.text)
@@ -89,7 +89,7 @@ async def test_a_pause_neither_ends_nor_shortens_the_wait(tmp_path: Path, monkey
 async def test_a_node_keeps_draining_after_a_pause(tmp_path: Path, monkeypatch, caplog) -> None:
     pause = pausable(monkeypatch)
     monkeypatch.setattr(draining, "NO_MAJORITY_S", 3600)
-    async with copied_topic(tmp_path, **SETTINGS) as nodes:
+    async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(3)
         with monkeypatch.context() as patch:
             fruitless = Mock(return_value=asyncio.create_task(asyncio.sleep(0)))
@@ -108,7 +108,7 @@ async def test_a_drain_towards_full_disks_seals_little_and_admits_its_failure(
     caplog.set_level(logging.INFO, "walrusmq")
     monkeypatch.setattr(draining, "CHECK_EVERY_S", 0.05)
     monkeypatch.setattr(draining, "MOVE_PATIENCE_S", 1)
-    async with copied_topic(tmp_path, **SETTINGS) as nodes:
+    async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(3, 1, 2, partitions=8)
         monkeypatch.setattr(disk_space, "FULL_BYTES", 1 << 62)
         await nodes[3].drain()
@@ -118,7 +118,7 @@ async def test_a_drain_towards_full_disks_seals_little_and_admits_its_failure(
 
 
 async def test_the_wait_ends_with_an_error_at_its_limit(tmp_path: Path, caplog) -> None:
-    async with copied_topic(tmp_path, drain_on_stop_ms=300) as nodes:
+    async with replicated_topic(tmp_path, drain_on_stop_ms=300) as nodes:
         await nodes.pop(2).stop()
         await nodes[3].drain()
         assert "drain.on.stop.ms has passed" in caplog.text

@@ -22,7 +22,7 @@ from walrusmq.cli.doctor import (
     states,
     versions,
 )
-from walrusmq.protocol.messages.describe_cluster import CopyDetails, DescribeClusterResponse, NodeDetails
+from walrusmq.protocol.messages.describe_cluster import DescribeClusterResponse, NodeDetails, ReplicaDetails
 from walrusmq.testing import Broker
 
 
@@ -118,7 +118,7 @@ def three(*, in_racks="   ", levels=(3, 3, 3), **counts):
         NodeDetails(node_id=at + 1, state="live", is_voter=True, rack=rack.strip(), highest_feature_level=level)
         for at, (rack, level) in enumerate(zip(in_racks, levels, strict=True))
     ]
-    return DescribeClusterResponse(details=details, copies=CopyDetails(**{"feature_level": 3} | counts))
+    return DescribeClusterResponse(details=details, copies=ReplicaDetails(**{"feature_level": 3} | counts))
 
 
 @pytest.mark.parametrize(
@@ -158,7 +158,7 @@ def test_a_node_that_has_long_been_dead_should_be_removed():
 
 def three_voters(*states: str, controller_id: int = 1) -> DescribeClusterResponse:
     details = [NodeDetails(node_id=number, state=state, is_voter=True) for number, state in enumerate(states, 1)]
-    return DescribeClusterResponse(controller_id=controller_id, details=details, copies=CopyDetails(feature_level=4))
+    return DescribeClusterResponse(controller_id=controller_id, details=details, copies=ReplicaDetails(feature_level=4))
 
 
 def test_what_keeps_records_out_is_a_problem() -> None:

@@ -92,7 +92,7 @@ def test_values_may_have_units(capsys: pytest.CaptureFixture[str]) -> None:
     assert topic["configs"] == {"retention.ms": "604800000", "preallocate": "false", "retention.bytes": "1000000000"}
 
 
-def test_copies_that_a_single_node_cannot_have_yet_are_told(capsys: pytest.CaptureFixture[str]) -> None:
+def test_replicas_that_a_single_node_cannot_have_yet_are_told(capsys: pytest.CaptureFixture[str]) -> None:
     with Broker(allow_fewer_replicas=True) as lenient:
         address = "-b", lenient.bootstrap_servers
         for name in ("first", "second"):

@@ -16,7 +16,7 @@ import pytest
 import yaml
 from docker.models.containers import Container
 from support.external import isolation
-from support.external.containers import has_all_copies, run, wait_for_series
+from support.external.containers import has_all_replicas, run, wait_for_series
 from support.processes.broker_process import free_port
 from support.seeds import soak_only
 
@@ -111,7 +111,7 @@ def test_the_cluster_keeps_its_records_in_new_containers_even_without_the_first_
     compose("down")
     engine.volumes.get(volume).remove()
     up()
-    until(lambda: has_all_copies(container("node-1"), "orders", 4))
+    until(lambda: has_all_replicas(container("node-1"), "orders", 4))
     traffic.read_again()
     assert run(container("node-2"), "walrusmq", "consume", "greetings") == "hello\nhello\n"
     with CheckedTraffic(address(9095), "through-the-gateway") as other:

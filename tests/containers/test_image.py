@@ -150,7 +150,7 @@ def test_the_image_can_make_certificates_and_check_tokens(image: str, engine: do
     assert engine.containers.run(image, ["sh", "-c", script], remove=True) == b""
 
 
-def test_a_test_container_accepts_topics_with_the_copies_of_production(image: str) -> None:
+def test_a_test_container_accepts_topics_with_the_replicas_of_production(image: str) -> None:
     with WalrusMQContainer(image) as node:
         admin = AdminClient({"bootstrap.servers": node.get_bootstrap_server()})
         assert admin.create_topics([NewTopic("orders", 1, 3)])["orders"].result() is None

@@ -17,7 +17,7 @@ import docker
 import pytest
 import yaml
 from docker.models.containers import Container
-from support.external.containers import get, has_all_copies, run
+from support.external.containers import get, has_all_replicas, run
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.network import Network
 
@@ -165,7 +165,7 @@ def test_a_rolling_update_drains_each_pod_and_loses_nothing(kubelet: Kubelet, im
             assert b"no other node has taken over" not in log
             kubelet.start(number)
             kubelet.wait_until_ready()
-            assert has_all_copies(kubelet.pods[number], "orders", int(node_id)), "the next pod would stop too early"
+            assert has_all_replicas(kubelet.pods[number], "orders", int(node_id)), "the next pod would stop too early"
         shell("touch /tmp/enough")
         producing.result()
         assert shell("walrusmq consume orders | sort -n") == shell("seq $(cat /tmp/last)")
@@ -200,6 +200,6 @@ def test_pod_0_with_an_empty_volume_replaces_its_node_even_if_it_starts_first(ku
     kubelet.start(2)
     kubelet.wait_until_ready()
     assert (identity()["cluster_id"], identity()["node_id"]) == (before["cluster_id"], 4)
-    until(lambda: has_all_copies(kubelet.pods[0], "numbers", 4))
+    until(lambda: has_all_replicas(kubelet.pods[0], "numbers", 4))
     until(lambda: len(json.loads(run(kubelet.pods[0], "walrusmq", "nodes", "--json"))["nodes"]) == 3)
     assert sorted(map(int, run(kubelet.pods[0], "walrusmq", "consume", "numbers").split())) == list(range(1, 101))

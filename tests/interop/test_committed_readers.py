@@ -10,7 +10,7 @@ import confluent_kafka
 import pytest
 from support.nodes.embedded import running_node
 from support.nodes.embedded_clusters import roll
-from support.nodes.sealed_copies import create
+from support.nodes.sealed_replicas import create
 from support.segments.transactional_log import abort, commit, write
 from support.waiting import PATIENCE_S
 

@@ -161,7 +161,7 @@ def run(tmp_path: Path, rounds: int, copies: int, seed: int) -> None:
         print(f"{rounds} rounds, {writer.sent} entries, {sum(map(len, reader.seen.values())) - writer.sent} read again")
 
 
-EACH_FACTOR = pytest.mark.parametrize("copies", [-1, 1], ids=["three copies", "one copy"])
+EACH_FACTOR = pytest.mark.parametrize("copies", [-1, 1], ids=["three replicas", "one replica"])
 
 
 @EACH_FACTOR

@@ -1,4 +1,4 @@
-"""A released cluster opens whole: its copies, transactions, groups, queues, users, object store and schemas."""
+"""A released cluster opens whole: its replicas, transactions, groups, queues, users, object store and schemas."""
 
 import asyncio
 import sys

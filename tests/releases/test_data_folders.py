@@ -23,7 +23,7 @@ async def served(release, folder):
 
 
 def test_each_release_in_the_manual_has_its_records():
-    """The interface of 0.2.0 includes that of 0.1.0, and clusters have had copies since 0.3.0."""
+    """The interface of 0.2.0 includes that of 0.1.0, and clusters have had replicas since 0.3.0."""
     manual = (RELEASES.parents[2] / "docs" / "releases.md").read_text()
     commits = re.findall(r"^\| [\d.]+ \| `(\w+)` \|", manual, re.MULTILINE)
     assert set(commits) <= set(NAMES)

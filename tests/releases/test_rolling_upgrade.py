@@ -1,4 +1,4 @@
-"""A cluster of the last release without copies is upgraded node by node, under load."""
+"""A cluster of the last release without replicas is upgraded node by node, under load."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def copies(admin: Admin, topic: str) -> set[int]:
     return {len(segment.nodes) for segment in admin.describe_segments(topic) if segment.size_bytes}
 
 
-def test_a_rolling_upgrade_loses_nothing_and_one_command_gives_the_topics_copies(tmp_path: Path) -> None:
+def test_a_rolling_upgrade_loses_nothing_and_one_command_gives_the_topics_replicas(tmp_path: Path) -> None:
     if subprocess.run(["git", "cat-file", "-e", RELEASE], check=False, capture_output=True).returncode:
         pytest.skip("this clone doesn't have the release's commit")
     old = [str(install(RELEASE, tmp_path).with_name("walrusmq"))]
@@ -42,7 +42,7 @@ def test_a_rolling_upgrade_loses_nothing_and_one_command_gives_the_topics_copies
         admin.create_topic("t", partitions=PARTITIONS, configs={"walrus.segment.entries": "50"})
         admin.reset_group("idle", "earliest", "t")
         idle = admin.group_offsets("idle")
-        # Until the upgrade ends, offsets have one copy, so a coordinator may have to wait for a restarting node's
+        # Until the upgrade ends, offsets have one replica, so a coordinator may have to wait for a restarting node's
         # segment. librdkafka retries a commit only twice, which a restart on a busy machine outlasts.
         with stock_traffic("confluent-kafka", nodes.bootstrap, "t", retries_while_loading=True) as traffic:
             for node in nodes.nodes.values():

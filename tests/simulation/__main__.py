@@ -27,7 +27,7 @@ def main() -> int:
     """Run the command. Return 1 if any seed fails."""
     parser = argparse.ArgumentParser(prog="simulation", description="Whole clusters in virtual time, drawn from seeds.")
     parser.add_argument("--seed", type=int, help="run this one alone")
-    parser.add_argument("--brokers", action="store_true", help="whole nodes, with records and their copies")
+    parser.add_argument("--brokers", action="store_true", help="whole nodes, with records and their replicas")
     parser.add_argument("--mistake", choices=BY_NAME, metavar="NAME", help="plant it, and stop at the first failure")
     parser.add_argument("--store", action="store_true", help="clusters that share a bucket: clones and restores")
     parser.add_argument("--merges", action="store_true", help="merged segments, with outages, backups and restores")

@@ -40,7 +40,7 @@ def process() -> Iterator[Executor]:
 
 
 @pytest.mark.timeout(600)
-def test_promised_records_survive_the_turmoil_and_all_copies_come_back(process: Executor) -> None:
+def test_promised_records_survive_the_turmoil_and_all_replicas_come_back(process: Executor) -> None:
     outcome = process.submit(run_seeds, SEEDS, BrokerWorld).result()
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
     figures = outcome.statistics

@@ -19,11 +19,11 @@ from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.client_checks import client_concerns
 from walrusmq.cli.commands import Failed, command, count, json_option, tell
-from walrusmq.cli.copies import outage, shortage, some_of
 from walrusmq.cli.explanations import explained
 from walrusmq.cli.login_checks import advice_for, described_login, is_exposed, login_in
 from walrusmq.cli.nodes import UP, described
 from walrusmq.cli.port_checks import described_port, weakest_port
+from walrusmq.cli.shortages import outage, shortage, some_of
 from walrusmq.cli.terminal import printable
 from walrusmq.cli.tls_checks import Served, served_by, tls_advice
 from walrusmq.cli.transactions import oldest_first
@@ -53,9 +53,9 @@ MAX_CLOCK_DIFFERENCE_MS = 1_000
 LONG_DEAD_MS = 300_000
 """A node that has been dead this long is probably not just restarting. This is the default of ``repair.delay.ms``."""
 EXPIRES_SOON_S = 14 * 86_400
-USUAL_COPIES = 3
-COPIES_LEVEL = 3
-"""The feature level from which a segment can have several copies."""
+USUAL_REPLICAS = 3
+REPLICATION_LEVEL = 3
+"""The feature level from which a segment can have several replicas."""
 TRANSACTIONS_LEVEL = 4
 LONG_OPEN_MS = 30_000
 """The overview page warns of a transaction at the same age."""
@@ -164,7 +164,7 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
 def _health(cluster: DescribeClusterResponse) -> list[Finding]:
     problems = [Finding(Verdict.WARNING, problem) for problem in cluster.problems]
     return [
-        *problems, *majority(cluster), *states(cluster), *copies(cluster), *racks(cluster), versions(cluster),
+        *problems, *majority(cluster), *states(cluster), *replicas(cluster), *racks(cluster), versions(cluster),
         *feature_level(cluster), *slow_disks(cluster),
     ]  # fmt: skip
 
@@ -174,8 +174,10 @@ def majority(cluster: DescribeClusterResponse) -> list[Finding]:
     voters = [node for node in cluster.details if node.is_voter]
     down = ", ".join(str(node.node_id) for node in voters if node.state not in UP and not node.is_abstaining)
     if _lacks_majority(cluster) and any(node.is_abstaining for node in voters):
-        copies = ", ".join(str(node.node_id) for node in voters if node.is_abstaining)
-        what = f"the cluster takes no records: these voters are up, but don't vote with copied data folders: {copies}"
+        abstaining = ", ".join(str(node.node_id) for node in voters if node.is_abstaining)
+        what = (
+            f"the cluster takes no records: these voters are up, but don't vote with copied data folders: {abstaining}"
+        )
         advice = (
             f"{f'start the nodes that are down ({down})' if down else 'run this again in a moment'}. If a folder was "
             "only moved, stop its node and run `walrusmq node recover --moved`. Never do that for a backup or a "
@@ -264,7 +266,7 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
     return Finding(Verdict.BAD, what, advice + (". Other nodes have copies of all its records" if is_spare else ""))
 
 
-def copies(cluster: DescribeClusterResponse) -> list[Finding]:
+def replicas(cluster: DescribeClusterResponse) -> list[Finding]:
     """Report missing replicas, and topics that have fewer replicas than the cluster could give them."""
     counted, findings = cluster.copies, []
     if counted.feature_level == UNKNOWN:
@@ -287,10 +289,10 @@ def copies(cluster: DescribeClusterResponse) -> list[Finding]:
     if not findings and len(cluster.details) > 1 and is_current:
         findings.append(Finding(Verdict.GOOD, "every segment has all its copies"))
     names, total = counted.single_copy_topics, counted.single_copy_topic_count
-    if names and len(cluster.details) >= USUAL_COPIES and counted.feature_level >= COPIES_LEVEL:
+    if names and len(cluster.details) >= USUAL_REPLICAS and counted.feature_level >= REPLICATION_LEVEL:
         what = f"{count(total, 'topic')} {'has' if total == 1 else 'have'} only one copy: {some_of(names, total)}"
         name = names[0] if total == 1 and not names[0].startswith("-") else "NAME"
-        advice = f"one lost disk loses records. Run `walrusmq topics alter {name} --replicas {USUAL_COPIES}`"
+        advice = f"one lost disk loses records. Run `walrusmq topics alter {name} --replicas {USUAL_REPLICAS}`"
         findings.append(Finding(Verdict.WARNING, what, advice))
     return findings
 
@@ -324,7 +326,7 @@ def feature_level(cluster: DescribeClusterResponse) -> list[Finding]:
     old = [str(node.node_id) for node in cluster.details if UNKNOWN != node.highest_feature_level < highest]
     if level == UNKNOWN or level >= highest:
         return []
-    effect = ", so every segment has one copy" if level < COPIES_LEVEL else ""
+    effect = ", so every segment has one copy" if level < REPLICATION_LEVEL else ""
     if not old:
         what = f"the feature level is held back at {level}, although all nodes support {highest}"
         return [Finding(Verdict.WARNING, what + effect, "unset feature.level.max, once you won't downgrade any more")]

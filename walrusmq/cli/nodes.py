@@ -9,16 +9,16 @@ import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, json_option, tell
-from walrusmq.cli.copies import outage, shortage
 from walrusmq.cli.explanations import refusal
+from walrusmq.cli.shortages import outage, shortage
 from walrusmq.cli.tables import show_table
 from walrusmq.client.errors import ConnectError
 from walrusmq.protocol.messages.describe_cluster import (
     UNKNOWN,
-    CopyDetails,
     DescribeClusterRequest,
     DescribeClusterResponse,
     NodeDetails,
+    ReplicaDetails,
 )
 from walrusmq.runtime.address import address_text
 
@@ -117,18 +117,18 @@ def _as_json(cluster: DescribeClusterResponse) -> dict[str, Any]:
         "nodes": [_node_as_json(node, cluster.controller_id) for node in cluster.details],
         "problems": cluster.problems,
         "feature_level": _known(cluster.copies.feature_level),
-        "copies": None if cluster.copies.feature_level == UNKNOWN else _copies_as_json(cluster.copies),
+        "copies": None if cluster.copies.feature_level == UNKNOWN else _replicas_as_json(cluster.copies),
     }
 
 
-def _copies_as_json(copies: CopyDetails) -> dict[str, int]:
+def _replicas_as_json(counts: ReplicaDetails) -> dict[str, int]:
     return {
-        "partitions_without_leader": copies.partitions_without_leader,
-        "partitions_under_min_isr": copies.partitions_under_min_insync,
-        "under_replicated_partitions": copies.under_replicated_partitions,
-        "unreadable_segments": copies.unreadable_segments,
-        "under_replicated_segments": copies.under_replicated_segments,
-        "repair_bytes": copies.repair_bytes,
+        "partitions_without_leader": counts.partitions_without_leader,
+        "partitions_under_min_isr": counts.partitions_under_min_insync,
+        "under_replicated_partitions": counts.under_replicated_partitions,
+        "unreadable_segments": counts.unreadable_segments,
+        "under_replicated_segments": counts.under_replicated_segments,
+        "repair_bytes": counts.repair_bytes,
     }
 
 

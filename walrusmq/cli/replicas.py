@@ -1,4 +1,4 @@
-"""The option ``--replicas``, and the descriptions of a topic's replicas ("copies") in the ``topics`` commands."""
+"""The option ``--replicas``, and the descriptions of a topic's replicas in the ``topics`` commands."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _parsed(_: click.Context, __: click.Parameter, text: str | None) -> Replicas
 
 
 @dataclass(slots=True)
-class Copies:
+class Replication:
     """The replication of a topic. If its partitions differ, this describes the partition with the fewest replicas."""
 
     count: int
@@ -65,7 +65,7 @@ class Copies:
         return f"copies: {self.count}{why}, {lacking}"
 
 
-async def find_copies(admin: Admin, topics: Sequence[TopicDescription]) -> dict[str, Copies]:
+async def find_replication(admin: Admin, topics: Sequence[TopicDescription]) -> dict[str, Replication]:
     """The replication of each topic, by name.
 
     Other brokers only report the number of replicas. A gateway always lists one replica in Metadata, so this asks for
@@ -75,17 +75,19 @@ async def find_copies(admin: Admin, topics: Sequence[TopicDescription]) -> dict[
     from walrusmq.client.topic_pages import pages
     from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
 
-    found = {topic.name: Copies(min((len(each.replicas) for each in topic.partitions), default=0)) for topic in topics}
+    found = {
+        topic.name: Replication(min((len(each.replicas) for each in topic.partitions), default=0)) for topic in topics
+    }
     request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in found], include_copies=True)
     try:
         async for topic in pages(request, admin.ask):
             for each in topic.partitions if topic.name in found else ():
                 if each.copies < 0:
                     return found
-                copies = found[topic.name or ""]
-                if copies.requested < 0 or len(each.replica_nodes) < copies.count:
-                    copies.count, copies.requested = len(each.replica_nodes), each.copies
-                copies.lacking_segments += each.segments_lacking_copies + (
+                replication = found[topic.name or ""]
+                if replication.requested < 0 or len(each.replica_nodes) < replication.count:
+                    replication.count, replication.requested = len(each.replica_nodes), each.copies
+                replication.lacking_segments += each.segments_lacking_copies + (
                     len(each.isr_nodes) < len(each.replica_nodes)
                 )
     except ConnectError as error:
@@ -94,11 +96,11 @@ async def find_copies(admin: Admin, topics: Sequence[TopicDescription]) -> dict[
     return found
 
 
-def what_happens_next(changed: Mapping[str, Copies]) -> str:
-    """The message for a user who has just changed the copies of these topics."""
-    name, copies = next(iter(changed.items()))
-    if copies.requested > copies.count or (copies.is_auto and copies.count < 3):
-        return f"The cluster has nodes for {copies.count} of the copies. It makes the others as nodes join."
+def what_happens_next(changed: Mapping[str, Replication]) -> str:
+    """The message for a user who has just changed the replication factor of these topics."""
+    name, replication = next(iter(changed.items()))
+    if replication.requested > replication.count or (replication.is_auto and replication.count < 3):
+        return f"The cluster has nodes for {replication.count} of the copies. It makes the others as nodes join."
     return (
         "The nodes now add or remove copies in the background, and clients can go on. To watch: "
         f"`walrusmq topics describe {name}`, or `walrusmq nodes` for all topics."

@@ -85,22 +85,22 @@ async def partitions_of(
 
 def _state(partition: DescribeTopicPartitionsResponsePartition, live: set[int]) -> dict[str, Any]:
     *sealed, last = partition.segments
-    copies = len(partition.replica_nodes)
+    replicas = len(partition.replica_nodes)
     in_sync = [each for each in partition.isr_nodes if each not in partition.offline_replicas]
     unstored = [each for each in sealed if each.size_bytes and not each.is_stored]
     stored = [each.segment_id for each in sealed if each.is_stored]
-    live_copies = {each.segment_id: len(live.intersection(each.members)) for each in unstored}
-    live_copies[last.segment_id] = len(in_sync) if partition.leader_id >= 0 else 0
+    live_replicas = {each.segment_id: len(live.intersection(each.members)) for each in unstored}
+    live_replicas[last.segment_id] = len(in_sync) if partition.leader_id >= 0 else 0
     return {
         "current_segment": last.segment_id,
         "leader_node": last.leader_id,
         "sealed_segments": {str(each.segment_id): each.end_offset - each.first_offset for each in sealed},
         "segment_leaders": {str(each.segment_id): each.leader_id for each in partition.segments},
         "last_sealed_entry_offset": last.first_offset,
-        "copies": copies,
+        "copies": replicas,
         "in_sync_nodes": in_sync,
         "segment_holders": {str(each.segment_id): each.members for each in partition.segments},
-        "under_replicated_segments": [segment_id for segment_id, have in live_copies.items() if 0 < have < copies],
-        "unreadable_segments": [segment_id for segment_id, have in live_copies.items() if not have],
+        "under_replicated_segments": [segment_id for segment_id, have in live_replicas.items() if 0 < have < replicas],
+        "unreadable_segments": [segment_id for segment_id, have in live_replicas.items() if not have],
         **({"stored_segments": stored} if stored else {}),
     }

@@ -10,7 +10,7 @@ import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
-from walrusmq.cli.replicas import AUTO, Copies, Replicas, find_copies, replicas_option, what_happens_next
+from walrusmq.cli.replicas import AUTO, Replicas, Replication, find_replication, replicas_option, what_happens_next
 from walrusmq.cli.tables import show_table
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
@@ -70,10 +70,10 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
 
     async with Admin(bootstrap) as admin:
         found = await admin.describe_topics()
-        copies = await find_copies(admin, found) if as_json else {}
+        replication = await find_replication(admin, found) if as_json else {}
     if as_json:
         rows = [
-            {"topic": each.name, "partitions": len(each.partitions), "replicas": copies[each.name].count}
+            {"topic": each.name, "partitions": len(each.partitions), "replicas": replication[each.name].count}
             for each in found
         ]
         click.echo(json.dumps(rows, indent=2))
@@ -122,7 +122,7 @@ async def create(
                 raise
             is_new = False
         (made,) = await admin.describe_topics(name)
-        if is_new and replicas == AUTO and (await find_copies(admin, [made]))[name].requested > 0:
+        if is_new and replicas == AUTO and (await find_replication(admin, [made]))[name].requested > 0:
             await admin.alter_replicas(name, AUTO)  # the broker has a default of its own
     if is_new or as_json:
         result = {"topic": name, "partitions": len(made.partitions), "created": is_new}
@@ -145,7 +145,7 @@ async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> Non
     async with Admin(bootstrap) as admin:
         found = [await existing(admin, name) for name in names]
         described = [await _topic_details(admin, topic) for topic in found]
-        copies = await find_copies(admin, found)
+        replication = await find_replication(admin, found)
         records = [] if as_json else [await _records(admin, details) for details in described]
     if as_json:
         click.echo(json.dumps(described, indent=2))
@@ -153,7 +153,7 @@ async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> Non
     for number, details in enumerate(described):
         if number:
             click.echo()
-        _show(details, records[number], copies[details["topic"]])
+        _show(details, records[number], replication[details["topic"]])
 
 
 async def existing(admin: Admin, name: str) -> TopicDescription:
@@ -227,7 +227,7 @@ async def _records(admin: Admin, details: dict[str, Any]) -> int:
     return sum((await admin.count_records(spans)).values())
 
 
-def _show(details: dict[str, Any], record_count: int, copies: Copies) -> None:
+def _show(details: dict[str, Any], record_count: int, replication: Replication) -> None:
     partitions = details["partitions"]
     led = [each for each in partitions if each["end_offset"] is not None]
     records = count(record_count, "record")
@@ -245,8 +245,8 @@ def _show(details: dict[str, Any], record_count: int, copies: Copies) -> None:
         for each in partitions
     ]
     show_table(("PARTITION", "LEADER", "REPLICAS", "IN SYNC", "FIRST", "END"), rows)
-    if copies.is_worth_telling:
-        tell(str(copies))
+    if replication.is_worth_telling:
+        tell(str(replication))
     for name, value in (details["configs"] or {}).items():
         tell(f"{name}={value}")
 
@@ -303,7 +303,7 @@ async def alter(
         if not found:
             tell("There are no topics.", err=True)
         elif replicas is not None and not as_json:
-            tell(what_happens_next(await find_copies(admin, found)))
+            tell(what_happens_next(await find_replication(admin, found)))
 
 
 async def _is_protected(admin: Admin, name: str) -> bool:

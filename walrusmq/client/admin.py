@@ -13,7 +13,6 @@ from walrusmq.client import access, admin_clients, admin_shares, admin_transacti
 from walrusmq.client.cluster import Cluster, bounded
 from walrusmq.client.committed import commit, fetch_committed, reset_live
 from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
-from walrusmq.client.copies import PASSING, ask_for_copies, copies_of, copies_requests
 from walrusmq.client.descriptions import ClientDescription as ClientDescription
 from walrusmq.client.descriptions import ClusterDescription as ClusterDescription
 from walrusmq.client.descriptions import Config as Config
@@ -37,6 +36,7 @@ from walrusmq.client.login import TokenProvider
 from walrusmq.client.metadata import TopicPartition, can_name_a_topic
 from walrusmq.client.offsets import Moment, find_offsets, find_segments, timestamp_of
 from walrusmq.client.offsets import Segment as Segment
+from walrusmq.client.replication_factor import PASSING, ask_for_replicas, factor_of, factor_requests
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
@@ -252,10 +252,10 @@ class Admin(AsyncioOnly):
         ...     await admin.create_topic("ledger", replication_factor=1)
         ...     await admin.alter_replicas("ledger", "auto")
         """
-        copies = copies_of(replicas)
-        for request in copies_requests(topic, len((await self.describe_topics(topic))[0].partitions), copies):
+        factor = factor_of(replicas)
+        for request in factor_requests(topic, len((await self.describe_topics(topic))[0].partitions), factor):
             await self._cluster.retry(
-                f"changing the copies of {topic}", partial(ask_for_copies, self._cluster, request), PASSING
+                f"changing the copies of {topic}", partial(ask_for_replicas, self._cluster, request), PASSING
             )
 
     async def _wait_for_leaders(self, name: str, partitions: int) -> None:

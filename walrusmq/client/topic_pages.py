@@ -1,4 +1,4 @@
-"""Reads the pages of DescribeTopicPartitions, with which WalrusMQ also describes segments, copies and gaps."""
+"""Reads the pages of DescribeTopicPartitions, with which WalrusMQ also describes segments, replicas and gaps."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ In the child process:
 - ``commit_check`` does the work of ``assert_at_least_once``. It uses ``readers``, which knows who fetches what, and
   ``held_output``.
 - These modules run on a node's event loop: ``faults``, ``aims``, ``refusals``, ``records``, ``topics``, ``groups``,
-  ``shares``, ``transactions``, ``maintenance`` and ``copies``.
+  ``shares``, ``transactions``, ``maintenance`` and ``replicas``.
 
 ``existing`` and ``wire`` inspect a broker that the kit hasn't started, through the Kafka protocol.
 ``container`` runs a node in Docker instead, and ``without_docker`` lets testcontainers' classes run without Docker.

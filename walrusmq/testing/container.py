@@ -21,7 +21,7 @@ class WalrusMQContainer(DockerContainer):
     """A broker in a container. A drop-in replacement for testcontainers' ``KafkaContainer``.
 
     Clients on this machine connect to `get_bootstrap_server`. Clients in containers of the same network connect to port
-    9092 of one of its aliases. Both can do so at the same time. Topics may ask for more copies than there are nodes.
+    9092 of one of its aliases. Both can do so at the same time. Topics may ask for more replicas than there are nodes.
 
     Args:
         image: The name of the Docker image.

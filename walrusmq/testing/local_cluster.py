@@ -16,13 +16,13 @@ from walrusmq.runtime.clock import perf_counter
 from walrusmq.testing.broker_thread import BrokerThread
 from walrusmq.testing.clock import Clock
 from walrusmq.testing.contents import Span, View
-from walrusmq.testing.copies import shortages
 from walrusmq.testing.errors import Forked
 from walrusmq.testing.host import ANY_PORT, Host
 from walrusmq.testing.local_broker import LocalBroker
 from walrusmq.testing.local_controls import FAILOVER_TIMEOUT_S, LocalControls, Undo, Wanted, named, of_group, of_topic
 from walrusmq.testing.logs import without_logs
 from walrusmq.testing.network import Link, Network, at_once
+from walrusmq.testing.replicas import shortages
 from walrusmq.testing.results import Group
 from walrusmq.testing.security import Security
 from walrusmq.testing.waits import POLL_S

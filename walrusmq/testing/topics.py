@@ -29,13 +29,13 @@ def plain_configs(topic: str, given: Mapping[str, object]) -> dict[str, str]:
 
 
 async def create_topic(
-    node: Services, name: str, partitions: int | None, copies: int | None, configs: Mapping[str, str]
+    node: Services, name: str, partitions: int | None, replicas: int | None, configs: Mapping[str, str]
 ) -> None:
     """Create a topic that can be used at once, on all nodes. Raises BrokerError, as `Admin` does."""
     requested = CreatableTopic(
         name=name,
         num_partitions=DEFAULT_COUNT if partitions is None else partitions,
-        replication_factor=DEFAULT_COUNT if copies is None else copies,
+        replication_factor=DEFAULT_COUNT if replicas is None else replicas,
         configs=[CreatableTopicConfig(name=config, value=value) for config, value in configs.items()],
     )
     try:

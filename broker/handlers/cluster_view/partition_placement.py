@@ -7,7 +7,7 @@ from typing import NamedTuple
 from walrusmq.broker.handlers.context import NodeAddress
 from walrusmq.broker.metadata.holders import in_sync_nodes
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
-from walrusmq.broker.metadata.members import possible_copies
+from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.protocol.errors import ErrorCode
 
 NO_LEADER = -1
@@ -63,7 +63,7 @@ class Placements:
         image, members, leader = self._image, partition.open.members, partition.open.leader
         is_led = image.has_leader(partition)
         nodes = dict.fromkeys((leader, *partition.assigned, *members, *sorted(image.nodes)))
-        count = max(len(members), possible_copies(image, partition.copies))
+        count = max(len(members), possible_replicas(image, partition.copies))
         chosen = sorted(nodes, key=lambda node: node not in members)[:count]
         replicas = [node for node in nodes if node in chosen]
         writing = image.current_members(partition) if partition.open.is_replicated else []

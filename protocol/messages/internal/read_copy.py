@@ -1,4 +1,7 @@
-"""ReadCopy: read part of another node's replica of a segment, in order to complete the sender's own replica."""
+"""ReadCopy: read part of another node's replica of a segment, in order to complete the sender's own replica.
+
+The released name of this request says "copy" for a replica.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ class ReadCopyRequest:
     position: int = field(Int64, "0+")
     end: int = field(Int64, "0+", default=-1)
     is_doubted: bool = field(Bool, "0+", tag=0)
-    """Whether the sender has got bad bytes of this open segment, so that the receiver should verify its copy."""
+    """Whether the sender has got bad bytes of this open segment, so that the receiver should verify its replica."""
 
 
 @message(api_key=10021, kind="response", versions="0", flexible="0+")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, create_topic
 from support.nodes.embedded_clusters import leading, others, put, roll, three_nodes
+from support.nodes.replicated_topic import replicated_topic
 from support.waiting import until
 from support.wire.reading import read_compacted
 
@@ -47,7 +47,7 @@ async def test_a_dead_nodes_records_are_given_up_only_on_request_and_after_its_l
 
 
 async def test_a_partition_that_waits_for_its_only_witness_goes_on_once_that_is_given_up(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, lease_ms=2000) as nodes:
+    async with replicated_topic(tmp_path, lease_ms=2000) as nodes:
         await nodes.create(3, 2, retention_ms="-1")
         await nodes.put(b"old")
         await nodes.kill(2, 3)
@@ -66,7 +66,7 @@ async def test_a_partition_that_waits_for_its_only_witness_goes_on_once_that_is_
 async def test_lost_records_are_logged_even_if_the_removal_seemed_to_fail(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with copied_topic(tmp_path, lease_ms=1500) as nodes:
+    async with replicated_topic(tmp_path, lease_ms=1500) as nodes:
         await nodes.create(3)
         await nodes.put(b"only copy")
         await nodes.kill(3)
@@ -83,7 +83,7 @@ async def test_lost_records_are_logged_even_if_the_removal_seemed_to_fail(
         monkeypatch.setattr(controller.proposer, "propose", propose_in_doubt)
         await controller.cluster.remove_node(3, loses_records=True)
         assert 3 in controller.image.removed_nodes
-        assert caplog.text.count("node 3 was removed from the cluster, with the only copy of") == 1
+        assert caplog.text.count("node 3 was removed from the cluster, with the only replica of") == 1
 
 
 async def test_a_live_node_stays_once_nobody_asks_for_its_removal(

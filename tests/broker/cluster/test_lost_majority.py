@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 from support.metadata.image_check import check_image
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, fetch, running_node
 from support.nodes.embedded_clusters import three_nodes, voters
+from support.nodes.replicated_topic import replicated_topic
 from support.processes.broker_process import free_address
 from support.waiting import PATIENCE_S, until
 from support.wire.producing import put
@@ -96,8 +96,8 @@ async def test_a_survivor_rejoins_with_its_partitions_but_a_lost_node_cannot(tmp
 
 
 @pytest.mark.parametrize("members", [(1, 2, 3), (2, 3, 1)], ids=["leader", "follower"])
-async def test_the_survivor_keeps_its_copies(tmp_path: Path, members: tuple[int, ...]) -> None:
-    async with copied_topic(tmp_path) as nodes:
+async def test_the_survivor_keeps_its_replicas(tmp_path: Path, members: tuple[int, ...]) -> None:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(*members, retention_ms="-1")
         await nodes.put(b"sealed")
         leader = nodes.leader

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from support.nodes.copied_topic import copied_topic
 from support.nodes.doctor import doctors_problems
 from support.nodes.embedded import settings
+from support.nodes.replicated_topic import replicated_topic
 from support.waiting import until
 
 from walrusmq.broker.cluster import heartbeats
@@ -18,9 +18,9 @@ pytestmark = pytest.mark.slow
 
 
 async def test_doctor_finds_a_partition_that_cannot_open_its_next_segment(tmp_path, monkeypatch):
-    """All nodes are live and have all copies, so nothing else shows it."""
+    """All nodes are live and have all replicas, so nothing else shows it."""
     monkeypatch.setattr(readiness, "STUCK_S", 0.05)
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"before")
         leader, may_record = nodes[2], asyncio.Event()
@@ -45,7 +45,7 @@ async def test_without_a_majority_the_survivor_a_new_node_and_doctor_name_the_wa
         return any(each.startswith(beginning) and "`walrusmq node recover`" in each for each in caplog.messages)
 
     monkeypatch.setattr(heartbeats, "NO_CONTROLLER_BEATS", 3)
-    async with copied_topic(tmp_path, lease_ms=2_000) as nodes:
+    async with replicated_topic(tmp_path, lease_ms=2_000) as nodes:
         caplog.clear()
         await nodes.kill(1, 2)
         await until(lambda: has_logged("this node finds no controller"))
@@ -61,7 +61,7 @@ async def test_without_a_majority_the_survivor_a_new_node_and_doctor_name_the_wa
 
 
 async def test_doctor_finds_a_partition_whose_log_is_gone_since_a_clean_stop(tmp_path):
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         await nodes.put(b"before")
         await nodes.pop(1).stop()

@@ -10,7 +10,7 @@ import pytest
 from support.metadata.image_commands import Applied, register
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import again, leading, members, put, roll, three_nodes, voters
-from support.nodes.sealed_copies import consume
+from support.nodes.sealed_replicas import consume
 from support.waiting import until
 
 from walrusmq.broker.cluster import founding
@@ -23,12 +23,12 @@ from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTo
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 
 QUICK = {"replica_rejoin_ms": 0, "auto_leader_rebalance_enable": "false"}
-THREE_COPIES = CreatableTopic(
+THREE_REPLICAS = CreatableTopic(
     name="t", num_partitions=1, replication_factor=3, configs=[CreatableTopicConfig(name="retention.ms", value="-1")]
 )
 
 
-def is_fully_copied(nodes: list[Node]) -> bool:
+def is_fully_replicated(nodes: list[Node]) -> bool:
     """Whether every node knows that all of them have each segment."""
     ids = {node.node_id for node in nodes}
     topics = [node.image.topics_by_name.get("t") for node in nodes]
@@ -56,12 +56,12 @@ async def test_all_three_disks_are_lost_in_turn_and_no_record_is(
     async with three_nodes(tmp_path, **QUICK) as first, AsyncExitStack() as stack:
         nodes, cluster_id = list(first), first[0].cluster_id
         async with await Wire.to(nodes[0]) as wire:
-            await wire.ask(CreateTopicsRequest(topics=[THREE_COPIES], timeout_ms=10_000), 7)
+            await wire.ask(CreateTopicsRequest(topics=[THREE_REPLICAS], timeout_ms=10_000), 7)
         written: list[bytes] = []
         monkeypatch.setattr(founding, "LOCAL_WAIT_S", 10.0)  # the machine may be busy
         for place, expected in ((2, {1, 2, 4}), (0, {2, 4, 5}), (1, {4, 5, 6})):
             join = {"join": address_of(nodes[0])} if place else {}  # the founder has none
-            await until(lambda: is_fully_copied(nodes))
+            await until(lambda: is_fully_replicated(nodes))
             written.append(b"before %d" % place)
             await put(nodes, "t", written[-1])
             await wipe(nodes[place])
@@ -70,7 +70,7 @@ async def test_all_three_disks_are_lost_in_turn_and_no_record_is(
             )
             await until(lambda: all(voters(each) == members(each) == expected for each in nodes))  # noqa: B023
             assert (node.cluster_id, set(node.image.nodes)) == (cluster_id, expected)
-        await until(lambda: is_fully_copied(nodes))
+        await until(lambda: is_fully_replicated(nodes))
         assert await consume(leading(nodes, "t"), len(written)) == written
         await nodes[0].stop()
         async with again(nodes[0], node_id=1) as restarted:
@@ -78,7 +78,7 @@ async def test_all_three_disks_are_lost_in_turn_and_no_record_is(
 
 
 @pytest.mark.slow
-async def test_a_replaced_node_with_the_only_copy_stays_but_loses_its_vote(
+async def test_a_replaced_node_with_the_only_replica_stays_but_loses_its_vote(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with three_nodes(tmp_path) as (one, two, three):

@@ -11,9 +11,9 @@ from unittest.mock import patch
 
 import pytest
 from support.disks.sick_disk import HANGS, SYNCS, WRITES, sick
-from support.nodes.copied_topic import Nodes, copied_topic
 from support.nodes.doctor import doctors_problems
 from support.nodes.embedded import Wire
+from support.nodes.replicated_topic import Nodes, replicated_topic
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
@@ -58,7 +58,7 @@ async def test_a_sick_node_steps_aside_says_so_and_comes_back(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, node_id: int, calls: tuple[str, ...], error: int, path: str,
     call: str,
 ) -> None:  # fmt: skip
-    async with copied_topic(tmp_path, **QUICK) as nodes:
+    async with replicated_topic(tmp_path, **QUICK) as nodes:
         await nodes.create(2, 3, 1)
         first = await nodes.put(b"before")
         patient, healthy = nodes[node_id], nodes[node_id % 3 + 1]
@@ -91,7 +91,7 @@ async def test_a_sick_node_steps_aside_says_so_and_comes_back(
 
 
 async def test_no_node_steps_aside_while_all_disks_hang(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, **QUICK) as nodes:
+    async with replicated_topic(tmp_path, **QUICK) as nodes:
         await nodes.create(2, 3, 1)
         before = [(each.id, each.incarnation) for each in nodes[1].image.live_nodes]
         with ExitStack() as stack:
@@ -106,7 +106,7 @@ async def test_no_node_steps_aside_while_all_disks_hang(tmp_path: Path) -> None:
 
 
 async def test_a_single_node_reports_its_sick_disk_and_keeps_its_clients(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, 1, **QUICK) as nodes:
+    async with replicated_topic(tmp_path, 1, **QUICK) as nodes:
         await nodes.create(1)
         await nodes.put(b"before")
         reasons = nodes[1].monitoring.readiness.reasons
@@ -119,7 +119,7 @@ async def test_a_single_node_reports_its_sick_disk_and_keeps_its_clients(tmp_pat
 
 
 async def test_doctor_finds_a_sick_disk_that_nobody_has_used_yet(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, 1, **QUICK) as nodes:
+    async with replicated_topic(tmp_path, 1, **QUICK) as nodes:
         with sick(nodes.disks[1], SYNCS, errno.EIO, "/metadata"):
             (found,) = await doctors_problems(nodes[1])
             assert "is sick: fdatasync of" in found.what
@@ -127,7 +127,7 @@ async def test_doctor_finds_a_sick_disk_that_nobody_has_used_yet(tmp_path: Path)
 
 @pytest.mark.parametrize("count", [1, 2])
 async def test_doctor_and_a_metric_name_the_node_with_a_slow_disk(tmp_path: Path, count: int) -> None:
-    async with copied_topic(tmp_path, count) as nodes:
+    async with replicated_topic(tmp_path, count) as nodes:
         slow = nodes[count]
         with patch.object(type(slow.disk), "usual_sync_s", property(lambda disk: 0.4 * (disk is slow.disk))):
             found = [each.what async for each in _findings(nodes[1].bootstrap_servers) if "slow disk" in each.what]
@@ -135,18 +135,18 @@ async def test_doctor_and_a_metric_name_the_node_with_a_slow_disk(tmp_path: Path
             assert "walrus_disk_sync_seconds 0.4" in await http_get(slow, "/metrics")
 
 
-async def test_the_log_names_topics_with_one_copy(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async with copied_topic(tmp_path, 2, monitor_check_ms=50) as nodes:
+async def test_the_log_names_topics_with_one_replica(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with replicated_topic(tmp_path, 2, monitor_check_ms=50) as nodes:
         await nodes.create(1)
         await nodes.start(3)
-        await until(lambda: "have only one copy (1, such as t)" in caplog.text)
+        await until(lambda: "have only one replica (1, such as t)" in caplog.text)
 
 
 @pytest.mark.parametrize("is_disk", [True, False])
 async def test_a_slow_stop_blames_the_disk_only_if_a_call_hangs(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, is_disk: bool
 ) -> None:
-    async with copied_topic(tmp_path, 1, **QUICK) as nodes:
+    async with replicated_topic(tmp_path, 1, **QUICK) as nodes:
         node, may_end = nodes[1], asyncio.Event()
         with ExitStack() as stack:
             if is_disk:

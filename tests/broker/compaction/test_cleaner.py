@@ -16,7 +16,7 @@ import pytest
 from support.metadata.image_check import check_image
 from support.nodes.chains import sealed_of
 from support.nodes.embedded import Wire, create_topic, running_node
-from support.nodes.sealed_copies import flip, log_of
+from support.nodes.sealed_replicas import flip, log_of
 from support.timing.clocks import MovedClock
 from support.timing.counted_work import CountedFiles, counted
 from support.waiting import until

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 from support.metadata.image_check import check_image
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire
-from support.nodes.sealed_copies import content, flip
+from support.nodes.replicated_topic import replicated_topic
+from support.nodes.sealed_replicas import content, flip
 from support.waiting import until
 from support.wire.producing import put_batch
 
@@ -63,7 +63,7 @@ async def test_records_times_and_epochs_stay_and_the_pieces_files_go(tmp_path):
         ends = [end_offset_for_epoch(partition, epoch) for epoch in range(partition.leader_epoch + 1)]
         return await nodes.read(), ends, [await offset_for_timestamp(partition, 1000 + key) for key in b"abcdefg"]
 
-    async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         await seal_each(nodes, b"abcdefg", new_epochs=b"bd")
         before = await answers()
@@ -81,14 +81,14 @@ async def test_records_times_and_epochs_stay_and_the_pieces_files_go(tmp_path):
 
 @pytest.mark.parametrize(("level", "policy"), [(5, "compact"), (6, "compact,delete")])
 async def test_nothing_is_merged_below_level_6_or_under_retention(tmp_path, level, policy):
-    async with copied_topic(tmp_path, 1, feature_level_max=level, **BY_HAND) as nodes:
+    async with replicated_topic(tmp_path, 1, feature_level_max=level, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy=policy, retention_ms="-1")
         await seal_each(nodes, b"abcde")
         assert len(await merge(nodes)) == 5
 
 
 async def test_a_producer_whose_last_batch_was_emptied_is_known_after_a_merge(tmp_path):
-    async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         await seal_each(nodes, b"a", producer=Producer(7, 0, 0))
         await seal_each(nodes, b"bcad")
@@ -101,7 +101,7 @@ async def test_a_producer_whose_last_batch_was_emptied_is_known_after_a_merge(tm
 
 
 async def test_a_batch_with_the_epoch_of_another_piece_is_damage(tmp_path):
-    async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         await seal_each(nodes, b"abcdef", new_epochs=b"ac")
         await merge(nodes)
@@ -114,7 +114,7 @@ async def test_a_batch_with_the_epoch_of_another_piece_is_damage(tmp_path):
 
 
 async def test_a_segment_whose_epoch_was_renumbered_is_not_merged(tmp_path):
-    async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         await seal_each(nodes, b"abcdef", new_epochs=b"a")
         with nodes.log_path(1, 2).open("r+b") as log:
@@ -124,8 +124,8 @@ async def test_a_segment_whose_epoch_was_renumbered_is_not_merged(tmp_path):
         assert await merge(nodes) == [(1, 0, 1), (2, 1, 2), (5, 2, 5), (6, 5, 6)]
 
 
-async def test_a_merge_is_refused_if_a_piece_has_changed_and_no_copy_is_left_over(tmp_path, monkeypatch):
-    async with copied_topic(tmp_path, 3, **BY_HAND) as nodes:
+async def test_a_merge_is_refused_if_a_piece_has_changed_and_no_replica_is_left_over(tmp_path, monkeypatch):
+    async with replicated_topic(tmp_path, 3, **BY_HAND) as nodes:
         await nodes.create(1, 2, 3, cleanup_policy="compact")
         await seal_each(nodes, b"abcde")
         changes, topic_id = nodes[1].partitions.sealed.changes, nodes[1].image.topics_by_name["t"].id
@@ -156,7 +156,7 @@ async def test_a_merge_is_refused_if_a_piece_has_changed_and_no_copy_is_left_ove
 
 
 async def test_a_holder_that_has_not_heard_of_a_merge_does_not_search_its_piece(tmp_path):
-    async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         await seal_each(nodes, b"ab")
         node = nodes[1]
@@ -168,7 +168,7 @@ async def test_a_holder_that_has_not_heard_of_a_merge_does_not_search_its_piece(
 
 
 async def test_an_outvoted_node_offers_no_piece_that_the_cluster_has_merged(tmp_path):
-    async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         await seal_each(nodes, b"abcde")
         ours = replace(nodes.partition(), sealed=list(nodes.partition().sealed))
@@ -181,7 +181,7 @@ async def test_an_outvoted_node_offers_no_piece_that_the_cluster_has_merged(tmp_
 
 
 async def test_a_piece_keeps_only_what_a_failover_has_cut_off_for_the_operator(tmp_path):
-    async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         await seal_each(nodes, b"abcde", new_epochs=b"b")
         piece, surplus = nodes.log_path(1, 2), encode_batch([Record(2, 0, b"x", b"x")], leader_epoch=0)
@@ -197,7 +197,7 @@ async def test_a_piece_keeps_only_what_a_failover_has_cut_off_for_the_operator(t
 
 
 async def test_gathered_pieces_add_no_record_that_a_failover_has_dropped(tmp_path):
-    async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         await seal_each(nodes, b"abcde", new_epochs=b"b")
         pieces = {path: path.read_bytes() for path in logs(nodes, 1)[:4]}
@@ -214,7 +214,7 @@ async def test_gathered_pieces_add_no_record_that_a_failover_has_dropped(tmp_pat
 
 @pytest.mark.parametrize(("has_piece", "line"), [(False, "t-0 skip offset 1."), (True, "skip what those lack")])
 async def test_an_interrupted_salvage_of_a_merged_log_does_not_hide_the_loss(tmp_path, caplog, has_piece, line):
-    async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         await seal_each(nodes, b"abcde", new_epochs=b"b")
         piece = logs(nodes, 1)[0]
@@ -233,7 +233,7 @@ async def test_an_interrupted_salvage_of_a_merged_log_does_not_hide_the_loss(tmp
 
 
 async def test_an_old_piece_mends_a_merged_log_and_revives_no_deleted_key(tmp_path):
-    async with copied_topic(tmp_path, 1, **BY_HAND) as nodes:
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact", delete_retention_ms="0")
         await seal_each(nodes, b"abcde")
         for path in logs(nodes, 1)[:4]:

@@ -9,9 +9,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, settings
-from support.nodes.sealed_copies import flip
+from support.nodes.replicated_topic import replicated_topic
+from support.nodes.sealed_replicas import flip
 from support.waiting import until
 from support.wire.reading import only_partition
 
@@ -178,7 +178,7 @@ async def test_row_missing_metadata_refuses_to_start(folder):
 
 async def member_after(tmp_path, change, *, loses_power=None):
     """Restart one member of a cluster. Returns its findings, the loss that it has reported, and whether it abstains."""
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(1, 2, 3)
         await nodes.put(b"v")
         incarnation = nodes[3].me.incarnation
@@ -284,8 +284,8 @@ async def test_an_interrupted_start_doesnt_forget_where_the_logs_ended(folder, c
     [("stop", "flip", 6), ("two stops", "cut", 6), ("stop", "remove", 6), ("kill", "flip", 6), ("stop", "flip", 5)],
 )
 async def test_damage_holds_up_other_partitions_only_after_a_crash(tmp_path, end, harm, level):
-    """Node 3 doesn't return at first. Below feature level 6, a node can only distrust all its copies."""
-    async with copied_topic(tmp_path, feature_level_max=level) as nodes:
+    """Node 3 doesn't return at first. Below feature level 6, a node can only distrust all its replicas."""
+    async with replicated_topic(tmp_path, feature_level_max=level) as nodes:
         await nodes.create(1, 2, 3, partitions=2)
         async with await Wire.to(nodes[1]) as wire:
             for index in (0, 0, 1):

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from support.disks.crash_disk import CrashDisk
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.replicated_topic import replicated_topic
 from support.waiting import until
 from support.wire.reading import only_partition
 
@@ -67,7 +67,7 @@ async def test_a_node_frees_more_partitions_than_its_reserve_has_commands_for(tm
 
 async def test_a_node_with_room_leaves_the_others_enough_to_delete_a_topic(tmp_path, monkeypatch):
     monkeypatch.setattr(reserve, "CATCH_UP_BYTES", 256 << 10)
-    async with copied_topic(tmp_path, **QUICK) as nodes:
+    async with replicated_topic(tmp_path, **QUICK) as nodes:
         await nodes.create(1, 2, 3)
         await nodes.put(bytes(500_000))
         nodes.disks[2].room = nodes.disks[3].room = 0
@@ -78,7 +78,7 @@ async def test_a_node_with_room_leaves_the_others_enough_to_delete_a_topic(tmp_p
 
 
 async def test_a_batch_that_only_the_leader_had_is_stored_once_when_it_is_retried(tmp_path):
-    async with copied_topic(tmp_path, **QUICK) as nodes:
+    async with replicated_topic(tmp_path, **QUICK) as nodes:
         await nodes.create(1, 2, 3)
         await nodes.put(bytes(6 << 17), producer=Producer(7, 0, 0))
         nodes.disks[2].room = nodes.disks[3].room = 0

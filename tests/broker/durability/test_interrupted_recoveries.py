@@ -8,8 +8,8 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
-from support.nodes.copied_topic import copied_topic
-from support.nodes.sealed_copies import flip
+from support.nodes.replicated_topic import replicated_topic
+from support.nodes.sealed_replicas import flip
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import RolloverSegment
@@ -66,7 +66,7 @@ async def test_no_offset_is_reused_wherever_a_recovery_ends(tmp_path, monkeypatc
     reused_at = []
     for calls in count(1):
         (folder := tmp_path / str(calls)).mkdir()
-        async with copied_topic(folder, 1) as nodes:
+        async with replicated_topic(folder, 1) as nodes:
             await write_three_batches(nodes, is_killed=is_killed)
             with nodes.disks[1].tampering(path := nodes.log_path(1)):
                 damage(path)
@@ -88,7 +88,7 @@ async def test_a_partition_stays_closed_until_the_metadata_has_its_gap(tmp_path,
             raise NotController("an election is under way")
         return propose(self, command, *more, **options)
 
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await write_three_batches(nodes, is_killed=False)
         await nodes.start(1)
         await nodes.kill(1)

@@ -9,8 +9,8 @@ import shutil
 
 import pytest
 from support.disks.crash_disk import CrashDisk
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, settings
+from support.nodes.replicated_topic import replicated_topic
 from support.segments.journaled import WorstLuck
 from support.waiting import until
 from support.wire.reading import only_partition, read_compacted
@@ -163,7 +163,7 @@ async def test_a_missing_log_or_folder_is_a_loss(single, what, loses_power):
 
 
 async def test_the_segment_after_a_log_that_is_gone_since_a_clean_stop_works(tmp_path):
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         await nodes.put(b"lost", producer=Producer(7, 0, 0))
         await nodes.pop(1).stop()
@@ -274,7 +274,7 @@ async def test_a_member_gets_lost_metadata_from_the_others_and_keeps_its_id_and_
     tmp_path, caplog, node_id, loss
 ):
     """Node 1 is the founder. No node has ``join`` when it starts again."""
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         folder = tmp_path / str(node_id)
         older = metadata_log(folder).read_bytes()
         await nodes.create(node_id)
@@ -291,11 +291,11 @@ async def test_a_member_gets_lost_metadata_from_the_others_and_keeps_its_id_and_
         assert (folder / "metadata" / "set-aside-1").exists() == (loss != "gone")
 
 
-# Copies
+# Replicas
 
 
 async def test_a_damaged_journal_is_a_known_loss_in_a_cluster(tmp_path):
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1, partitions=2)
         async with await Wire.to(nodes[2]) as wire:
             for value in VALUES:

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, running_node
+from support.nodes.replicated_topic import replicated_topic
 from support.waiting import PATIENCE_S, until
 from support.wire.wire_transactions import Route, WireProducer
 
@@ -35,7 +35,7 @@ IDS = ("a", "b", "c")
 
 
 async def test_each_request_finds_its_coordinator_and_readers_get_the_aborts(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, **SETTINGS) as nodes:
+    async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(2, 3, 1)
         route = Route(nodes.values(), through=nodes[1])
         committed, aborted, stuck = [await WireProducer(route, name, adds=name == "b").init() for name in IDS]
@@ -69,7 +69,7 @@ async def test_an_end_whose_client_has_hung_up_is_dropped(tmp_path: Path, monkey
         await may_go_on.wait()
         has_gone_on.set()
 
-    async with copied_topic(tmp_path, 1, **SETTINGS) as nodes:
+    async with replicated_topic(tmp_path, 1, **SETTINGS) as nodes:
         await nodes.create()
         node, gateway = nodes[1], nodes[1].gateway
         producer = await WireProducer(Route(nodes.values(), through=node)).init()
@@ -115,7 +115,7 @@ async def test_a_stock_client_commits_records_and_offsets_through_the_gateway(tm
         consumer.close()
         return values, stored.offset
 
-    async with copied_topic(tmp_path, **SETTINGS) as nodes:
+    async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(2, 3, 1)
         assert await asyncio.to_thread(transact, "{}:{}".format(*nodes[1].gateway_address)) == ([b"0", b"2"], 0)
 

@@ -1,4 +1,4 @@
-"""Groups whose partition of ``__consumer_offsets`` has several copies, and changes its leader."""
+"""Groups whose partition of ``__consumer_offsets`` has several replicas, and changes its leader."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire
 from support.nodes.embedded_clusters import known_to_all
+from support.nodes.replicated_topic import replicated_topic
 from support.waiting import until
 from support.wire.group_members import commit, committed, fetch_error, loaded, make_coordinator, stable_member
 
@@ -27,7 +27,7 @@ SETTINGS = {"offsets_topic_num_partitions": 3, "group_initial_rebalance_delay_ms
 
 
 async def test_a_member_keeps_its_generation_and_offsets_when_its_coordinator_is_killed(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, **SETTINGS) as nodes, await Wire.to(nodes[1]) as asking:
+    async with replicated_topic(tmp_path, **SETTINGS) as nodes, await Wire.to(nodes[1]) as asking:
         await nodes.create()
         await make_coordinator(asking)
         await known_to_all(list(nodes.values()), OFFSETS_TOPIC)
@@ -65,7 +65,7 @@ async def test_listings_are_refused_during_a_failover_but_not_during_a_lasting_o
 
     monkeypatch.setattr(Failover, "_try_closing", held)
     monkeypatch.setattr(failover_waits, "REFUSE_LISTINGS_S", 1000)
-    async with copied_topic(tmp_path, transaction_state_log_num_partitions=3, **SETTINGS) as nodes:
+    async with replicated_topic(tmp_path, transaction_state_log_num_partitions=3, **SETTINGS) as nodes:
         node, topics = nodes[1], (OFFSETS_TOPIC, TRANSACTIONS_TOPIC)
         coordinators = node.services.groups(), node.services.transactions()
         for coordinator, topic in zip(coordinators, topics, strict=True):
@@ -85,7 +85,7 @@ async def test_listings_are_refused_during_a_failover_but_not_during_a_lasting_o
 
 
 async def test_a_load_that_a_later_one_has_replaced_serves_nothing(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, count=1, **SETTINGS) as nodes, await Wire.to(nodes[1]) as wire:
+    async with replicated_topic(tmp_path, count=1, **SETTINGS) as nodes, await Wire.to(nodes[1]) as wire:
         await nodes.create()
         await make_coordinator(wire)
         assert await commit(wire, "g", 5) == 0

@@ -10,7 +10,7 @@ import pytest
 
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.describe_configs import describe_configs
-from walrusmq.broker.metadata.commands import AUTO_COPIES, COPIES_LEVEL
+from walrusmq.broker.metadata.commands import AUTO_REPLICAS, REPLICATION_LEVEL
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.broker.settings.without_effect import TOPIC_CONFIGS_WITHOUT_EFFECT
@@ -74,7 +74,7 @@ class Asker:
 
     def __init__(self, nodes: int = 1, **given: str) -> None:
         settings = Settings.load({name.replace("_", "."): text for name, text in given.items()})
-        auto, one = [SimpleNamespace(copies=AUTO_COPIES)], [SimpleNamespace(copies=1)]
+        auto, one = [SimpleNamespace(copies=AUTO_REPLICAS)], [SimpleNamespace(copies=1)]
         topics = {
             "plain": SimpleNamespace(configs={}, partitions=auto),
             "own": SimpleNamespace(configs={"retention.ms": "5000", "max.message.bytes": " +3000"}, partitions=one),
@@ -83,7 +83,7 @@ class Asker:
         node = SimpleNamespace(
             settings=settings,
             registry_url=None,
-            image=SimpleNamespace(topics_by_name=topics, nodes=registered, feature_level=COPIES_LEVEL),
+            image=SimpleNamespace(topics_by_name=topics, nodes=registered, feature_level=REPLICATION_LEVEL),
             me=NodeIdentity(7, "MkU3OEVBNTcwNTJENDM2Qg"),
         )
         connection = SimpleNamespace(local_host="127.0.0.1", local_port=9092)
@@ -303,7 +303,7 @@ def test_a_secret_is_listed_without_its_value() -> None:
         (3, {"default_replication_factor": "1"}, "2 1 1 1"),
     ],
 )
-def test_unset_settings_for_copies_show_what_is_in_effect(nodes: int, given: dict[str, str], expected: str) -> None:
+def test_unset_settings_for_replicas_show_what_is_in_effect(nodes: int, given: dict[str, str], expected: str) -> None:
     asker = Asker(nodes, **given)
     rows = [asker.ask(TOPIC, name)[1]["min.insync.replicas"] for name in ("plain", "own")]
     rows += [asker.ask(NODE, "7")[1][name] for name in ("default.replication.factor", "min.insync.replicas")]

@@ -4,7 +4,13 @@ import pytest
 from support.nodes.embedded import Wire, running_node
 
 from walrusmq.broker.metadata import appliers
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, TRANSACTIONS_LEVEL, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import (
+    REPLICATION_LEVEL,
+    TRANSACTIONS_LEVEL,
+    NamedValue,
+    ResourceType,
+    SetConfigs,
+)
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.settings import Settings
@@ -74,7 +80,7 @@ def test_a_wrong_value_is_refused(name, value, more):
         plan(name, value, **more)
 
 
-@pytest.mark.parametrize("more", [{"group": ""}, {"group": "g" * 256}, {"level": COPIES_LEVEL}])
+@pytest.mark.parametrize("more", [{"group": ""}, {"group": "g" * 256}, {"level": REPLICATION_LEVEL}])
 def test_a_config_needs_a_valid_group_id_and_nodes_that_know_such_configs(more):
     with pytest.raises(InvalidRequest):
         plan(SESSION_TIMEOUT, "50000", **more)

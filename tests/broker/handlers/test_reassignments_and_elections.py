@@ -1,4 +1,4 @@
-"""Reassignments, elections and changes of the number of copies, on real nodes."""
+"""Reassignments, elections and changes of the number of replicas, on real nodes."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.nodes.copied_topic import Nodes, copied_topic
 from support.nodes.embedded import Wire
+from support.nodes.replicated_topic import Nodes, replicated_topic
 from support.waiting import until
 
-from walrusmq.broker.metadata.commands import AUTO_COPIES
+from walrusmq.broker.metadata.commands import AUTO_REPLICAS
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.alter_partition_reassignments import (
@@ -60,8 +60,8 @@ async def finished(nodes: Nodes) -> None:
     )
 
 
-async def test_a_reassignment_moves_every_segment_and_changes_the_number_of_copies(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, replica_rejoin_ms=1) as nodes:
+async def test_a_reassignment_moves_every_segment_and_changes_the_number_of_replicas(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, replica_rejoin_ms=1) as nodes:
         await nodes.create(1, 2)
         await nodes.put(b"a")
         assert await alter(nodes, [3, 2, 1], allow_replication_factor_change=False) == 38
@@ -77,7 +77,7 @@ async def test_a_reassignment_moves_every_segment_and_changes_the_number_of_copi
 
 
 async def test_a_reassignment_is_listed_until_it_is_cancelled_and_rotation_never_is(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, replica_rejoin_ms=1) as nodes:
+    async with replicated_topic(tmp_path, replica_rejoin_ms=1) as nodes:
         await nodes.create(1, 2)
         await nodes.put(b"a")
         for _ in range(3):
@@ -98,30 +98,30 @@ async def test_a_reassignment_is_listed_until_it_is_cancelled_and_rotation_never
         assert await nodes.read() == {0: b"a"}
 
 
-async def test_the_rollover_command_moves_the_leader_and_keeps_the_copies(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+async def test_the_rollover_command_moves_the_leader_and_keeps_the_replicas(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create()
         await nodes.put(b"a")
         for leader in (1, 2, 3):
             assert await alter(nodes, [leader], 0, "walrusmq") == 0
             partition = nodes.partition()
-            assert (partition.open.leader, partition.copies, partition.former_assigned) == (leader, AUTO_COPIES, ())
+            assert (partition.open.leader, partition.copies, partition.former_assigned) == (leader, AUTO_REPLICAS, ())
         assert places(nodes) == [{1, 2, 3}] * 2
 
 
-async def test_copies_are_added_and_removed_without_naming_nodes(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, replica_rejoin_ms=1) as nodes:
+async def test_replicas_are_added_and_removed_without_naming_nodes(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, replica_rejoin_ms=1) as nodes:
         await nodes.create(2)
         await nodes.put(b"a")
         assert await alter(nodes, [], copies=4) == await alter(nodes, [], copies=-2) == 38
-        for copies, holders in ((AUTO_COPIES, {1, 2, 3}), (1, {2})):
+        for copies, holders in ((AUTO_REPLICAS, {1, 2, 3}), (1, {2})):
             assert await alter(nodes, [], copies=copies) == 0
             await until(lambda holders=holders: places(nodes) == [holders] * 2)
         assert await nodes.read() == {0: b"a"}
 
 
 async def test_a_preferred_election_needs_the_first_assigned_node_in_sync(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, replica_rejoin_ms=1) as nodes:
+    async with replicated_topic(tmp_path, replica_rejoin_ms=1) as nodes:
         await nodes.create(3, 1, 2)
         await nodes.put(b"a")
         assert await elect(nodes, PREFERRED) == await elect(nodes, UNCLEAN) == ErrorCode.ELECTION_NOT_NEEDED
@@ -137,7 +137,7 @@ async def test_a_preferred_election_needs_the_first_assigned_node_in_sync(tmp_pa
 
 
 async def test_an_unclean_election_goes_on_without_the_only_witness(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, fsync="never") as nodes:
+    async with replicated_topic(tmp_path, fsync="never") as nodes:
         await nodes.create(2, 3)
         await nodes.put(b"a")
         await nodes.kill(2, 3, loses_power=True)
@@ -150,7 +150,7 @@ async def test_an_unclean_election_goes_on_without_the_only_witness(tmp_path: Pa
 
 
 async def test_a_pinned_partition_returns_to_its_first_node_once_that_is_a_member_again(tmp_path: Path) -> None:
-    async with copied_topic(
+    async with replicated_topic(
         tmp_path, replica_rejoin_ms=1, auto_leader_rebalance_enable="true", monitor_check_ms=50
     ) as nodes:
         await nodes.create(3, 1, 2, cleanup_policy="compact")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.nodes.embedded import running_node
 from support.nodes.embedded_clusters import put
-from support.nodes.sealed_copies import content, create
+from support.nodes.sealed_replicas import content, create
 
 from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 

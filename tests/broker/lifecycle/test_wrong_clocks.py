@@ -12,7 +12,7 @@ from support.external.buckets import MemoryBucket
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import roll
 from support.nodes.restores import next_snapshot
-from support.nodes.sealed_copies import sealed
+from support.nodes.sealed_replicas import sealed
 from support.nodes.tiered import in_memory
 from support.waiting import until
 from support.wire.producing import put_batch

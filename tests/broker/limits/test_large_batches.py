@@ -11,7 +11,7 @@ import pytest
 from support.nodes.embedded import Wire, batch_of, fetch, running_node
 from support.nodes.embedded_clusters import leading, roll, three_nodes
 from support.nodes.restores import next_snapshot, restored_node, url_of
-from support.nodes.sealed_copies import copied, create, holders, sealed
+from support.nodes.sealed_replicas import copied, create, holders, sealed
 from support.nodes.tiered import QUICK, configure, only_stored
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until

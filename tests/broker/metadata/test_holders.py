@@ -30,7 +30,7 @@ def world(holders, *, nodes=5, copies=3, dead=(), leaving=(), racks="", leader=1
         pytest.param((1,), {}, (), {1, 2, 3}, id="likely members are added"),
         pytest.param((1,), {"nodes": 2, "copies": 0}, (), {1, 2}, id="auto follows the cluster"),
         pytest.param((1,), {"racks": "aabbc"}, (), {1, 3, 5}, id="racks are kept apart"),
-        pytest.param((1, 2, 3), {"racks": "aaabb"}, (), {1, 2, 4}, id="a rack that is back gets a copy"),
+        pytest.param((1, 2, 3), {"racks": "aaabb"}, (), {1, 2, 4}, id="a rack that is back gets a replica"),
         pytest.param((1, 2, 3), {"racks": "aaabb", "dead": [4, 5]}, (), {1, 2, 3}, id="but not before"),
         pytest.param((1, 2, 3), {"dead": [3]}, (), {1, 2, 3}, id="a dead holder is awaited"),
         pytest.param((1, 2), {"dead": [3]}, (), {1, 2}, id="a dead member is awaited"),
@@ -59,9 +59,9 @@ def test_a_compacted_or_internal_partition_wants_its_leader_and_then_its_assigne
     assert wanted_holders(*world((1,), copies=1, leaving=[1]), config) == [1]
 
 
-def test_a_segment_lacks_copies_or_a_live_holder():
+def test_a_segment_lacks_replicas_or_a_live_holder():
     assert shortage(*world((1, 2, 3))) is None
-    assert shortage(*world((1, 2, 3), dead=[3])) is Shortage.COPIES
+    assert shortage(*world((1, 2, 3), dead=[3])) is Shortage.REPLICAS
     assert shortage(*world((2,), dead=[2])) is Shortage.LIVE_HOLDER
     assert shortage(*world((2,), dead=[2], size=0)) is None
 
@@ -70,14 +70,14 @@ def test_a_segment_lacks_copies_or_a_live_holder():
     ("holders", "members", "dead", "in_sync"),
     [
         pytest.param((1, 2, 3), (1, 2, 3), (), {1, 2, 3}, id="all have everything"),
-        pytest.param((3, 4, 5), (1, 2, 3), (), {1, 2, 3}, id="other nodes have all copies"),
+        pytest.param((3, 4, 5), (1, 2, 3), (), {1, 2, 3}, id="other nodes have all replicas"),
         pytest.param((1, 2), (1, 2, 3), (), {1, 2}, id="a member is owed a segment"),
         pytest.param((2, 3), (1, 2, 3), (), {2, 3}, id="even the leader"),
-        pytest.param((3, 4, 5), (1, 2, 3), (5,), {1, 3}, id="a copy on another node is missing"),
+        pytest.param((3, 4, 5), (1, 2, 3), (5,), {1, 3}, id="a replica on another node is missing"),
         pytest.param((1, 2, 3), (1, 2, 3), (3,), {1, 2}, id="a dead node counts once"),
     ],
 )
-def test_the_isr_is_full_only_if_every_sealed_segment_has_its_copies(holders, members, dead, in_sync):
+def test_the_isr_is_full_only_if_every_sealed_segment_has_its_replicas(holders, members, dead, in_sync):
     image, partition, segment = world(holders, dead=dead)
     partition.open, partition.member_incarnations = replace(partition.open, members=members), members
     assert set(in_sync_nodes(image, partition)) == in_sync

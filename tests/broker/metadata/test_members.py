@@ -9,8 +9,8 @@ from support.metadata.image_commands import Applied, create, register, roll, top
 
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand, encode_command
 from walrusmq.broker.metadata.commands import (
-    AUTO_COPIES,
-    COPIES_LEVEL,
+    AUTO_REPLICAS,
+    REPLICATION_LEVEL,
     CommandBatch,
     EndSession,
     Loss,
@@ -30,12 +30,12 @@ from walrusmq.segments.log_config import LogConfig
 
 def cluster(*racks: str | None) -> Applied:
     nodes = [register(node_id, rack=rack) for node_id, rack in enumerate(racks, 1)]
-    return Applied(*nodes, SetFeatureLevel(level=COPIES_LEVEL))
+    return Applied(*nodes, SetFeatureLevel(level=REPLICATION_LEVEL))
 
 
 def shared(*, is_synced: bool = True) -> Applied:
     applied, command = cluster(None, None, None), create(assigned=(1, 2, 3))
-    command.copies, command.is_synced = AUTO_COPIES, is_synced
+    command.copies, command.is_synced = AUTO_REPLICAS, is_synced
     applied.apply(command)
     return applied
 
@@ -70,7 +70,7 @@ def test_dead_and_leaving_nodes_are_never_members_and_a_draining_one_only_if_non
     ("nodes", "copies", "given", "needed"),
     [(1, 0, None, 1), (2, 0, None, 1), (3, 0, None, 2), (5, 2, None, 1), (3, 0, 1, 1), (1, 3, 2, 1), (5, 0, 9, 3)],
 )
-def test_min_insync_replicas_follows_the_copies_that_there_are_nodes_for(
+def test_min_insync_replicas_follows_the_replicas_that_there_are_nodes_for(
     nodes: int, copies: int, given: int | None, needed: int
 ) -> None:
     applied, command = cluster(*[None] * nodes), create()
@@ -118,13 +118,13 @@ def test_each_command_of_a_batch_is_applied_or_refused_by_itself() -> None:
     applied, seen = shared(), []
     applied.image.subscribe(lambda index, command, result: seen.append(type(command)))
     commands = [seal(applied.image, 1, 2), seal(applied.image, 1, 3), register(4)]
-    outcomes = applied.apply(CommandBatch(commands=[encode_command(each, COPIES_LEVEL) for each in commands]))
+    outcomes = applied.apply(CommandBatch(commands=[encode_command(each, REPLICATION_LEVEL) for each in commands]))
     assert [type(each) for each in outcomes[1:]] == [StaleRollover, UnreadableCommand]
     assert (outcomes[0].open.members, seen) == ((1, 2), [RolloverSegment])
 
 
-def test_the_new_level_gives_copies_to_the_offsets_topic_and_to_no_other() -> None:
+def test_the_new_level_gives_replicas_to_the_offsets_topic_and_to_no_other() -> None:
     offsets = create(2)
     offsets.name = "__consumer_offsets"
-    image = Applied(register(1), create(1), offsets, SetFeatureLevel(level=COPIES_LEVEL)).image
-    assert [partition.copies for _, _, partition in image.partitions()] == [1, AUTO_COPIES]
+    image = Applied(register(1), create(1), offsets, SetFeatureLevel(level=REPLICATION_LEVEL)).image
+    assert [partition.copies for _, _, partition in image.partitions()] == [1, AUTO_REPLICAS]

@@ -6,7 +6,7 @@ import pytest
 from support.metadata.image_check import check_image
 from support.metadata.image_commands import Applied, create, register, roll, topic_id
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, EndSession, Loss, RemoveNode, SetFeatureLevel
+from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, EndSession, Loss, RemoveNode, SetFeatureLevel
 from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, StaleIncarnation
 from walrusmq.broker.metadata.members import confirmations
 from walrusmq.broker.metadata.node_removal import GAP_OFFSETS
@@ -14,7 +14,7 @@ from walrusmq.broker.metadata.node_removal import GAP_OFFSETS
 
 def cluster(*assigned: int) -> Applied:
     """Nodes 1 to 3, and a partition on some of them."""
-    return Applied(*map(register, (1, 2, 3)), SetFeatureLevel(level=COPIES_LEVEL), create(assigned=assigned))
+    return Applied(*map(register, (1, 2, 3)), SetFeatureLevel(level=REPLICATION_LEVEL), create(assigned=assigned))
 
 
 def roll_to(applied: Applied, *members: int) -> None:
@@ -42,7 +42,7 @@ def test_a_node_whose_records_others_have_is_taken_out_of_the_holders() -> None:
 
 
 @pytest.mark.parametrize("leaders", [(3,), (3, 1)], ids=["open", "sealed"])
-def test_the_only_copy_is_not_given_up_unasked(leaders: tuple[int, ...]) -> None:
+def test_the_only_replica_is_not_given_up_unasked(leaders: tuple[int, ...]) -> None:
     applied = cluster(1)
     for leader in leaders:
         roll_to(applied, leader)

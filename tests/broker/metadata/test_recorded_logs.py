@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from walrusmq.broker.metadata.command_encoding import COMMAND_TYPES
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, SECURITY_LEVEL, TURNS_LEVEL
+from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, SECURITY_LEVEL, TURNS_LEVEL
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.protocol.errors import KafkaError
 
@@ -36,7 +36,7 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
         "removed_nodes": sorted(image.removed_nodes),
         "node_configs": image.node_configs,
     }
-    if image.feature_level >= COPIES_LEVEL:
+    if image.feature_level >= REPLICATION_LEVEL:
         facts |= {
             f"node {node.id}": {"run_id": node.run_id.hex(), "losses": node.losses, "is_leaving": node.is_leaving}
             for node in image.nodes.values()

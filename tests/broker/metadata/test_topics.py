@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.metadata.handler_fakes import FakeNode
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, CreateTopic, EndSession, SetFeatureLevel
+from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, CreateTopic, EndSession, SetFeatureLevel
 from walrusmq.broker.metadata.placement import assigned_with
 from walrusmq.broker.metadata.topics import (
     MAX_PARTITIONS_PER_REQUEST,
@@ -63,7 +63,7 @@ def with_topics(*names: str) -> FakeNode:
 
 def cluster(size: int, **settings: Any) -> FakeNode:
     node = FakeNode(**settings)
-    node.apply(SetFeatureLevel(level=COPIES_LEVEL))
+    node.apply(SetFeatureLevel(level=REPLICATION_LEVEL))
     for node_id in range(2, size + 1):
         node.join(node_id)
     return node
@@ -249,8 +249,8 @@ def test_one_request_creates_a_bounded_number_of_partitions() -> None:
         check_partition_total([wanted(partitions=MAX_PARTITIONS_PER_REQUEST), by_hand((0, [1]))], settings)
 
 
-@pytest.mark.parametrize("level", [1, COPIES_LEVEL])
-def test_the_offsets_topic_is_created_even_if_there_are_too_few_nodes_for_its_copies(level: int) -> None:
+@pytest.mark.parametrize("level", [1, REPLICATION_LEVEL])
+def test_the_offsets_topic_is_created_even_if_there_are_too_few_nodes_for_its_replicas(level: int) -> None:
     node = FakeNode(offsets_topic_replication_factor=3, default_replication_factor=3, min_insync_replicas=2)
     if level > 1:
         node.apply(SetFeatureLevel(level=level))
@@ -258,14 +258,14 @@ def test_the_offsets_topic_is_created_even_if_there_are_too_few_nodes_for_its_co
     assert (command.copies, command.partitions[0].assigned) == (3 if level > 1 else 1, [1])
 
 
-def test_more_copies_than_nodes_need_a_setting_that_the_refusal_names() -> None:
+def test_more_replicas_than_nodes_need_a_setting_that_the_refusal_names() -> None:
     with pytest.raises(KafkaError, match=r"allow\.fewer\.replicas"):
         plan(wanted(replicas=3), cluster(2))
     command = plan(wanted(replicas=3), cluster(2, allow_fewer_replicas=True))
     assert (command.copies, sorted(command.partitions[0].assigned)) == (3, [1, 2])
 
 
-def test_copies_are_in_different_racks_also_under_a_leader_from_elsewhere() -> None:
+def test_replicas_are_in_different_racks_also_under_a_leader_from_elsewhere() -> None:
     node = cluster(1)
     racks = dict(enumerate("aabbcc", 1))
     for node_id, rack in racks.items():

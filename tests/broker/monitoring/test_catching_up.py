@@ -1,4 +1,4 @@
-"""/readyz waits for a restarted node's copies, and for nothing else."""
+"""/readyz waits for a restarted node's replicas, and for nothing else."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ NEVER_MS = 3_600_000
         pytest.param({"members": (1, 2), "sealed": [(1, 2), (1, 2, 3), (2, 1)]}, (1, 2), id="it has missed some"),
         pytest.param({"restarted": [3]}, (1, 0), id="its membership has ended"),
         pytest.param({"members": (3, 1, 2), "restarted": [3]}, (1, 0), id="its segment awaits a failover"),
-        pytest.param({"members": (3,), "copies": 1, "restarted": [3]}, (0, 0), id="one copy"),
-        pytest.param({"members": (1, 2, 4), "sealed": [(1, 2, 4)], "nodes": 4}, (0, 0), id="others have the copies"),
+        pytest.param({"members": (3,), "copies": 1, "restarted": [3]}, (0, 0), id="one replica"),
+        pytest.param({"members": (1, 2, 4), "sealed": [(1, 2, 4)], "nodes": 4}, (0, 0), id="others have the replicas"),
         pytest.param({"members": (1, 3), "sealed": [(1, 3)], "dead": [2]}, (0, 0), id="a dead node lacks them"),
-        pytest.param({"sealed": [(2,)], "dead": [2]}, (0, 0), id="a dead node has the only copy"),
+        pytest.param({"sealed": [(2,)], "dead": [2]}, (0, 0), id="a dead node has the only replica"),
         pytest.param({"members": (1, 2), "sealed": [(2,)], "dead": [1], "wiped": [2]}, (0, 0), id="no witness is live"),
         pytest.param({"sealed": [(1, 4, 5)], "nodes": 5, "dead": [4, 5]}, (0, 0), id="it would replace dead nodes"),
         pytest.param({"members": (1, 2), "leaving": [3]}, (0, 0), id="it is leaving"),
@@ -60,7 +60,7 @@ async def without(node, others):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("loses_files", [False, True])
-async def test_a_restarted_node_is_ready_once_it_has_its_copies_and_then_stays_ready(tmp_path, loses_files):
+async def test_a_restarted_node_is_ready_once_it_has_its_replicas_and_then_stays_ready(tmp_path, loses_files):
     async with three_nodes(tmp_path, replica_rejoin_ms=500) as (one, two, three):
         await seal_one_segment([one, two, three])
         await without(three, [one, two])

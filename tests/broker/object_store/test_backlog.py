@@ -5,7 +5,7 @@ from __future__ import annotations
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import leading, put, three_nodes
 from support.nodes.restores import QUICK, commit, committed, old_node, restored_node, url_of, values
-from support.nodes.sealed_copies import sealed
+from support.nodes.sealed_replicas import sealed
 from support.nodes.tiered import warnings
 from support.waiting import until
 

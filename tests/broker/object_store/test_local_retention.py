@@ -1,4 +1,4 @@
-"""Which stored segments local retention takes off the nodes, and who keeps a copy all the same."""
+"""Which stored segments local retention takes off the nodes, and who keeps a replica all the same."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from support.disks.crash_disk import CrashDisk
 from support.external.buckets import MemoryBucket
 from support.nodes.embedded import running_node
-from support.nodes.sealed_copies import create, holders, sealed, write_segment
+from support.nodes.sealed_replicas import create, holders, sealed, write_segment
 from support.nodes.tiered import configure, in_memory, stored
 from support.segments.segment_stores import Image, a_partition, a_store, append, roll
 from support.waiting import until
@@ -74,7 +74,7 @@ def disk(tmp_path):
 
 @pytest.fixture
 async def node(tmp_path, disk, monkeypatch):
-    """A node with one stored segment that is past local retention. Only the test asks to drop its copy."""
+    """A node with one stored segment that is past local retention. Only the test asks to drop its replica."""
     async with running_node(tmp_path, files=disk, **in_memory(MemoryBucket())) as node:
         monkeypatch.setattr(node.object_store._retention._drops, "add", lambda due: None)
         await create([node])
@@ -98,7 +98,7 @@ async def test_a_queued_drop_is_skipped_if_its_segment_is_gone_or_has_another_ob
     assert holders(node) == [set()]
 
 
-async def test_a_copy_stays_while_it_is_needed_to_rebuild_the_producer_state(node, disk):
+async def test_a_replica_stays_while_it_is_needed_to_rebuild_the_producer_state(node, disk):
     drop, due = node.object_store._retention._drop, (name_of(node), sealed(node)[0].stored_key)
     node.led.get("t", 0).log.unwritten_producers = []
     disk.fail("open", errno.ENOSPC, path=PRODUCERS, times=1000)
@@ -109,12 +109,12 @@ async def test_a_copy_stays_while_it_is_needed_to_rebuild_the_producer_state(nod
     assert holders(node) == [set()]
 
 
-async def test_a_file_is_the_last_copy_only_if_its_stored_segment_has_no_holder_and_no_intact_object(node):
+async def test_a_file_is_the_last_replica_only_if_its_stored_segment_has_no_holder_and_no_intact_object(node):
     current, missing = find_sealed(node.image, name_of(node)), f"{sealed(node)[0].stored_key}-missing"
 
     async def is_last(**changes):
         changed = replace(current, segment=replace(current.segment, **changes))
-        return await node.partitions.sealed.inventory._is_last_copy(changed)
+        return await node.partitions.sealed.inventory._is_last_replica(changed)
 
     assert not await is_last(holders=())
     assert not await is_last(holders=(), stored_key="")

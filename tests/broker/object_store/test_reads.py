@@ -13,7 +13,7 @@ import pytest
 from support.external.buckets import MemoryBucket
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.nodes.embedded_clusters import put, roll
-from support.nodes.sealed_copies import VALUES, consume, create, holders, sealed, write_segment
+from support.nodes.sealed_replicas import VALUES, consume, create, holders, sealed, write_segment
 from support.nodes.tiered import configure, fetch_error, in_folder, in_memory, only_stored, stored, warnings
 from support.waiting import until
 from support.wire.reading import found_in, only_partition

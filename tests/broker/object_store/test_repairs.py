@@ -9,7 +9,7 @@ from support.external.buckets import MemoryBucket
 from support.nodes.embedded import running_node
 from support.nodes.embedded_clusters import three_nodes
 from support.nodes.restores import next_snapshot, old_node, restored_node, values
-from support.nodes.sealed_copies import VALUES, consume, create, flip, holders, logs_of, sealed, write_segment
+from support.nodes.sealed_replicas import VALUES, consume, create, flip, holders, logs_of, sealed, write_segment
 from support.nodes.tiered import configure, in_memory, only_stored, stored, warnings
 from support.waiting import until
 
@@ -56,7 +56,7 @@ async def test_the_scrubber_finds_damage_that_nobody_reads(tmp_path):
         await stored_again(node, bucket, key)
 
 
-async def test_only_the_damaged_batch_of_a_last_copy_is_given_up(tmp_path, caplog):
+async def test_only_the_damaged_batch_of_a_last_replica_is_given_up(tmp_path, caplog):
     bucket = MemoryBucket()
     async with running_node(tmp_path, **in_memory(bucket)) as node:
         await create([node], local_retention_bytes="0")
@@ -69,7 +69,7 @@ async def test_only_the_damaged_batch_of_a_last_copy_is_given_up(tmp_path, caplo
     assert "consumers skip the rest of offsets 0 to 9" in caplog.text
 
 
-async def test_nothing_is_given_up_while_a_node_that_may_have_a_copy_is_down(tmp_path):
+async def test_nothing_is_given_up_while_a_node_that_may_have_a_replica_is_down(tmp_path):
     bucket = MemoryBucket()
     async with three_nodes(tmp_path, **in_memory(bucket)) as nodes:
         await create(nodes, local_retention_bytes="0")
@@ -102,7 +102,7 @@ async def test_an_archived_object_is_not_given_up_for_a_damaged_file(tmp_path, m
         assert "no live node has it intact" in warnings(node)
 
 
-async def test_a_missing_last_copy_is_awaited_until_an_empty_object_gives_it_up(tmp_path):
+async def test_a_missing_last_replica_is_awaited_until_an_empty_object_gives_it_up(tmp_path):
     bucket = MemoryBucket()
     async with running_node(tmp_path, **in_memory(bucket)) as node:
         await create([node], local_retention_bytes="0")
@@ -118,7 +118,7 @@ async def test_a_missing_last_copy_is_awaited_until_an_empty_object_gives_it_up(
 
 
 @pytest.mark.parametrize("harm", [lambda path: flip(path, 70), Path.unlink])
-async def test_a_restored_cluster_mends_its_copy_from_the_old_folder(tmp_path, harm):
+async def test_a_restored_cluster_mends_its_replica_from_the_old_folder(tmp_path, harm):
     async with old_node(tmp_path) as old:
         await next_snapshot(old)
     async with restored_node(tmp_path) as new:

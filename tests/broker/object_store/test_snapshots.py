@@ -11,7 +11,7 @@ from support.external.buckets import MemoryBucket
 from support.nodes.embedded import Wire, batch_of, create_topic, produce
 from support.nodes.embedded_clusters import roll
 from support.nodes.restores import commit, kept, next_snapshot, old_node, restored_node, seal, values
-from support.nodes.sealed_copies import sealed
+from support.nodes.sealed_replicas import sealed
 from support.nodes.tiered import hold_uploads
 from support.processes.broker_process import installed_command
 from support.waiting import until

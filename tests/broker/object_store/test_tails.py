@@ -12,7 +12,7 @@ from support.external.buckets import MemoryBucket
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.nodes.embedded_clusters import leading, others, put, roll, three_nodes
 from support.nodes.restores import QUICK, commit, committed, next_snapshot, old_node, restored_node, url_of, values
-from support.nodes.sealed_copies import create, sealed
+from support.nodes.sealed_replicas import create, sealed
 from support.nodes.tiered import configure, hold_uploads, in_memory, stored
 from support.timing.clocks import StoppedClock
 from support.waiting import until
@@ -250,7 +250,7 @@ def flip_bit(log):
     ids=["damaged", "missing", "short", "no topics folder"],
 )
 @pytest.mark.parametrize("is_clean", [False, True], ids=["killed", "stopped"])
-async def test_the_only_copy_of_an_open_segment_is_repaired_from_its_tails(tmp_path, bucket, harm, is_clean):
+async def test_the_only_replica_of_an_open_segment_is_repaired_from_its_tails(tmp_path, bucket, harm, is_clean):
     async with tailing(tmp_path, bucket) as old, await Wire.to(old) as wire:
         await store(old, b"a" * 2000)
         aborted = await TransactionalProducer.started(wire)

@@ -9,7 +9,7 @@ import pytest
 from support.external.buckets import MemoryBucket
 from support.nodes.embedded import running_node
 from support.nodes.embedded_clusters import again, three_nodes
-from support.nodes.sealed_copies import VALUES, consume, create, sealed, write_segment
+from support.nodes.sealed_replicas import VALUES, consume, create, sealed, write_segment
 from support.nodes.tiered import in_folder, in_memory, only_stored, stored, warnings
 from support.waiting import until
 

@@ -9,7 +9,7 @@ from support.external.buckets import MemoryBucket
 from support.nodes.embedded import Wire, create_topic, produce, running_node
 from support.nodes.embedded_clusters import leading, put, roll, three_nodes
 from support.nodes.restores import commit, next_snapshot
-from support.nodes.sealed_copies import (
+from support.nodes.sealed_replicas import (
     VALUES,
     consume,
     copied,
@@ -56,7 +56,7 @@ async def test_local_retention_keeps_the_newest_bytes_and_the_young_records(tmp_
 
 
 @pytest.mark.parametrize("fault", ["is_full", "garbles", "is_gone"])
-async def test_no_copy_goes_while_the_store_fails(tmp_path: Path, fault: str) -> None:
+async def test_no_replica_goes_while_the_store_fails(tmp_path: Path, fault: str) -> None:
     bucket = MemoryBucket()
     async with running_node(tmp_path, **in_memory(bucket)) as node:
         await until(lambda: node.image.store.folder)
@@ -94,7 +94,7 @@ async def test_the_sweeper_notices_an_object_that_is_cut_short(tmp_path: Path) -
         await until(lambda: sealed(node)[0].stored_key not in ("", key))
 
 
-async def test_a_damaged_copy_is_mended_from_the_store(tmp_path: Path) -> None:
+async def test_a_damaged_replica_is_mended_from_the_store(tmp_path: Path) -> None:
     async with running_node(tmp_path, **in_memory(MemoryBucket())) as node:
         await create([node])
         await write_segment([node])

@@ -9,7 +9,7 @@ import pytest
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.nodes.embedded_clusters import leading, put, roll, three_nodes
 from support.nodes.live_events import watching
-from support.nodes.sealed_copies import create
+from support.nodes.sealed_replicas import create
 from support.waiting import PATIENCE_S, until
 from support.wire.wire_sharer import ACCEPT, GROUP, Sharer, share_group
 

@@ -40,7 +40,7 @@ ENDS_FORWARDS = """elements => elements.map(element => {
 })"""
 
 
-def test_the_page_shows_segments_copies_records_lag_and_nodes_that_are_down(tmp_path: Path) -> None:
+def test_the_page_shows_segments_replicas_records_lag_and_nodes_that_are_down(tmp_path: Path) -> None:
     """All in one, since a browser takes seconds to start."""
     with (
         cluster(tmp_path, 3, settings={"lease.ms": 10_000, "replica.lag.time.max.ms": 10_000}) as nodes,

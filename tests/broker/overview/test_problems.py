@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from support.metadata.made_up_images import image_with
 
-from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
+from walrusmq.broker.handlers.cluster_view.replica_counts import count_replicas
 from walrusmq.broker.overview.problems import FAILOVER_S, Health, warnings
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse, Repair
@@ -16,7 +16,7 @@ from walrusmq.segments.log_config import LogConfig
 
 
 def counted(image):
-    return run_to_end(count_copies(image, lambda _: LogConfig()))
+    return run_to_end(count_replicas(image, lambda _: LogConfig()))
 
 
 def activity(silent=(), **report):

@@ -13,7 +13,7 @@ import pytest
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import leading, put, three_nodes
 from support.nodes.live_events import get, watching
-from support.nodes.sealed_copies import create, sealed, write_segment
+from support.nodes.sealed_replicas import create, sealed, write_segment
 from support.segments.transactional_log import abort, commit, write
 from support.waiting import until
 from support.wire.producing import put_batch

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import put
+from support.nodes.replicated_topic import replicated_topic
 from support.waiting import PATIENCE_S, until
 from support.wire.group_members import commit, committed, fetch_error, loaded, make_coordinator
 
@@ -144,7 +144,7 @@ async def test_retries_while_a_leader_is_away_are_not_logged(
 
     monkeypatch.setattr(RequestedRollovers, "roll_over", find_no_leader)
     caplog.set_level("INFO", "walrusmq.partitions")
-    async with copied_topic(tmp_path, 1, auto_leader_rebalance_enable="true", **QUICK) as nodes:
+    async with replicated_topic(tmp_path, 1, auto_leader_rebalance_enable="true", **QUICK) as nodes:
         await nodes.create(partitions=4)
         await nodes.start(2)
         await until(lambda: len(attempts) >= 3)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from contextlib import AsyncExitStack
 
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, batch_of, produce
+from support.nodes.replicated_topic import replicated_topic
 from support.waiting import until
 from support.wire.reading import only_partition
 
@@ -16,7 +16,7 @@ from walrusmq.broker.partitions.rollovers import CLOSES_AT_ONCE, SPREAD_AT_ONCE
 
 async def test_partitions_that_come_of_age_together_take_records_until_their_turn(tmp_path):
     count = 3 * SPREAD_AT_ONCE
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(partitions=count)
         node, led = nodes[1], [nodes[1].led.get("t", index) for index in range(count)]
         with nodes.disks[1].held("fdatasync"):
@@ -31,7 +31,7 @@ async def test_partitions_that_come_of_age_together_take_records_until_their_tur
 
 async def test_after_a_followers_death_a_waiting_producer_goes_first_and_then_a_recent_one(tmp_path, monkeypatch):
     monkeypatch.setattr(rollovers, "BUSY_S", 3600)
-    async with copied_topic(tmp_path) as nodes, AsyncExitStack() as others:
+    async with replicated_topic(tmp_path) as nodes, AsyncExitStack() as others:
         await nodes.create(1, 2, 3, partitions=5)
         node, rolled = nodes[1], []
         sending = await others.enter_async_context(await Wire.to(node))

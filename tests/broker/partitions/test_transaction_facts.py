@@ -10,7 +10,7 @@ import pytest
 from support.nodes.embedded import Wire, fetch, running_node
 from support.nodes.embedded_clusters import roll, three_nodes
 from support.nodes.live_events import get
-from support.nodes.sealed_copies import create, log_of, sealed
+from support.nodes.sealed_replicas import create, log_of, sealed
 from support.segments.segment_stores import acknowledged, read_all
 from support.segments.transactional_log import abort, commit, fetch_committed, filtered, write
 from support.waiting import until

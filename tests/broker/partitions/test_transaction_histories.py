@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from support.nodes.copied_topic import Nodes, copied_topic
 from support.nodes.embedded import Wire
+from support.nodes.replicated_topic import Nodes, replicated_topic
 from support.seeds import seeds
 from support.segments.segment_stores import acknowledged
 from support.segments.transactional_log import end, fetch_committed, write
@@ -175,7 +175,7 @@ def small_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def run_history(folder: Path, seed: int, count: int = 1, copies: int = 1) -> None:
-    async with copied_topic(folder, count, log_cleaner_backoff_ms=10**6, replica_rejoin_ms=0) as nodes:
+    async with replicated_topic(folder, count, log_cleaner_backoff_ms=10**6, replica_rejoin_ms=0) as nodes:
         await History(nodes, seed, copies).run()
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.nodes.embedded_clusters import again, three_nodes
-from support.nodes.sealed_copies import (
+from support.nodes.sealed_replicas import (
     SETTINGS,
     VALUES,
     consume,
@@ -52,7 +52,7 @@ async def test_a_node_that_lost_its_topics_is_refilled(tmp_path):
             await until(lambda: [segment.version - 2 for segment in sealed(one)] == versions)  # dropped, and added
             assert holders(one) == [{1, 2, 3}] * 3
             assert all(content(log_of(three, each)) == content(log_of(one, each)) for each in sealed(one))
-            assert three.store.counters.damaged_copies == 3
+            assert three.store.counters.damaged_replicas == 3
 
 
 async def test_what_a_former_member_has_is_used_or_cut(tmp_path):
@@ -100,7 +100,7 @@ async def test_every_holder_removes_what_retention_has_dropped(tmp_path, how):
         assert three.store.names_set_aside() == []
 
 
-async def test_a_copy_that_is_no_longer_needed_stays_for_a_running_backup(tmp_path):
+async def test_a_replica_that_is_no_longer_needed_stays_for_a_running_backup(tmp_path):
     async with three_nodes(tmp_path, log_segment_delete_delay_ms=600_000, **SETTINGS) as nodes:
         await create(nodes)
         await write_segment(nodes)
@@ -110,7 +110,7 @@ async def test_a_copy_that_is_no_longer_needed_stays_for_a_running_backup(tmp_pa
         assert all(log_of(node).exists() for node in nodes)
 
 
-async def test_a_confirmed_copy_stays_until_the_segment_changes(tmp_path):
+async def test_a_confirmed_replica_stays_until_the_segment_changes(tmp_path):
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         one, two, _ = nodes
         await create(nodes)
@@ -125,7 +125,7 @@ async def test_a_confirmed_copy_stays_until_the_segment_changes(tmp_path):
         await until(lambda: not log_of(two).exists())
 
 
-async def test_a_copy_without_a_name_is_used_if_its_holder_has_lost_the_file(tmp_path):
+async def test_a_replica_without_a_name_is_used_if_its_holder_has_lost_the_file(tmp_path):
     """As after a restore, if the segment moved while the backup was taken."""
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         one, two, _ = nodes

@@ -1,4 +1,4 @@
-"""A damaged copy of a sealed segment is mended from the others. Only what no node has is lost."""
+"""A damaged replica of a sealed segment is mended from the others. Only what no node has is lost."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.nodes.embedded import Wire, running_node
 from support.nodes.embedded_clusters import again, leading, put, roll, three_nodes
-from support.nodes.sealed_copies import (
+from support.nodes.sealed_replicas import (
     SETTINGS,
     VALUES,
     consume,
@@ -47,7 +47,7 @@ DAMAGES = {
 }
 
 
-async def test_the_scrubber_finds_each_kind_of_damage_and_another_copy_mends_it(tmp_path, caplog):
+async def test_the_scrubber_finds_each_kind_of_damage_and_another_replica_mends_it(tmp_path, caplog):
     caplog.set_level("INFO", "walrusmq.repair")
     async with three_nodes(tmp_path, **SCRUBBING) as nodes:
         one, two, _ = nodes
@@ -59,20 +59,20 @@ async def test_the_scrubber_finds_each_kind_of_damage_and_another_copy_mends_it(
             version = sealed(two)[0].version
             damage(two)
             await until(lambda version=version: sealed(two)[0].version == version + 2)
-            assert (content(log_of(two)), holders(two), two.store.counters.damaged_copies) == (
+            assert (content(log_of(two)), holders(two), two.store.counters.damaged_replicas) == (
                 data,
                 [{1, 2, 3}],
                 number,
             )
         assert one.metrics.scrubbed_bytes >= len(data)
-        assert one.store.counters.damaged_copies == 0
+        assert one.store.counters.damaged_replicas == 0
         assert two.store.names_set_aside() == []
-        assert caplog.text.count("was repaired from another copy") == len(DAMAGES.keys() - {"short", "missing"})
+        assert caplog.text.count("was repaired from another replica") == len(DAMAGES.keys() - {"short", "missing"})
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", DAMAGES)
-async def test_consumers_skip_nothing_if_the_leaders_copy_is_damaged(tmp_path, kind):
+async def test_consumers_skip_nothing_if_the_leaders_replica_is_damaged(tmp_path, kind):
     async with three_nodes(tmp_path, scrub_bytes_per_second=0, **SETTINGS) as nodes:
         one, two, _ = nodes
         await create(nodes)
@@ -92,7 +92,7 @@ async def test_the_scrubber_of_a_single_node_reports_damage_once_and_the_rest_st
         await until(node.store.names_set_aside)
         three_passes = node.metrics.scrubbed_bytes + 3 * sealed(node)[0].size_bytes
         await until(lambda: node.metrics.scrubbed_bytes > three_passes)
-        assert caplog.text.count("Consumers of t-0 skip offset 3.") == node.store.counters.damaged_copies == 1
+        assert caplog.text.count("Consumers of t-0 skip offset 3.") == node.store.counters.damaged_replicas == 1
         assert await consume(node, 9) == VALUES[:3] + VALUES[4:]
 
 
@@ -228,7 +228,7 @@ async def test_consumers_skip_nothing_that_another_generation_has_while_the_disk
         assert await consume(node, 1) == VALUES
 
 
-async def test_copies_that_are_all_damaged_in_different_places_mend_each_other(tmp_path):
+async def test_replicas_that_are_all_damaged_in_different_places_mend_each_other(tmp_path):
     async with three_nodes(tmp_path, **SCRUBBING) as nodes:
         await create(nodes)
         await write_segment(nodes)
@@ -250,11 +250,11 @@ async def test_the_last_holder_salvages_what_is_intact_and_that_is_copied(tmp_pa
         await copied(nodes, 3)
         assert await consume(one, 9) == VALUES[:3] + VALUES[4:]
         assert len({content(log_of(node)) for node in nodes}) == 1
-        await until(lambda: "no live node has a better copy" in caplog.text)
+        await until(lambda: "no live node has a better replica" in caplog.text)
         assert [content(tmp_path / "2" / name) for name in nodes[1].store.names_set_aside()] == [damaged]
 
 
-async def test_a_copy_is_verified_before_it_becomes_the_only_one(tmp_path):
+async def test_a_replica_is_verified_before_it_becomes_the_only_one(tmp_path):
     async with three_nodes(tmp_path, scrub_bytes_per_second=0, **SETTINGS) as nodes:
         await create(nodes)
         await write_segment(nodes)
@@ -267,7 +267,7 @@ async def test_a_copy_is_verified_before_it_becomes_the_only_one(tmp_path):
 
 
 @pytest.mark.parametrize("position", [5, 70], ids=["an offset", "a record"])
-async def test_a_group_loads_although_its_coordinators_copy_is_damaged(tmp_path, position):
+async def test_a_group_loads_although_its_coordinators_replica_is_damaged(tmp_path, position):
     async with three_nodes(tmp_path, offsets_topic_num_partitions=1, scrub_bytes_per_second=0, **SETTINGS) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await make_coordinator(wire)
@@ -288,7 +288,7 @@ async def test_a_group_loads_although_its_coordinators_copy_is_damaged(tmp_path,
             assert await committed(wire, "g") == (8, "")
 
 
-async def test_a_missing_last_copy_may_come_back_until_its_node_leaves(tmp_path, caplog):
+async def test_a_missing_last_replica_may_come_back_until_its_node_leaves(tmp_path, caplog):
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         one, two, _ = nodes
         await create(nodes, leader=2)
@@ -308,7 +308,7 @@ async def test_a_missing_last_copy_may_come_back_until_its_node_leaves(tmp_path,
             await until(lambda: not sealed(one) and "lost offsets 0 to 9 for good" in caplog.text)
 
 
-async def test_a_damaged_copy_is_not_given_up_while_the_other_holder_is_down(tmp_path):
+async def test_a_damaged_replica_is_not_given_up_while_the_other_holder_is_down(tmp_path):
     async with three_nodes(tmp_path, **SCRUBBING) as nodes:
         one, two, _ = nodes
         await create(nodes)
@@ -317,7 +317,7 @@ async def test_a_damaged_copy_is_not_given_up_while_the_other_holder_is_down(tmp
         await two.stop()
         await until(lambda: not one.image.is_live(2))
         flip(log_of(one), in_batch(one, 3))
-        await until(lambda: one.store.counters.damaged_copies and not one.partitions.sealed.inventory._checks)
+        await until(lambda: one.store.counters.damaged_replicas and not one.partitions.sealed.inventory._checks)
         assert (holders(one), sealed(one)[0].generation) == ([{1, 2}], 0)
         async with again(two, **SCRUBBING):
             await until(lambda: content(log_of(one)) == content(log_of(two)))
@@ -345,7 +345,7 @@ async def test_a_salvage_on_a_full_disk_is_retried_without_writing_to_the_metada
 
 
 @pytest.mark.parametrize("bit", [1, 3, 5])
-async def test_a_flipped_first_offset_costs_the_only_copy_one_batch(tmp_path, bit):
+async def test_a_flipped_first_offset_costs_the_only_replica_one_batch(tmp_path, bit):
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         one = nodes[0]
         await create(nodes)
@@ -355,7 +355,7 @@ async def test_a_flipped_first_offset_costs_the_only_copy_one_batch(tmp_path, bi
         assert await consume(one, 19) == VALUES + VALUES[1:]
 
 
-async def test_consumers_get_past_a_segment_whose_only_copy_has_no_intact_batch(tmp_path):
+async def test_consumers_get_past_a_segment_whose_only_replica_has_no_intact_batch(tmp_path):
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         one = nodes[0]
         await create(nodes)

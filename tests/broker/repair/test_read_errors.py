@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 from support.disks.sick_disk import sick
-from support.nodes.copied_topic import Nodes, copied_topic
 from support.nodes.embedded import Wire, fetch
 from support.nodes.embedded_clusters import roll
-from support.nodes.sealed_copies import content, log_of
+from support.nodes.replicated_topic import Nodes, replicated_topic
+from support.nodes.sealed_replicas import content, log_of
 from support.waiting import PATIENCE_S, until
 from support.wire.reading import found_in, only_partition
 
@@ -60,10 +60,10 @@ async def fetch_once(nodes: Nodes) -> list[int]:
 
 
 @pytest.mark.parametrize(("is_sealed", "position"), [(False, 150_000), (True, 0)])
-async def test_a_bad_sector_is_served_from_another_copy_and_written_again(
+async def test_a_bad_sector_is_served_from_another_replica_and_written_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_sealed: bool, position: int
 ) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1, walrus_rotation="off")
         for _ in range(3):
             await nodes.put(VALUE)
@@ -80,10 +80,10 @@ async def test_a_bad_sector_is_served_from_another_copy_and_written_again(
         assert nodes[2].disk.fault is None
 
 
-async def test_an_only_copy_is_named_in_the_log_and_nothing_of_it_is_skipped(
+async def test_an_only_replica_is_named_in_the_log_and_nothing_of_it_is_skipped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         for _ in range(3):
             await nodes.put(VALUE)
@@ -98,10 +98,10 @@ async def test_an_only_copy_is_named_in_the_log_and_nothing_of_it_is_skipped(
         assert found == [0, 1, 2]
 
 
-async def test_in_a_cluster_the_scrubber_drops_the_unreadable_batch_of_an_only_copy(
+async def test_in_a_cluster_the_scrubber_drops_the_unreadable_batch_of_an_only_replica(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with copied_topic(tmp_path, 2, scrub_bytes_per_second=1 << 35) as nodes:
+    async with replicated_topic(tmp_path, 2, scrub_bytes_per_second=1 << 35) as nodes:
         await nodes.create(1, walrus_rotation="off")
         for _ in range(3):
             await nodes.put(VALUE)
@@ -115,7 +115,7 @@ async def test_in_a_cluster_the_scrubber_drops_the_unreadable_batch_of_an_only_c
 @pytest.mark.parametrize(("suffix", "is_killed"), [(".checkpoint", True), (".index", True), (".times", False)])
 async def test_an_unreadable_file_that_can_be_rebuilt_blocks_no_partition(tmp_path, monkeypatch, suffix, is_killed):
     monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", len(VALUE))
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         for _ in range(3):
             await nodes.put(VALUE)
@@ -129,7 +129,7 @@ async def test_an_unreadable_file_that_can_be_rebuilt_blocks_no_partition(tmp_pa
 
 @pytest.mark.parametrize("name", ["segments.clean", "metadata.mark", "00000000000000000001.log"])
 async def test_a_node_that_cannot_read_one_of_its_own_files_names_it_and_changes_nothing(tmp_path, name):
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         await nodes.put(b"kept")
         await nodes.pop(1).stop()
@@ -140,7 +140,7 @@ async def test_a_node_that_cannot_read_one_of_its_own_files_names_it_and_changes
 
 
 async def test_a_clean_stop_keeps_the_proof_of_a_log_that_could_not_be_opened(tmp_path):
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         await nodes.put(b"a", b"b", b"c")
         path = nodes.log_path(1)
@@ -157,7 +157,7 @@ async def test_a_clean_stop_keeps_the_proof_of_a_log_that_could_not_be_opened(tm
 
 async def test_a_read_error_does_not_make_a_node_forget_that_a_log_is_short(tmp_path, monkeypatch):
     monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 2 * len(VALUE))
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         for sequence in range(3):
             last = await nodes.put(VALUE, producer=Producer(7, 0, sequence))
@@ -173,7 +173,7 @@ async def test_a_read_error_does_not_make_a_node_forget_that_a_log_is_short(tmp_
 
 
 async def test_a_second_clean_stop_keeps_the_end_of_a_log_that_could_not_be_opened(tmp_path):
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         for value in (b"a", b"b", b"c"):
             await nodes.put(value)
@@ -189,7 +189,7 @@ async def test_a_second_clean_stop_keeps_the_end_of_a_log_that_could_not_be_open
 
 
 async def test_a_partition_that_opens_late_is_scanned_on_a_thread_and_knows_its_producers(tmp_path, monkeypatch):
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         await nodes.put(b"a", producer=Producer(7, 0, 0))
         await nodes.kill(1)
@@ -208,7 +208,7 @@ async def test_a_partition_that_opens_late_is_scanned_on_a_thread_and_knows_its_
 
 @pytest.mark.parametrize("victim", [1, 2])
 async def test_a_list_of_gaps_with_a_bad_sector_is_replaced(tmp_path, monkeypatch, victim):
-    async with copied_topic(tmp_path, scrub_bytes_per_second=1 << 33, log_cleaner_backoff_ms=10**7) as nodes:
+    async with replicated_topic(tmp_path, scrub_bytes_per_second=1 << 33, log_cleaner_backoff_ms=10**7) as nodes:
         await nodes.create(1, 2, 3, cleanup_policy="compact")
         for value in (b"old", b"new"):
             await nodes.put(value, key=b"a")

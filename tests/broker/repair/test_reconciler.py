@@ -10,7 +10,7 @@ import pytest
 from support.disks.crash_disk import CrashDisk
 from support.nodes.embedded import Wire, produce, running_node
 from support.nodes.embedded_clusters import again, roll, three_nodes
-from support.nodes.sealed_copies import (
+from support.nodes.sealed_replicas import (
     SETTINGS,
     VALUES,
     assign,
@@ -30,7 +30,7 @@ from support.waiting import until
 from walrusmq.broker.metadata.commands import ALL_NODES, MarkLeaving, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.partitions.partition_sizes import Held
 from walrusmq.broker.repair import repair_room
-from walrusmq.broker.repair.before_copies import BeforeCopies
+from walrusmq.broker.repair.before_replication import BeforeReplication
 from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.protocol.errors import CorruptMessage, UnknownTopicId
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
@@ -42,7 +42,7 @@ def fourth(tmp_path, one, **given):
     return running_node(tmp_path / "4", join=join, internal_listen=free_address(), **SETTINGS, **given)
 
 
-async def test_the_copies_follow_their_number_and_have_the_same_bytes_and_age(tmp_path):
+async def test_the_replicas_follow_their_number_and_have_the_same_bytes_and_age(tmp_path):
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         one = nodes[0]
         await create(nodes, max_message_bytes="4000000")
@@ -87,7 +87,7 @@ async def test_small_segments_share_their_commands(tmp_path):
         assert one.image.applied_index - before < 40
 
 
-async def test_a_dead_holder_is_replaced_after_the_delay_and_removes_its_copy_when_it_returns(tmp_path):
+async def test_a_dead_holder_is_replaced_after_the_delay_and_removes_its_replica_when_it_returns(tmp_path):
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         one, _, three = nodes
         await create(nodes)
@@ -120,10 +120,10 @@ async def test_every_segment_leaves_a_leaving_node_even_an_empty_one(tmp_path):
         assert await consume(one, 10) == VALUES
 
 
-async def test_a_copy_counts_only_if_it_is_on_the_disk_of_a_node_that_has_not_restarted(tmp_path, monkeypatch):
+async def test_a_replica_counts_only_if_it_is_on_the_disk_of_a_node_that_has_not_restarted(tmp_path, monkeypatch):
     disk, ask, restarted = CrashDisk(tmp_path / "4"), HolderChanges.ask, []
 
-    async def lose_the_first_copy(*given, **named):
+    async def lose_the_first_replica(*given, **named):
         answers = await ask(*given, **named)
         if not restarted:
             await four.stop()
@@ -137,11 +137,11 @@ async def test_a_copy_counts_only_if_it_is_on_the_disk_of_a_node_that_has_not_re
         await write_segment(nodes)
         await copied(nodes, 3)
         four = await stack.enter_async_context(fourth(tmp_path, one, files=disk))
-        monkeypatch.setattr(HolderChanges, "ask", lose_the_first_copy)
+        monkeypatch.setattr(HolderChanges, "ask", lose_the_first_replica)
         await assign(one, 4)
         await until(lambda: holders(one) == [{1, 2, 3, 4}])
         disk.power_off()
-        assert restarted[0].store.counters.damaged_copies == 0
+        assert restarted[0].store.counters.damaged_replicas == 0
     disk.power_on()
     assert content(log_of(four)) == content(log_of(one))
 
@@ -201,18 +201,18 @@ async def test_an_earlier_release_is_sent_no_request_that_it_does_not_know(tmp_p
     async def refuse(*_):
         raise UnknownTopicId("there is no such topic")
 
-    monkeypatch.setattr(BeforeCopies, "store_pushed", refuse)
+    monkeypatch.setattr(BeforeReplication, "store_pushed", refuse)
     async with three_nodes(tmp_path, feature_level_max=1, **SETTINGS) as nodes:
         copies = nodes[0].partitions.sealed
         await create(nodes, leader=2, cleanup_policy="compact")
         async with await Wire.to(nodes[1]) as wire:
             await wire.ask(produce("t", encode_batch([Record(0, 5, b"k", b"value")])), 9)
         await roll(nodes, "t", 1)
-        await until(lambda: copies.changes.before_copies._can_transfer and not any(copies.reconciler._repairs))
+        await until(lambda: copies.changes.before_replication._can_transfer and not any(copies.reconciler._repairs))
         assert (holders(nodes[0]), copies.transfers.kept_segments()) == ([{2}], [])
 
 
-async def test_repair_leaves_a_share_of_the_disk_unless_a_segment_has_too_few_copies(tmp_path, monkeypatch):
+async def test_repair_leaves_a_share_of_the_disk_unless_a_segment_has_too_few_replicas(tmp_path, monkeypatch):
     monkeypatch.setattr(repair_room, "holdings", lambda *_: asyncio.sleep(0, Held(1, 1 << 30)))
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         await create(nodes)

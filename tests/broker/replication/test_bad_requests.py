@@ -1,4 +1,4 @@
-"""Requests about copies that make no sense, or come from the wrong node, are refused and do no harm."""
+"""Requests about replicas that make no sense, or come from the wrong node, are refused and do no harm."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.nodes.copied_topic import Nodes, copied_topic
 from support.nodes.embedded import batch_of
+from support.nodes.replicated_topic import Nodes, replicated_topic
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.protocol.errors import ErrorCode
@@ -43,7 +43,7 @@ def no_traceback(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
 @asynccontextmanager
 async def one_record(folder: Path) -> AsyncIterator[tuple[Nodes, dict[str, Any]]]:
     """The nodes, and the name of the first segment. At the end, the partition must still work."""
-    async with copied_topic(folder) as nodes:
+    async with replicated_topic(folder) as nodes:
         await nodes.create(LEADER, FOLLOWER, THIRD)
         await nodes.put(b"first")
         await until(lambda: nodes[THIRD].cluster.has_stream(FOLLOWER))
@@ -105,8 +105,8 @@ BAD_CHUNKS = {
 }
 
 
-async def test_a_follower_refuses_bytes_that_do_not_continue_its_copy(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+async def test_a_follower_refuses_bytes_that_do_not_continue_its_replica(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(LEADER, FOLLOWER, THIRD, partitions=len(BAD_CHUNKS))
         topic_id = nodes.leader.image.topics_by_name["t"].id
         await until(lambda: nodes.leader.cluster.has_stream(FOLLOWER))
@@ -156,7 +156,7 @@ async def test_a_follower_cannot_be_made_to_hold_more_than_the_leader_has(tmp_pa
         assert (await ask(nodes, LEADER, request)).answers[0].error_code == ErrorCode.KAFKA_STORAGE_ERROR
 
 
-async def test_nonsense_about_a_sealed_copy_gets_no_data_and_no_confirmation(tmp_path: Path) -> None:
+async def test_nonsense_about_a_sealed_replica_gets_no_data_and_no_confirmation(tmp_path: Path) -> None:
     async with one_record(tmp_path) as (nodes, name):
         await nodes.leader.rollovers.begin(nodes.leader.led.get("t", 0), "manual", LEADER)
         (sealed,) = nodes.partition().sealed

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 from support.disks.crash_disk import CrashDisk
-from support.nodes.copied_topic import Nodes, copied_topic
 from support.nodes.embedded import Wire
+from support.nodes.replicated_topic import Nodes, replicated_topic
 from support.waiting import until
 from support.wire.reading import only_partition
 
-from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
+from walrusmq.broker.handlers.cluster_view.replica_counts import count_replicas
 from walrusmq.broker.metadata.commands import EndSession, MoveLogStart, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.repair.transfers import SegmentName
@@ -39,7 +39,7 @@ async def waits(nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
 @pytest.mark.parametrize("leader", [1, 2], ids=["the controller", "another node"])
 async def test_a_killed_leader_is_replaced_without_waiting_for_its_lease(tmp_path: Path, leader: int) -> None:
     others = [each for each in (1, 2, 3) if each != leader]
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(leader, *others)
         await nodes.put(b"first", b"second")
         await nodes.kill(leader)
@@ -50,8 +50,8 @@ async def test_a_killed_leader_is_replaced_without_waiting_for_its_lease(tmp_pat
 
 
 @pytest.mark.parametrize("behind", [1, 3])
-async def test_the_longest_copy_counts_and_a_retried_batch_is_stored_once(tmp_path: Path, behind: int) -> None:
-    async with copied_topic(tmp_path) as nodes:
+async def test_the_longest_replica_counts_and_a_retried_batch_is_stored_once(tmp_path: Path, behind: int) -> None:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first", producer=Producer(7, 0, 0))
         await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), "manual", 2)
@@ -70,7 +70,7 @@ async def test_the_longest_copy_counts_and_a_retried_batch_is_stored_once(tmp_pa
 
 
 async def test_a_leader_that_is_declared_dead_while_it_runs_says_that_the_outcome_is_unknown(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
         with nodes.disks[3].held("fdatasync"):
@@ -83,7 +83,7 @@ async def test_a_leader_that_is_declared_dead_while_it_runs_says_that_the_outcom
 
 
 async def test_a_leader_without_a_lease_tells_no_offsets_and_coordinates_no_groups(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes, await Wire.to(nodes[2]) as wire:
+    async with replicated_topic(tmp_path) as nodes, await Wire.to(nodes[2]) as wire:
         await nodes.create(2, 3, 1)
         coordinator = nodes[2].coordinator
         leaders = {each: await coordinator.leader_for(each) for each in map(str, range(100))}
@@ -101,7 +101,7 @@ async def test_a_leader_without_a_lease_tells_no_offsets_and_coordinates_no_grou
 
 @pytest.mark.parametrize("ending", ["stop", "kill", "power"])
 async def test_two_nodes_continue_after_all_three_have_ended(tmp_path: Path, ending: str) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first", producer=Producer(7, 0, 0))
         if ending == "stop":
@@ -115,7 +115,7 @@ async def test_two_nodes_continue_after_all_three_have_ended(tmp_path: Path, end
 
 
 async def test_a_wiped_member_is_filled_from_the_others(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
         await nodes.kill(1, 2, 3)
@@ -132,7 +132,7 @@ async def test_a_wiped_member_is_filled_from_the_others(tmp_path: Path) -> None:
 async def test_without_a_witness_the_partition_waits_for_the_last_member(
     tmp_path: Path, loss: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with copied_topic(tmp_path, fsync="never" if loss == "unsynced" else "batch") as nodes:
+    async with replicated_topic(tmp_path, fsync="never" if loss == "unsynced" else "batch") as nodes:
         await nodes.create(2, 3, 1)
         for value in (b"first", b"second"):
             await nodes.put(value)
@@ -155,7 +155,7 @@ async def test_without_a_witness_the_partition_waits_for_the_last_member(
 async def test_an_unclean_election_goes_on_without_reusing_offsets(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"lost")
         await nodes.kill(1, 2, 3)
@@ -176,7 +176,7 @@ async def test_after_a_gap_a_producer_may_repeat_what_is_left_and_skip_what_is_l
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("walrusmq.segments.log.producers.HAND_OVER_MS", 0)
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1, unclean_leader_election_enable="true")
         await nodes.put(b"left", producer=Producer(7, 0, 0))
         await nodes.kill(1, 2, 3)
@@ -190,7 +190,7 @@ async def test_after_a_gap_a_producer_may_repeat_what_is_left_and_skip_what_is_l
 
 
 async def test_a_leader_whose_sync_fails_keeps_what_its_followers_have(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
         nodes.disks[2].fail("fdatasync", path="/topics/")
@@ -203,7 +203,7 @@ async def test_a_leader_whose_sync_fails_keeps_what_its_followers_have(tmp_path:
 
 @pytest.mark.usefixtures("unsliced")
 async def test_hundreds_of_idle_partitions_fail_over_in_few_commands_and_without_files(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(partitions=300)
         image, before = nodes[1].image, nodes[1].image.applied_index
         await nodes.kill(3)
@@ -214,10 +214,10 @@ async def test_hundreds_of_idle_partitions_fail_over_in_few_commands_and_without
         assert not list(tmp_path.glob("*/topics/*/*.log"))  # noqa: ASYNC240
 
 
-async def test_a_member_whose_copy_is_gone_doesnt_say_that_records_are_lost(
+async def test_a_member_whose_replica_is_gone_doesnt_say_that_records_are_lost(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"kept")
         await nodes.kill(1, 2, 3)
@@ -225,16 +225,16 @@ async def test_a_member_whose_copy_is_gone_doesnt_say_that_records_are_lost(
         await nodes.start(1, 2, 3)
         await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.id > 1 for node in nodes.values()))
         assert await nodes.read() == {0: b"kept"}
-        assert "other copies replace it" in caplog.text
+        assert "other replicas replace it" in caplog.text
         assert "put it back" not in caplog.text
 
 
 async def test_a_follower_stops_as_it_applies_the_fence_before_anybody_asks_it(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
-        copy, seen = nodes[3].store.followed.get((nodes[3].image.topics_by_name["t"].id, 0)), []
-        nodes[3].image.subscribe(lambda index, command, result: seen.append((type(command), copy.is_stopped)))
+        replica, seen = nodes[3].store.followed.get((nodes[3].image.topics_by_name["t"].id, 0)), []
+        nodes[3].image.subscribe(lambda index, command, result: seen.append((type(command), replica.is_stopped)))
         await nodes[1].proposer.propose(EndSession(node_id=2, incarnation=nodes[2].me.incarnation))
         await until(lambda: EndSession in dict(seen))
         assert dict(seen)[EndSession]
@@ -243,7 +243,7 @@ async def test_a_follower_stops_as_it_applies_the_fence_before_anybody_asks_it(t
 async def test_one_restarted_member_seals_nothing_and_the_way_out_is_named(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with copied_topic(tmp_path, min_insync_replicas=2) as nodes:
+    async with replicated_topic(tmp_path, min_insync_replicas=2) as nodes:
         await nodes.create(2, 3)
         await nodes.put(b"first")
         await nodes.kill(1, 2, 3)
@@ -252,13 +252,13 @@ async def test_one_restarted_member_seals_nothing_and_the_way_out_is_named(
         await nodes.start(1, 3)
         await waits(nodes, caplog)
         assert "walrusmq node remove" in caplog.text
-        assert run_to_end(count_copies(nodes[1].image, nodes[1].led.log_config)).awaited_nodes == {2}
+        assert run_to_end(count_replicas(nodes[1].image, nodes[1].led.log_config)).awaited_nodes == {2}
         await nodes.start(2)
         await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.id > 1 for node in nodes.values()))
         assert await nodes.read() == {0: b"first"}
 
 
-async def seal_without_the_longest_copy(nodes: Nodes, kept: int) -> bytes:
+async def seal_without_the_longest_replica(nodes: Nodes, kept: int) -> bytes:
     """Seal a segment of two records with only ``kept`` of them, while node 2 is down. Returns that node's log."""
     await nodes.create(2, 3, 1, file_delete_delay_ms="0")
     for value in (b"one", b"two"):
@@ -275,11 +275,11 @@ async def seal_without_the_longest_copy(nodes: Nodes, kept: int) -> bytes:
 
 
 @pytest.mark.parametrize("kept", [0, 1], ids=["an empty seal", "a short seal"])
-async def test_a_longer_copy_is_set_aside_if_no_witness_confirmed_the_seal(
+async def test_a_longer_replica_is_set_aside_if_no_witness_confirmed_the_seal(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, kept: int
 ) -> None:
-    async with copied_topic(tmp_path) as nodes:
-        whole = await seal_without_the_longest_copy(nodes, kept)
+    async with replicated_topic(tmp_path) as nodes:
+        whole = await seal_without_the_longest_replica(nodes, kept)
         await nodes.start(2)
         await until(lambda: "sealed after an outage without this node's answer" in caplog.text)
         (name,) = nodes[2].store.names_set_aside()
@@ -287,11 +287,11 @@ async def test_a_longer_copy_is_set_aside_if_no_witness_confirmed_the_seal(
 
 
 @pytest.mark.parametrize("is_deleted", [False, True], ids=["an empty seal", "a deleted segment"])
-async def test_a_longer_copy_waits_for_room_to_be_set_aside_unless_its_segment_is_deleted(
+async def test_a_longer_replica_waits_for_room_to_be_set_aside_unless_its_segment_is_deleted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, is_deleted: bool
 ) -> None:
-    async with copied_topic(tmp_path) as nodes:
-        whole = await seal_without_the_longest_copy(nodes, kept=int(is_deleted))
+    async with replicated_topic(tmp_path) as nodes:
+        whole = await seal_without_the_longest_replica(nodes, kept=int(is_deleted))
         topic_id, path = nodes[1].image.topics_by_name["t"].id, nodes.log_path(2)
         if is_deleted:
             await nodes[1].proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=1))
@@ -310,7 +310,7 @@ async def test_a_longer_copy_waits_for_room_to_be_set_aside_unless_its_segment_i
 
 
 async def test_a_witness_whose_file_has_lost_what_it_remembers_does_not_block_the_failover(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
         nodes.deafen(1)
@@ -325,7 +325,7 @@ async def test_a_witness_whose_file_has_lost_what_it_remembers_does_not_block_th
 
 
 async def test_members_that_have_lost_their_producer_state_get_it_from_another(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first", producer=Producer(7, 0, 0))
         await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), "manual", 2)
@@ -342,7 +342,7 @@ async def test_members_that_have_lost_their_producer_state_get_it_from_another(t
 
 
 async def test_a_node_that_returns_with_an_older_folder_drops_what_was_compacted_since(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, log_cleaner_backoff_ms=50, log_segment_delete_delay_ms=0) as nodes:
+    async with replicated_topic(tmp_path, log_cleaner_backoff_ms=50, log_segment_delete_delay_ms=0) as nodes:
         await nodes.create(2, 3, 1, cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
 
         async def seal(value: bytes, key: bytes = b"key") -> None:
@@ -368,7 +368,7 @@ async def test_a_node_that_returns_with_an_older_folder_drops_what_was_compacted
 
 
 async def test_nodes_that_were_all_moved_log_one_warning_and_no_loss(tmp_path: Path, caplog) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(1, 2, 3)
         await nodes.put(b"kept")
         await nodes.kill(1, 2, 3)

@@ -40,11 +40,11 @@ def test_an_end_needs_a_witness_or_enough_restarted_members(members, sizes, end)
         pytest.param(members(trusted=[1]), [3], id="otherwise the longest"),
     ],
 )
-def test_a_shorter_copy_may_have_all_acknowledged_records(members, enough):
+def test_a_shorter_replica_may_have_all_acknowledged_records(members, enough):
     assert [each for each in ALL if has_acknowledged(members, {1: 10, 2: 20, 3: 30}, each, 2)] == enough
 
 
-def test_a_live_member_that_cant_read_its_copy_isnt_waited_for_and_doesnt_count():
+def test_a_live_member_that_cant_read_its_replica_isnt_waited_for_and_doesnt_count():
     assert safe_end(members(running=ALL), {2: 0, 3: 5}, 2, unable=[1]) == End(3, 5, False)
     assert safe_end(members(running=ALL), {3: 5}, 2, unable=[1, 2]) is None
 

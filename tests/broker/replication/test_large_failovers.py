@@ -7,8 +7,8 @@ import logging
 import time
 
 import pytest
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, batch_of, produce
+from support.nodes.replicated_topic import replicated_topic
 from support.waiting import until
 from support.wire.reading import only_partition
 
@@ -37,7 +37,7 @@ async def offer_to_node_two(nodes):
 
 @pytest.mark.slow
 async def test_a_node_with_a_long_queue_is_waited_for_and_does_the_work_once(tmp_path, monkeypatch):
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         ask, thread = await offer_to_node_two(nodes)
         writes, write = [], SegmentStart.write
         monkeypatch.setattr(SegmentStart, "write", lambda start: writes.append(start) or write(start))
@@ -49,7 +49,7 @@ async def test_a_node_with_a_long_queue_is_waited_for_and_does_the_work_once(tmp
 
 
 async def test_a_node_that_makes_no_progress_is_given_up_and_its_late_work_is_used(tmp_path, monkeypatch):
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         ask, _ = await offer_to_node_two(nodes)
         writes, write = [], SegmentStart.write
         monkeypatch.setattr(SegmentStart, "write", lambda start: writes.append(start) or write(start))
@@ -74,7 +74,7 @@ async def test_the_partitions_written_last_take_records_again_before_the_others_
             assert not only_partition(await wire.ask(produce("t", batch_of(b"x"), partition=index), 9)).error_code
 
     monkeypatch.setattr(Failover, "_close", close_only_the_busy)
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(3, 1, 2, partitions=8)
         for index in (0, 1, 6, 7, *busy):
             await write(index)
@@ -93,7 +93,7 @@ async def test_the_partitions_written_last_take_records_again_before_the_others_
 
 @pytest.mark.slow
 async def test_partitions_that_cant_go_on_dont_flood_the_log(tmp_path, caplog):
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(partitions=300, min_insync_replicas="3")
         await nodes.kill(3)
         await until(lambda: "partitions without a leader" in caplog.text and "can't open its next" in caplog.text)
@@ -115,7 +115,7 @@ async def test_the_repairs_for_a_node_that_returns_give_way_to_producers(tmp_pat
     def repaired():
         return sum(len(nodes.partition(index).sealed[0].holders) == 3 for index in range(5))
 
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(1, 2, 3, partitions=5)
         async with await Wire.to(nodes[1]) as wire:
             for index in range(5):

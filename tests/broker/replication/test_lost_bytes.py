@@ -8,9 +8,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, fetch
 from support.nodes.embedded_clusters import roll
+from support.nodes.replicated_topic import replicated_topic
 from support.waiting import PATIENCE_S, until
 from support.wire.reading import found_in, only_partition
 
@@ -20,7 +20,7 @@ from support.wire.reading import found_in, only_partition
 async def test_a_consumer_gets_what_is_left_of_a_log_that_was_cut_short(
     tmp_path: Path, assigned: tuple[int, ...], offsets: list[int], value_bytes: int
 ) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(*assigned)
         for _ in range(3):
             await nodes.put(b"x" * value_bytes)
@@ -35,7 +35,7 @@ async def test_a_consumer_gets_what_is_left_of_a_log_that_was_cut_short(
 
 
 async def test_a_leader_gets_a_deleted_log_back_once_it_is_sealed(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"kept")
         path = nodes.log_path(2)

@@ -7,8 +7,8 @@ import errno
 from pathlib import Path
 
 import pytest
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, batch_of, produce
+from support.nodes.replicated_topic import replicated_topic
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import AssignPartition, MarkLeaving, NamedValue, ResourceType, SetConfigs
@@ -17,14 +17,14 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.batch import Producer
 
 
-async def test_a_topic_has_three_identical_copies_without_any_setting(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+async def test_a_topic_has_three_identical_replicas_without_any_setting(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create()
         for number in range(20):
             await nodes.put(b"%d" % number * 100, b"x")
         assert sorted(nodes.partition().open.members) == [1, 2, 3]
-        (copy,) = {nodes.log_path(node_id).read_bytes() for node_id in nodes}
-        assert len(copy) == nodes.leader.led.get("t", 0).log.position > 0
+        (replica,) = {nodes.log_path(node_id).read_bytes() for node_id in nodes}
+        assert len(replica) == nodes.leader.led.get("t", 0).log.position > 0
 
 
 @pytest.mark.parametrize("acks", [1, -1])
@@ -32,7 +32,7 @@ async def test_a_topic_has_three_identical_copies_without_any_setting(tmp_path: 
 async def test_a_record_is_neither_acknowledged_nor_shown_until_every_member_has_synced_it(
     tmp_path: Path, acks: int, slow: int
 ) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
         with nodes.disks[slow].held("fdatasync"):
@@ -46,7 +46,7 @@ async def test_a_record_is_neither_acknowledged_nor_shown_until_every_member_has
 
 
 async def test_the_duplicate_of_a_batch_waits_for_the_followers_too(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
         with nodes.disks[3].held("fdatasync"):
@@ -60,7 +60,7 @@ async def test_the_duplicate_of_a_batch_waits_for_the_followers_too(tmp_path: Pa
 @pytest.mark.parametrize("fault", ["killed", "deaf", "full", "sync fails"])
 async def test_a_waiting_batch_is_acknowledged_once_a_lost_follower_is_sealed_out(tmp_path: Path, fault: str) -> None:
     lag = {"replica_lag_time_max_ms": 1500} if fault == "deaf" else {}
-    async with copied_topic(tmp_path, **lag) as nodes:
+    async with replicated_topic(tmp_path, **lag) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
         match fault:
@@ -80,7 +80,7 @@ async def test_a_waiting_batch_is_acknowledged_once_a_lost_follower_is_sealed_ou
 
 
 async def test_a_leader_whose_disk_is_full_hands_the_partition_over(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
         nodes.disks[2].fail("pwrite", errno.ENOSPC, path="0000000001.log")
@@ -90,7 +90,7 @@ async def test_a_leader_whose_disk_is_full_hands_the_partition_over(tmp_path: Pa
 
 
 async def test_a_node_that_returns_becomes_a_member_again(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, replica_rejoin_ms=100) as nodes:
+    async with replicated_topic(tmp_path, replica_rejoin_ms=100) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.kill(3)
         await nodes.has_members(1, 2)
@@ -102,7 +102,7 @@ async def test_a_node_that_returns_becomes_a_member_again(tmp_path: Path) -> Non
 
 
 async def test_below_min_insync_replicas_nothing_is_taken_or_shown_until_a_node_returns(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1, min_insync_replicas="3")
         await nodes.put(b"first")
         nodes.deafen(3)
@@ -120,7 +120,7 @@ async def test_below_min_insync_replicas_nothing_is_taken_or_shown_until_a_node_
 
 
 async def test_a_topic_that_is_created_with_too_few_live_nodes_refuses_its_first_batch(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.kill(3)
         await until(lambda: not nodes[1].image.is_live(3))
         await nodes.create(min_insync_replicas="3")
@@ -128,7 +128,7 @@ async def test_a_topic_that_is_created_with_too_few_live_nodes_refuses_its_first
 
 
 async def test_another_node_copies_the_segment_if_too_few_members_are_left(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, min_insync_replicas="2")
         await nodes.put(b"x" * 900_000)
         await nodes.put(b"y" * 900_000)
@@ -138,8 +138,8 @@ async def test_another_node_copies_the_segment_if_too_few_members_are_left(tmp_p
         assert nodes.log_path(1).read_bytes() == nodes.log_path(2).read_bytes()
 
 
-async def test_a_cluster_that_grows_from_one_node_to_three_gains_its_copies(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, 1, replica_rejoin_ms=100) as nodes:
+async def test_a_cluster_that_grows_from_one_node_to_three_gains_its_replicas(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, 1, replica_rejoin_ms=100) as nodes:
         await nodes.create()
         await nodes.put(b"alone")
         await nodes.start(2)
@@ -154,7 +154,7 @@ async def test_a_cluster_that_grows_from_one_node_to_three_gains_its_copies(tmp_
 
 async def test_batches_wait_while_a_follower_is_far_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(progress, "MAX_UNACKNOWLEDGED_BYTES", 25_000)
-    async with copied_topic(tmp_path) as nodes, await Wire.to(nodes[2]) as wire:
+    async with replicated_topic(tmp_path) as nodes, await Wire.to(nodes[2]) as wire:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
         partition = nodes[2].led.get("t", 0)
@@ -167,7 +167,7 @@ async def test_batches_wait_while_a_follower_is_far_behind(tmp_path: Path, monke
 
 
 async def test_a_batch_that_threads_write_reaches_the_followers(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1, max_message_bytes="9000000")
         for value in (b"small", b"x" * 5_000_000, b"small"):
             await nodes.put(value)
@@ -176,7 +176,7 @@ async def test_a_batch_that_threads_write_reaches_the_followers(tmp_path: Path) 
 
 
 async def test_the_members_sync_once_the_topic_asks_for_it(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, fsync="never") as nodes:
+    async with replicated_topic(tmp_path, fsync="never") as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"unsynced")
         assert not nodes.partition().open.is_synced
@@ -191,7 +191,7 @@ async def test_the_members_sync_once_the_topic_asks_for_it(tmp_path: Path) -> No
 
 
 async def test_the_open_segment_moves_to_the_assigned_nodes_and_off_a_leaving_one(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, 4, replica_rejoin_ms=0) as nodes:
+    async with replicated_topic(tmp_path, 4, replica_rejoin_ms=0) as nodes:
         await nodes.create(1, 2)
         await nodes.put(b"first")
         topic_id = nodes[1].image.topics_by_name["t"].id
@@ -206,7 +206,7 @@ async def test_the_open_segment_moves_to_the_assigned_nodes_and_off_a_leaving_on
 
 
 async def test_a_node_that_has_just_joined_takes_its_turn_in_the_rotation(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, replica_rejoin_ms=600_000, monitor_check_ms=50) as nodes:
+    async with replicated_topic(tmp_path, replica_rejoin_ms=600_000, monitor_check_ms=50) as nodes:
         await nodes.create(3, 1, 2, walrus_segment_entries="1")
         await nodes.start(4)
         await until(lambda: nodes[3].image.is_live(4) and nodes[3].cluster.has_stream(4))

@@ -23,7 +23,7 @@ from support.nodes.restores import (
     url_of,
     values,
 )
-from support.nodes.sealed_copies import flip, sealed
+from support.nodes.sealed_replicas import flip, sealed
 from support.waiting import until
 from support.wire.reading import only_partition, read_compacted
 from support.wire.transactional_producer import TransactionalProducer

@@ -23,7 +23,7 @@ from support.nodes.restores import (
     url_of,
     values,
 )
-from support.nodes.sealed_copies import flip, sealed
+from support.nodes.sealed_replicas import flip, sealed
 from support.processes.broker_process import installed_command
 from support.waiting import until
 from support.wire.transactional_producer import TransactionalProducer

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support.nodes.copied_topic import PATIENT
 from support.nodes.embedded import Wire
 from support.nodes.embedded_clusters import leading, put, roll, three_nodes
 from support.nodes.live_events import get
+from support.nodes.replicated_topic import PATIENT
 from support.waiting import PATIENCE_S, until
 from support.wire.wire_sharer import (
     ACCEPT,

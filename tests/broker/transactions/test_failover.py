@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.nodes.copied_topic import Nodes, copied_topic
 from support.nodes.embedded import Wire
 from support.nodes.embedded_clusters import known_to_all
+from support.nodes.replicated_topic import Nodes, replicated_topic
 from support.waiting import until
 from support.wire.group_members import committed, loaded, make_coordinator
 from support.wire.transactional_producer import TransactionalProducer
@@ -27,7 +27,7 @@ def coordinator_of(nodes: Nodes, topic: str, key: str) -> Node | None:
 
 
 async def test_open_decided_and_abandoned_transactions_end_after_their_coordinator_is_killed(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, **SETTINGS) as nodes, await Wire.to(nodes[1]) as to_leader:
+    async with replicated_topic(tmp_path, **SETTINGS) as nodes, await Wire.to(nodes[1]) as to_leader:
         await nodes.create(1, 2, 3)
         await make_coordinator(to_leader)
         await nodes[1].services.transactions().leader_for("")
@@ -62,8 +62,8 @@ async def test_open_decided_and_abandoned_transactions_end_after_their_coordinat
             assert await committed(wire, group) == (5, "")
 
 
-async def test_all_copies_sync_an_epoch_before_it_is_given_out_also_with_fsync_interval(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, fsync="interval", **SETTINGS) as nodes:
+async def test_all_replicas_sync_an_epoch_before_it_is_given_out_also_with_fsync_interval(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, fsync="interval", **SETTINGS) as nodes:
         await nodes[1].services.transactions().leader_for("x")
         await known_to_all(list(nodes.values()), TRANSACTIONS_TOPIC)
         partition = state_partition(nodes[1].image, TRANSACTIONS_TOPIC, "x")

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.nodes.copied_topic import Nodes, copied_topic
 from support.nodes.embedded import Wire, batch_of, create_topic, running_node
 from support.nodes.embedded_clusters import roll
+from support.nodes.replicated_topic import Nodes, replicated_topic
 from support.timing.clocks import MovedClock
 from support.waiting import until
 from support.wire.reading import only_partition
@@ -27,14 +27,14 @@ from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.segments.leader.tickets import Origin, Ticket
 
-ONE_COPY = {"default_replication_factor": 1, "transaction_state_log_replication_factor": 1}
+ONE_REPLICA = {"default_replication_factor": 1, "transaction_state_log_replication_factor": 1}
 both_protocols = pytest.mark.parametrize("adds", [False, True], ids=["first protocol", "second protocol"])
 
 
 @asynccontextmanager
 async def cluster(folder: Path, *, adds: bool = False, **given: Any) -> AsyncIterator[tuple[Nodes, WireProducer]]:
     """Three nodes without the topic yet, and a producer."""
-    async with copied_topic(folder, transaction_state_log_num_partitions=1, **given) as nodes:
+    async with replicated_topic(folder, transaction_state_log_num_partitions=1, **given) as nodes:
         yield nodes, await WireProducer(Route(nodes.values()), adds=adds).init()
 
 
@@ -53,7 +53,7 @@ async def open_without_coordinator(node: Node, producer_id: int) -> None:
 
 @both_protocols
 async def test_transactions_stay_whole_while_their_partition_rotates(tmp_path: Path, adds: bool) -> None:
-    async with cluster(tmp_path, adds=adds, **ONE_COPY) as (nodes, producer):
+    async with cluster(tmp_path, adds=adds, **ONE_REPLICA) as (nodes, producer):
         await nodes.create()
         for commits in (True, False, True):
             for value in (b"first", b"second"):
@@ -68,7 +68,7 @@ async def test_transactions_stay_whole_while_their_partition_rotates(tmp_path: P
 async def test_a_parked_batch_and_a_queued_marker_follow_their_partition(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with cluster(tmp_path, adds=True, **ONE_COPY) as (nodes, producer):
+    async with cluster(tmp_path, adds=True, **ONE_REPLICA) as (nodes, producer):
         await nodes.create(not_coordinating(nodes, producer)[0], **{"walrus.rotation": "on"})
         await nodes.put(b"plain")
         first, asked = nodes.leader, []
@@ -105,7 +105,7 @@ async def test_an_open_transaction_survives_a_failover(tmp_path: Path, adds: boo
 
 
 async def test_a_marker_waits_for_a_leader_and_outlives_its_coordinator(tmp_path: Path) -> None:
-    async with cluster(tmp_path, **ONE_COPY) as (nodes, producer):
+    async with cluster(tmp_path, **ONE_REPLICA) as (nodes, producer):
         leader, coordinator = not_coordinating(nodes, producer)[-1], producer.coordinator()
         await nodes.create(leader)
         await producer.put("t", b"committed")
@@ -133,7 +133,7 @@ async def test_without_a_coordinator_nothing_is_written_and_nothing_is_aborted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(overdue, "OVERDUE_MS", 0)
-    async with cluster(tmp_path, adds=True, **ONE_COPY) as (nodes, producer):
+    async with cluster(tmp_path, adds=True, **ONE_REPLICA) as (nodes, producer):
         await nodes.create(not_coordinating(nodes, producer)[0], partitions=2)
         await producer.put("t", b"open")
         leader, coordinator = nodes.leader, producer.coordinator()

@@ -1,4 +1,4 @@
-"""A follower's copy of an open segment: what it takes, what it acknowledges, and what it admits after a restart."""
+"""A follower's replica of an open segment: what it takes, what it acknowledges, and what it admits after a restart."""
 
 from __future__ import annotations
 
@@ -67,35 +67,35 @@ class Follower:
         self.store = self._started()
 
     async def recovered(self) -> FollowerLog:
-        return await self.store.recover_copy("t", KEY, [], self.segment, self.config)
+        return await self.store.recover_replica("t", KEY, [], self.segment, self.config)
 
 
-async def take(copy: FollowerLog, *batches: bytes) -> KafkaError | None:
+async def take(replica: FollowerLog, *batches: bytes) -> KafkaError | None:
     for batch in batches:
-        copy.append(copy.received_position, batch)
-    if copy.failure is not None or copy.is_stored:
-        return copy.failure
+        replica.append(replica.received_position, batch)
+    if replica.failure is not None or replica.is_stored:
+        return replica.failure
     stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
-    copy.when_stored(settles(stored))
+    replica.when_stored(settles(stored))
     return await stored
 
 
 @pytest.mark.parametrize("seed", range(6))
 async def test_what_a_follower_has_acknowledged_survives_a_power_loss(tmp_path: Path, seed: int) -> None:
     node = Follower(tmp_path, seed)
-    copy = node.follow()
-    assert await take(copy, *BATCHES[:2]) is None
-    copy.append(copy.received_position, BATCHES[2])
+    replica = node.follow()
+    assert await take(replica, *BATCHES[:2]) is None
+    replica.append(replica.received_position, BATCHES[2])
     await node.crash(loses_power=True)
-    copy = await node.recovered()
+    replica = await node.recovered()
     assert node.path.read_bytes() in (b"".join(BATCHES[:2]), b"".join(BATCHES))
-    assert copy.producers.check(7, 0, 1, 1, 0) is not None
+    assert replica.producers.check(7, 0, 1, 1, 0) is not None
     assert not node.losses
     await node.store.stop()
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_a_clean_stop_after_a_kill_syncs_a_copy_that_was_never_opened_again(tmp_path: Path, seed: int) -> None:
+async def test_a_clean_stop_after_a_kill_syncs_a_replica_that_was_never_opened_again(tmp_path: Path, seed: int) -> None:
     node = Follower(tmp_path, seed, OpenSegment(1, 1, 0, 0, (1, 2)))
     assert await take(node.follow(), *BATCHES) is None
     await node.crash()
@@ -118,32 +118,32 @@ async def test_a_clean_stop_after_a_kill_syncs_a_copy_that_was_never_opened_agai
 )
 async def test_bytes_that_do_not_continue_the_log_are_refused_and_leave_no_trace(tmp_path: Path, wrong: bytes) -> None:
     node = Follower(tmp_path)
-    copy = node.follow()
-    await take(copy, BATCHES[0])
-    assert await take(copy, wrong) is not None
-    assert await take(copy, BATCHES[1]) is not None
+    replica = node.follow()
+    await take(replica, BATCHES[0])
+    assert await take(replica, wrong) is not None
+    assert await take(replica, BATCHES[1]) is not None
     assert node.path.read_bytes() == BATCHES[0]
     await node.store.stop()
 
 
-async def test_a_stopped_copy_acknowledges_nothing_even_if_it_was_written_before(tmp_path: Path) -> None:
+async def test_a_stopped_replica_acknowledges_nothing_even_if_it_was_written_before(tmp_path: Path) -> None:
     node = Follower(tmp_path)
-    copy = node.follow()
-    taking = asyncio.create_task(take(copy, BATCHES[0]))
+    replica = node.follow()
+    taking = asyncio.create_task(take(replica, BATCHES[0]))
     await asyncio.sleep(0)
-    copy.stop()
+    replica.stop()
     assert await taking is not None
     await node.store.stop()
 
 
-async def test_a_copy_can_be_completed_after_a_write_has_failed(tmp_path: Path) -> None:
+async def test_a_replica_can_be_completed_after_a_write_has_failed(tmp_path: Path) -> None:
     node = Follower(tmp_path)
-    copy = node.follow()
-    await take(copy, BATCHES[0])
+    replica = node.follow()
+    await take(replica, BATCHES[0])
     node.disk.fail("pwrite", errno.ENOSPC, path=".log")
-    assert await take(copy, BATCHES[1]) is not None
-    copy.retry()
-    assert await take(copy, *BATCHES[1:]) is None
+    assert await take(replica, BATCHES[1]) is not None
+    replica.retry()
+    assert await take(replica, *BATCHES[1:]) is None
     assert node.path.read_bytes() == b"".join(BATCHES)
     await node.store.stop()
 
@@ -165,8 +165,8 @@ async def test_a_loss_is_reported_before_its_evidence_is_cut_off(
     node, harmed = Follower(tmp_path), harm(b"".join(BATCHES)) if harm else b""
     await take(node.follow(), *BATCHES)
     await node.crash(meanwhile=lambda: node.path.write_bytes(harmed) if harm else node.path.unlink())
-    copy = await node.recovered()
-    assert (copy.log.end_offset, copy.log.position) == (left, len(b"".join(BATCHES[:left])))
+    replica = await node.recovered()
+    assert (replica.log.end_offset, replica.log.position) == (left, len(b"".join(BATCHES[:left])))
     assert node.losses == ([len(harmed)] if is_loss else [])
     assert bool(node.store.names_set_aside()) == (is_loss and harm is not None)
     await node.store.stop()
@@ -190,15 +190,15 @@ async def test_a_log_that_is_shorter_than_it_was_is_a_loss(
 async def test_an_offer_syncs_the_name_of_its_folder_unless_the_log_has(tmp_path, monkeypatch, is_in_journal):
     monkeypatch.setattr("walrusmq.segments.sync.commit.FLUSH_S", 3600)
     node = Follower(tmp_path)
-    copy, other = node.follow(), node.store.follow("t", (TOPIC_ID, 1), SEGMENT, node.config)
-    await asyncio.gather(take(copy, BATCHES[0]), take(other, BATCHES[0]))
-    await asyncio.gather(take(copy, BATCHES[1]), take(other, BATCHES[1]))  # two logs in one round share the journal
+    replica, other = node.follow(), node.store.follow("t", (TOPIC_ID, 1), SEGMENT, node.config)
+    await asyncio.gather(take(replica, BATCHES[0]), take(other, BATCHES[0]))
+    await asyncio.gather(take(replica, BATCHES[1]), take(other, BATCHES[1]))  # two logs in one round share the journal
     if not is_in_journal:
-        await copy.finish(copy.log.position)
-    assert node.store.resources.commit.journal.has(copy.log) == is_in_journal
+        await replica.finish(replica.log.position)
+    assert node.store.resources.commit.journal.has(replica.log) == is_in_journal
     synced, sync_folder = [], node.disk.sync_folder
     node.disk.sync_folder = lambda path: (synced.append(Path(path)), sync_folder(path))
-    await node.store.accept_offer("t", *KEY, 2, 2, encode_snapshot(copy.producers.snapshot(0)))
+    await node.store.accept_offer("t", *KEY, 2, 2, encode_snapshot(replica.producers.snapshot(0)))
     assert node.path.parent in synced
     assert (tmp_path / "topics" in synced) == is_in_journal
     await node.store.stop()
@@ -226,9 +226,9 @@ async def test_of_two_offers_the_one_that_was_recorded_counts_also_after_a_crash
 )
 async def test_a_follower_syncs_later_by_the_same_rules_as_its_leader(tmp_path, config, interval_ms):
     store = a_store(tmp_path, CrashDisk(tmp_path), fsync_interval_ms=interval_ms)
-    copy = store.follow("t", KEY, OpenSegment(1, 1, 0, 0, (1, 2)), config)
-    assert await take(copy, *BATCHES[:2]) is None
-    await until(lambda: copy.log.synced_offset == 2)
+    replica = store.follow("t", KEY, OpenSegment(1, 1, 0, 0, (1, 2)), config)
+    assert await take(replica, *BATCHES[:2]) is None
+    await until(lambda: replica.log.synced_offset == 2)
     await store.stop()
 
 
@@ -240,7 +240,7 @@ async def test_a_follower_refuses_the_offsets_that_its_recovery_would_call_damag
         for n in range(3)
     ]
     node = Follower(tmp_path)
-    copy = node.follow()
-    refusals = [await take(copy, batch) for batch in batches]
+    replica = node.follow()
+    refusals = [await take(replica, batch) for batch in batches]
     await node.store.stop()
     assert [each is not None for each in refusals] == [False, False, True]

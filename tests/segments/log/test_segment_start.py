@@ -9,7 +9,7 @@ from itertools import count
 
 import pytest
 from support.disks.crash_disk import CrashDisk
-from support.nodes.copied_topic import copied_topic
+from support.nodes.replicated_topic import replicated_topic
 from support.seeds import seeds
 from support.segments.journaled import Journaled
 from support.segments.segment_stores import TOPIC_ID, acknowledged
@@ -195,7 +195,7 @@ async def test_a_replay_needs_no_new_file_for_an_intact_producer_state(tmp_path)
 
 @pytest.mark.parametrize(("level", "is_journaled"), [(AGEING_LEVEL - 1, False), (AGEING_LEVEL, True)])
 async def test_the_journal_takes_first_files_only_from_their_feature_level_on(tmp_path, level, is_journaled):
-    async with copied_topic(tmp_path, 1, feature_level_max=level) as nodes:
+    async with replicated_topic(tmp_path, 1, feature_level_max=level) as nodes:
         await nodes.create()
         await nodes.put(b"x", producer=Producer(7, 0, 0))
         await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), "manual")

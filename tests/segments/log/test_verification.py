@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.disks.crash_disk import CrashDisk
-from support.nodes.sealed_copies import content, flip
+from support.nodes.sealed_replicas import content, flip
 from support.segments.segment_stores import (
     NOW_MS,
     Image,
@@ -54,7 +54,7 @@ def offsets(partition):
 
 @pytest.mark.parametrize("number", range(3))
 @pytest.mark.parametrize("field", FIELDS)
-async def test_the_only_copy_loses_just_the_damaged_batch_and_its_file_is_named(tmp_path, field, number, caplog):
+async def test_the_only_replica_loses_just_the_damaged_batch_and_its_file_is_named(tmp_path, field, number, caplog):
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, NEVER)
     log = append_numbers(partition)
@@ -240,7 +240,7 @@ async def first_read_for_another_node(partition, store, offset):
 
 @pytest.mark.parametrize("reader", ["open", "sealed", "another node"])
 async def test_no_flipped_bit_in_a_header_makes_a_read_skip_or_change_a_batch(tmp_path, reader):
-    """Three batches share an index entry. The damaged copy is never mended, so each read meets the damage."""
+    """Three batches share an index entry. The damaged replica is never mended, so each read meets the damage."""
     store = a_store(tmp_path, callbacks=NodeCallbacks(mender=lambda *_: True))
     image = Image(open=OpenSegment(1, 1, 0, 0, (1, 2)))
     partition = a_partition(store, image, NEVER)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.disks.crash_disk import CrashDisk
-from support.nodes.sealed_copies import flip
+from support.nodes.sealed_replicas import flip
 from support.segments.segment_stores import Image, a_partition, a_store, acknowledged, append, roll
 from support.segments.transactional_log import abort, commit, committed, write
 from support.waiting import until

@@ -138,7 +138,7 @@ class Operator:
         world = self._world
         while node_id in world.checks.image.nodes:
             await asyncio.sleep(4 * RETRY_S)
-            # before its successor has registered, the cluster would shrink to two nodes, where one copy is enough
+            # before its successor has registered, the cluster would shrink to two nodes, where one replica is enough
             has_successor = len(world.checks.image.nodes.keys() - {node_id}) >= MIN_NODES
             if world.is_ending and len(world.checks.losers) > 1 and has_successor:
                 self._give_up(client.chance.choice(world.in_service), node_id)

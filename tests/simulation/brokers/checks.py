@@ -1,4 +1,4 @@
-"""Checks the guarantees about records and copies against clients' responses, the disks, and the cluster's metadata.
+"""Checks the guarantees about records and replicas against clients' responses, the disks, and the cluster's metadata.
 
 A record is *promised* once it was acknowledged, read or sealed. It is *forfeit* once so many disks have lost it that
 the guarantees no longer cover it. A *holder* is a node that the metadata (the *image*) lists for a sealed segment.
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 KEEPS_OFFSET = "a promised record keeps its offset"
 NOT_REUSED = "the offset of a lost record isn't given out again"
 READ_ONCE = "each record is stored once and in order"
-ENOUGH_COPIES = "no record is promised with too few copies"
+ENOUGH_REPLICAS = "no record is promised with too few replicas"
 HOLDERS = "a holder has the whole segment, synced"
 STORED = "the object store has each segment that is named as stored"
 WATERMARK = "the high watermark never goes back"
@@ -153,7 +153,7 @@ class Checks:
         if record.refusal:
             self.fail(NOT_WRITTEN, f"{what} after error {record.refusal}")
         if not self._has_expired(record.where, offset):
-            self.check_copies(record, what)
+            self.check_replicas(record, what)
         record.offset, promised.by_offset[offset] = offset, record
         if how != "sealed":
             promised.end = max(promised.end, offset + 1)
@@ -163,10 +163,10 @@ class Checks:
         topic = self.image.topics_by_name.get(where[0])
         return topic is not None and "retention.ms" in topic.configs and offset < self.partition(where).log_start_offset
 
-    def check_copies(self, record: Sent, what: str) -> None:
-        copies = record.synced if self._world.plan.fsync == "batch" else record.written
-        if len(copies) < self._world.plan.min_insync:
-            self.fail(ENOUGH_COPIES, f"{what}, written on hosts {record.written} and synced on {record.synced}")
+    def check_replicas(self, record: Sent, what: str) -> None:
+        replicas = record.synced if self._world.plan.fsync == "batch" else record.written
+        if len(replicas) < self._world.plan.min_insync:
+            self.fail(ENOUGH_REPLICAS, f"{what}, written on hosts {record.written} and synced on {record.synced}")
 
     def refused(self, record: Sent, error_code: int) -> None:
         """The only attempt to send a record got an error that means "not written"."""
@@ -356,7 +356,7 @@ class Checks:
         for topic, index, partition in self.image.partitions():
             for segment in partition.sealed:
                 if machine.node_id in segment.holders and (path := log_path(topic, index, segment)).startswith(below):
-                    self._check_copy(machine, path, segment)
+                    self._check_replica(machine, path, segment)
 
     def check_store(self) -> None:
         for topic, index, partition in self.image.partitions() if self.image.store.folder else ():
@@ -372,7 +372,7 @@ class Checks:
         content = (machine.disk.content(path) or b"")[: segment.size_bytes]
         return len(content) == segment.size_bytes and content == self._contents.get(path, content)
 
-    def _check_copy(self, machine: Machine, path: str, segment: SealedSegment) -> None:
+    def _check_replica(self, machine: Machine, path: str, segment: SealedSegment) -> None:
         is_excused = path in self.damaged.get(machine.number, ()) or machine.number in self._unregistered
         is_excused |= self._world.damage.has_harmed(machine, path)
         if not is_excused and not machine.is_retired and not self.has_copy(machine, path, segment):
@@ -452,7 +452,7 @@ class Checks:
             self.fail(SEALED_COUNTS, f"{old} has become {new}")
         is_new_log = old is None or old.generation != new.generation
         if is_new_log and new.size_bytes and len(new.holders) < self._world.plan.min_insync:
-            self.fail(ENOUGH_COPIES, f"{topic.name}/{index} has {new}")
+            self.fail(ENOUGH_REPLICAS, f"{topic.name}/{index} has {new}")
         for node_id in new.holders if new.size_bytes else ():
             machine = self._machines[node_id]
             if machine.node_id == node_id and (is_new_log or node_id not in old.holders):  # else it was replaced
@@ -462,7 +462,7 @@ class Checks:
                 elif self.has_copy(machine, path, new) or not self._world.faults.has_rotted(machine, path):
                     damaged.discard(path)
                 if path not in damaged and not self._world.damage.has_harmed(machine, path):
-                    self._check_copy(machine, path, new)
+                    self._check_replica(machine, path, new)
                     self._check_content(machine, (topic.name, index), path, new)
 
     def _is_kept_in_journal(self, machine: Machine, path: str, content: bytes) -> bool:

@@ -276,7 +276,7 @@ class Committer(Client):
         if code:
             self._coordinator = None
         else:
-            self.checks.check_copies(record, f"{record} is acknowledged")
+            self.checks.check_replicas(record, f"{record} is acknowledged")
             self._acknowledged.append(record)
         return not code
 

@@ -1,6 +1,6 @@
 """Faults that change synced data: any file may be damaged, shortened, removed or put back to an older state.
 
-With replication, only one machine (the *victim*) is damaged, so every record must survive. With one copy, records do
+With replication, only one machine (the *victim*) is damaged, so every record must survive. With one replica, records do
 get lost. Then only losses that the node can detect are injected, and it must not give any offset out again.
 """
 
@@ -84,7 +84,7 @@ class Damage:
             self._past.append({path: bytes(file.cached) for path, file in self.victim.disk.files(DATA)})
             self._world.events.after(US_PER_S // 2, self._remember)
 
-    # With copies
+    # With replicas
 
     def damage_files(self, *_: object) -> None:
         """Damage one or more of the victim's files, whether or not its node is running."""
@@ -210,7 +210,7 @@ class Damage:
                 self.record_harm(machine, each, "an older state of")
                 _overwrite(machine, each, past[each]) if each in past else machine.disk.wipe(each)
 
-    # With one copy
+    # With one replica
 
     def lose_with_proof(self, machine: Machine, duration_us: int) -> bool:
         """Cut the power, and then damage or remove the journal or an open log, in a way that the node can detect."""

@@ -1,4 +1,4 @@
-"""All disks fill up together, as equal disks with three copies do. Deleting a topic or its records must free them."""
+"""All disks fill up together, as equal disks with three replicas do. Deleting a topic or its records must free them."""
 
 from __future__ import annotations
 

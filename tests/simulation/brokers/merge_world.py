@@ -162,7 +162,7 @@ class MergeWorld(StoreWorld):
             self._merge(cluster)
         self._pause(4)  # until the tombstones have expired
         self._check_table(cluster)
-        self.run_until(lambda: self._lacks_copies(cluster), KEYS_KEPT)
+        self.run_until(lambda: self._lacks_replicas(cluster), KEYS_KEPT)
         self.run_until(lambda: self._pieces_left(cluster), TIDY)
         for machine in self.in_service:
             machine.process.report_lost_errors()
@@ -177,7 +177,7 @@ class MergeWorld(StoreWorld):
     def _folder(self, cluster: Cluster) -> str:
         return f"{TOPICS}/{cluster.image.topics_by_name[TOPIC].id.hex()}-0"
 
-    def _lacks_copies(self, cluster: Cluster) -> list[object]:
+    def _lacks_replicas(self, cluster: Cluster) -> list[object]:
         if self.has_store:
             return [each for each in cluster.segments() if not each.stored_key]
         lost = self._lost_from
@@ -308,12 +308,12 @@ class MergeWorld(StoreWorld):
         self._stop(machine := self._chance.choice(cluster.machines))
         self._merge(cluster)
         self._start(machine)
-        self.run_until(lambda: self._lacks_copies(cluster), KEYS_KEPT)
+        self.run_until(lambda: self._lacks_replicas(cluster), KEYS_KEPT)
 
     def only_pieces(self, cluster: Cluster) -> None:
         """Like `outage`, but the merged logs are unreadable when the node returns. It must keep its pieces."""
         self.write(cluster)
-        self.run_until(lambda: self._lacks_copies(cluster), KEYS_KEPT)
+        self.run_until(lambda: self._lacks_replicas(cluster), KEYS_KEPT)
         leader = cluster.image.topics_by_name[TOPIC].partitions[0].open.leader
         away = next(each for each in cluster.machines if each.node_id != leader)
         self._stop(away)
@@ -329,17 +329,17 @@ class MergeWorld(StoreWorld):
         self._start(away)
         self._pause(5)
         if gone := sorted(needed - cluster.on_disks()):
-            raise Violation(KEYS_KEPT, f"{away} has removed the last copies of {gone}")
+            raise Violation(KEYS_KEPT, f"{away} has removed the last replicas of {gone}")
         self._stop(*others)
         for machine, path, file in hidden:
             machine.disk.change((path, file))
         self._start(*others)
-        self.run_until(lambda: self._lacks_copies(cluster), KEYS_KEPT)
+        self.run_until(lambda: self._lacks_replicas(cluster), KEYS_KEPT)
 
     def old_records(self, cluster: Cluster) -> None:
         """Every node gets a backup of its partition from before a merge, and keeps its metadata."""
         self.write(cluster)
-        self.run_until(lambda: self._lacks_copies(cluster), KEYS_KEPT)
+        self.run_until(lambda: self._lacks_replicas(cluster), KEYS_KEPT)
         self._lost_from = min(self._lost_from, cluster.segments()[-1].end_offset if cluster.segments() else 0)
         before, backups = dict(self.latest), [self._copy(each, TOPICS) for each in cluster.machines]
         self._merge(cluster)
@@ -377,13 +377,13 @@ class MergeWorld(StoreWorld):
         """All disks are lost. The newest snapshot may be from before a merge, and the pieces' objects may be gone."""
         self.write(cluster)
         self._await_snapshots()
-        self.run_until(lambda: self._lacks_copies(cluster), KEYS_KEPT)
+        self.run_until(lambda: self._lacks_replicas(cluster), KEYS_KEPT)
         self._await_snapshots()
         objects, pieces = dict(self.bucket.objects), cluster.segments()
         for _ in range(self._chance.randint(1, 2)):
             self._chance.choice([self._merge, self.restart])(cluster)
         self._pause(1)
-        self.run_until(lambda: self._lacks_copies(cluster), KEYS_KEPT)
+        self.run_until(lambda: self._lacks_replicas(cluster), KEYS_KEPT)
         end_offset, named = cluster.segments()[-1].end_offset, {each.stored_key for each in cluster.segments()}
         folder, wholes = cluster.image.store.folder, [each for each in cluster.segments() if each.epochs]
         pieces = [

@@ -27,7 +27,7 @@ from simulation.brokers.scenarios import (
     failovers,
     flipped_bits,
     freezes,
-    one_copy,
+    one_replica,
     repairs,
     rotations,
     schemas,
@@ -114,9 +114,9 @@ OPEN_SEGMENTS = (
         checks.KEEPS_OFFSET,
         (
             Edit(f"{CLOSE_HANDLER}.answer_in_time", "image.applied_index >= request.applied_index", "True"),
-            Edit(f"{CLOSE_HANDLER}.stopped_copy", "self._image.is_fenced(partition)", "True"),
+            Edit(f"{CLOSE_HANDLER}.stopped_replica", "self._image.is_fenced(partition)", "True"),
             Edit(
-                f"{CLOSE_HANDLER}.stopped_copy",
+                f"{CLOSE_HANDLER}.stopped_replica",
                 "follower.stop()",
                 "follower.is_stopped = self._image.is_fenced(partition)",
             ),
@@ -195,7 +195,7 @@ OPEN_SEGMENTS = (
     Mistake(
         "a seal has too few holders",
         failovers.the_leader_and_a_follower_die,
-        checks.ENOUGH_COPIES,
+        checks.ENOUGH_REPLICAS,
         (Edit("broker.replication.seals:Seals.record", "min(needed, len(old.members))", "1"),),
     ),
     Mistake(
@@ -224,7 +224,7 @@ OPEN_SEGMENTS = (
     ),
     Mistake(
         "answers outlive another member's restart",
-        failovers.the_last_copy_moves_between_two_answers,
+        failovers.the_last_replica_moves_between_two_answers,
         checks.KEEPS_OFFSET,
         (
             Edit(f"{FAILOVER}._describe", "sizes: dict[int, int] = {}", "sizes = vars(self).setdefault('sizes', {})"),
@@ -296,10 +296,10 @@ SEALED_SEGMENTS = (
     ),
 )
 
-ONE_COPY = (
+ONE_REPLICA = (
     Mistake(
         "records counted before writes stop",
-        one_copy.segments_travel,
+        one_replica.segments_travel,
         checks.KEEPS_OFFSET,
         (
             Edit(
@@ -312,13 +312,13 @@ ONE_COPY = (
     ),
     Mistake(
         "lease that never expires",
-        one_copy.the_leader_is_cut_off,
+        one_replica.the_leader_is_cut_off,
         checks.LEASE,
         (Edit("segments.lease:Lease.is_valid", "self.now_s() < self.valid_until_s", "True"),),
     ),
     Mistake(
         "old leader not fenced",
-        one_copy.segments_travel,
+        one_replica.segments_travel,
         checks.ONE_LEADER,
         (
             Edit(
@@ -330,13 +330,13 @@ ONE_COPY = (
     ),
     Mistake(
         "hand-over out of order",
-        one_copy.segments_travel,
+        one_replica.segments_travel,
         checks.READ_ONCE,
         (Edit("broker.partitions.hand_overs:HandOvers.begin", "in waiting:", "in reversed(waiting):"),),
     ),
     Mistake(
         "epoch not incremented",
-        one_copy.segments_travel,
+        one_replica.segments_travel,
         checks.EPOCHS,
         (
             Edit(
@@ -348,7 +348,7 @@ ONE_COPY = (
     ),
     Mistake(
         "producer state left behind",
-        one_copy.a_producer_retries_after_a_rollover,
+        one_replica.a_producer_retries_after_a_rollover,
         checks.READ_ONCE,
         (
             Edit(
@@ -361,7 +361,7 @@ ONE_COPY = (
 )
 
 TRANSACTIONS = tuple(
-    Mistake(name, one_copy.nodes_die_as_a_commit_begins, check, (edit,))
+    Mistake(name, one_replica.nodes_die_as_a_commit_begins, check, (edit,))
     for name, check, edit in (
         (
             "a marker is given up after an error",
@@ -477,14 +477,14 @@ DAMAGE = (
         (Edit("segments.follower.follower_logs:FollowerLogs._report", "self._scanned.get(key) != segment_id", "True"),),
     ),
     Mistake(
-        "a damaged copy stays trusted after a clean stop",
+        "a damaged replica stays trusted after a clean stop",
         failovers.a_log_is_shortened_after_a_clean_stop,
         checks.KEEPS_OFFSET,
         (Edit("broker.metadata.appliers:_distrust", "each == node_id", "False"),),
     ),
     Mistake(
         "a bad frame is the end of the journal",
-        one_copy.the_journal_rots_in_a_power_loss,
+        one_replica.the_journal_rots_in_a_power_loss,
         checks.NOT_REUSED,
         (
             Edit(
@@ -526,6 +526,6 @@ SLOW_DISKS = (
     ),
 )
 
-MISTAKES = OPEN_SEGMENTS + DAMAGE + SEALED_SEGMENTS + ONE_COPY + TRANSACTIONS + SICK_DISKS + ROTATIONS + REGISTRY
+MISTAKES = OPEN_SEGMENTS + DAMAGE + SEALED_SEGMENTS + ONE_REPLICA + TRANSACTIONS + SICK_DISKS + ROTATIONS + REGISTRY
 MISTAKES += SLOW_DISKS
 MISTAKES += ALL_AT_ONCE

@@ -15,7 +15,7 @@ TOPICS = {
 }
 """The number of partitions and the configs, by name."""
 ONE_DISK_FRACTION = 0.25
-"""The fraction of the seeds with damage in which all partitions have one copy on one node, and share its journal."""
+"""The fraction of the seeds with damage in which all partitions have one replica on one node, and share its journal."""
 CROWDED_FRACTION = 0.02
 """The fraction of the seeds that have hundreds of partitions (see `crowd`). Each costs as much as ten other seeds."""
 HEALTHY_FRACTION = 0.1

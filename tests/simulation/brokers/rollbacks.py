@@ -19,10 +19,10 @@ if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld
 
 NOTICED = "a node that a rolled-back disk has outvoted keeps its records, says so, and rejoins"
-COPIES_RETURN = "all segments get their copies"
+REPLICAS_RETURN = "all segments get their replicas"
 
 FRACTION = 0.2
-"""The fraction that begins with a rollback, of the seeds with three nodes, three synced copies and no object store."""
+"""The share that begins with a rollback, of the seeds with three nodes, three synced replicas and no object store."""
 
 
 def roll_back_in_some_seeds(world: BrokerWorld) -> None:
@@ -67,7 +67,7 @@ def roll_back_a_disk(world: BrokerWorld, elections: int) -> None:
     world.network.cut.clear()
     intact.start()
     try:
-        world.run_until(world.lacking, COPIES_RETURN)
+        world.run_until(world.lacking, REPLICAS_RETURN)
     except Violation as violation:  # a node that hasn't noticed may break nearly any promise first
         raise Violation(NOTICED, f"after {intact} has returned, {violation}") from violation
     _check_kept(world, intact, forgotten)

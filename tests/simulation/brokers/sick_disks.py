@@ -63,7 +63,7 @@ class SickDisks:
         self.cure_after(machine, duration_us)
 
     def is_another_unreadable(self, victim: Machine) -> bool:
-        """Whether another disk fails its reads, which counts as damage. The two may have a segment's only copies."""
+        """Whether another disk fails its reads, which counts as damage. The two may have a segment's only replicas."""
         return any(each.sickness and each.sickness.fails_reads for each in self._world.in_service if each is not victim)
 
     def last(self) -> None:

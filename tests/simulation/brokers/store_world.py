@@ -37,12 +37,12 @@ KEPT = "no record is lost while an intact copy exists"
 OWN = "a cluster serves no record of another cluster"
 COMMITTED = "only committed transactions are served"
 IN_TIME = "a record reaches the store in time"
-HEALED = "once the faults end, every segment has an intact object and its copies"
+HEALED = "once the faults end, every segment has an intact object and its replicas"
 
 URL = "file:///simulated"
 MAX_CLUSTERS = 3
 UNREAD_US = US_PER_S
-"""An object isn't damaged for this long after a read: a node that has just verified it may remove its own copy."""
+"""An object isn't damaged for this long after a read: a node that has just verified it may remove its own replica."""
 SNAPSHOT_MS = 2_000
 GRACE_MS = 1_500
 STORED_S = 8
@@ -287,7 +287,7 @@ class StoreWorld(BrokerWorld):
         self.write(cluster)
 
     def lose_log(self, cluster: Cluster) -> None:
-        """The only copy of the open segment is cut short after a clean stop. Its tails bring everything back."""
+        """The only replica of the open segment is cut short after a clean stop. Its tails bring everything back."""
         self.trickle(cluster)
         self._chance.choice([self.write, self.transact])(cluster)
         machine = cluster.machines[0]
@@ -386,7 +386,7 @@ class StoreWorld(BrokerWorld):
         self._await_snapshots()
 
     def lose_bucket(self, _: Cluster) -> None:
-        """Empty the bucket, provided that every segment also has a copy on a node."""
+        """Empty the bucket, provided that every segment also has a replica on a node."""
         if self.plot.local_retention_bytes is None and all(
             each.holders for one in self.clusters for each in one.segments()
         ):
@@ -498,7 +498,7 @@ class StoreMistake(NamedTuple):
 
 
 TRUSTS_THE_OBJECT = Edit(
-    "broker.repair.inventory:Inventory._is_last_copy", "not await stored.is_intact(segment)", "False"
+    "broker.repair.inventory:Inventory._is_last_replica", "not await stored.is_intact(segment)", "False"
 )
 STORE_MISTAKES = (
     StoreMistake(
@@ -514,8 +514,8 @@ STORE_MISTAKES = (
         (
             Edit(
                 "broker.metadata.holders:wanted_holders",
-                "    count = possible_copies(image, partition.copies)\n",
-                "    count = possible_copies(image, partition.copies)\n"
+                "    count = possible_replicas(image, partition.copies)\n",
+                "    count = possible_replicas(image, partition.copies)\n"
                 "    if segment.stored_key:\n        return [each for each in staying if each not in given_up]\n",
             ),
         ),

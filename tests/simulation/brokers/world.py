@@ -1,7 +1,7 @@
 """Whole nodes in one thread, with clients and faults, all drawn from one seed.
 
 A run has two phases. In the *turmoil*, faults are injected, and only safety is checked. In the *calm*, the faults have
-ended, and every partition must accept records again and regain all its copies.
+ended, and every partition must accept records again and regain all its replicas.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ from walrusmq.segments.sync import journal
 
 STARTS = "a new cluster starts"
 WRITABLE = "once the faults end, every partition takes records"
-COPIED = "once the faults end, every segment gets all its copies"
+REPLICATED = "once the faults end, every segment gets all its replicas"
 TIDY = "once the faults end, no node keeps a log that it doesn't need"
 READABLE = "once the faults end, every record can be read"
 
@@ -310,7 +310,7 @@ class BrokerWorld:
         self.run_until(self.queue.backlog, shares.NONE_SKIPPED)
         if self.plan.has_registry:
             self.registry.check_end()
-        self.run_until(self.lacking, COPIED)
+        self.run_until(self.lacking, REPLICATED)
         self.run_until(self._leftovers, TIDY)
         readers = {where: self.spawn(Consumer(self, f"reader {where}", where).read_all()) for where in self.partitions}
         self.run_until(lambda: [where for where, reader in readers.items() if not reader.done()], READABLE)
@@ -328,7 +328,7 @@ class BrokerWorld:
         return [job.get_coro().__qualname__ for job in self.operator.jobs if not job.done()]
 
     def lacking(self) -> str | None:
-        """Describe a missing node or a segment that lacks a copy. Returns None if the cluster has fully recovered."""
+        """Describe a missing node or a segment that lacks a replica. Returns None if the cluster has recovered."""
         image, machines = self.checks.image, {machine.node_id: machine for machine in self.in_service}
         if self._not_serving() or {node.id for node in image.live_nodes} != machines.keys():
             return f"nodes {list(machines)} should be live"
@@ -341,7 +341,7 @@ class BrokerWorld:
                 path = log_path(topic, index, segment)
                 holders = [each for each in segment.holders if self.checks.has_copy(machines[each], path, segment)]
                 if self.plan.copies == 1 and any(self.damage.has_harmed(each, path) for each in machines.values()):
-                    continue  # the only copy was lost before the seal was committed
+                    continue  # the only replica was lost before the seal was committed
                 needed = 0 if segment.stored_key and not topic.name.startswith("__") else self.plan.copies
                 if segment.size_bytes and self.plan.local_retention_bytes is not None and not segment.stored_key:
                     return f"{topic.name}/{index} {segment} isn't stored"
@@ -350,7 +350,7 @@ class BrokerWorld:
         return None
 
     def _leftovers(self) -> list[str]:
-        """The logs that nodes keep without being their holders, except copies that a pending proposal still needs."""
+        """The logs that nodes keep without being their holders, except replicas that a pending proposal still needs."""
         image, found = self.checks.image, []
         for machine in self.in_service:
             transfers = machine.node.partitions.sealed.transfers

@@ -33,8 +33,8 @@ def get(container: Container, path: str, port: int = HTTP_PORT) -> tuple[int, st
         return 0, str(error)
 
 
-def has_all_copies(container: Container, topic: str, node_id: int) -> bool:
-    """Whether no segment of the topic lacks a copy, and this node has a replica of each open segment."""
+def has_all_replicas(container: Container, topic: str, node_id: int) -> bool:
+    """Whether no segment of the topic lacks a replica, and this node has a replica of each open segment."""
     partitions = json.loads(run(container, "walrusmq", "state", topic, "--all")).values()
     return all(not each["under_replicated_segments"] and node_id in each["in_sync_nodes"] for each in partitions)
 

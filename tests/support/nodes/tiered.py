@@ -1,4 +1,4 @@
-"""Embedded nodes with an object store, and the topic ``t`` of ``support.nodes.sealed_copies``."""
+"""Embedded nodes with an object store, and the topic ``t`` of ``support.nodes.sealed_replicas``."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from support.external.buckets import MemoryBucket
 from support.nodes.embedded import Wire, fetch
-from support.nodes.sealed_copies import SETTINGS, holders, logs_of, sealed
+from support.nodes.sealed_replicas import SETTINGS, holders, logs_of, sealed
 from support.waiting import until
 from support.wire.reading import only_partition
 

@@ -15,7 +15,7 @@ from walrusmq.cli.demo import MIN_NODES, traffic
 from walrusmq.cli.demo.keys import Keys
 from walrusmq.cli.explanations import explained
 from walrusmq.cli.ready_file import JsonFile
-from walrusmq.cli.replicas import find_copies
+from walrusmq.cli.replicas import find_replication
 from walrusmq.cli.terminal import at_stop_signals, say
 from walrusmq.client import Admin, ClientError
 from walrusmq.client.offsets import Segment
@@ -197,10 +197,10 @@ class Show:
             elif now.leader != before.leader:
                 self._tell(f"{opens}, after node {before.leader}")
         topics = await self._admin.describe_topics(traffic.TOPIC)
-        copies = (await find_copies(self._admin, topics))[traffic.TOPIC]
-        if copies.lacking_segments:
+        replication = (await find_replication(self._admin, topics))[traffic.TOPIC]
+        if replication.lacking_segments:
             self._awaits_repair |= bool(self._down)
         elif self._awaits_repair and not self._starting:
             self._awaits_repair = False
-            self._tell(f"repaired: every segment has {copies.count} copies again")
+            self._tell(f"repaired: every segment has {replication.count} copies again")
             self._tell(self._traffic.summary())

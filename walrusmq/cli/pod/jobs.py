@@ -83,20 +83,20 @@ async def _provision(topic: dict[str, Any], admin: Admin) -> None:
     from walrusmq.cli.topics import plain_value
     from walrusmq.client.admin import CLUSTER_DEFAULT
 
-    name, partitions, copies = topic["name"], topic.get("partitions", CLUSTER_DEFAULT), topic.get("replicationFactor")
+    name, partitions, replicas = topic["name"], topic.get("partitions", CLUSTER_DEFAULT), topic.get("replicationFactor")
     configs = {
         key: plain_value(key, value if isinstance(value, str) else json.dumps(value))
         for key, value in topic.get("config", {}).items()
     }
     if name not in await admin.list_topics():
-        factor = copies or CLUSTER_DEFAULT
+        factor = replicas or CLUSTER_DEFAULT
         await admin.create_topic(name, partitions=partitions, replication_factor=factor, configs=configs)
         tell(f"created topic {name}")
         return
     if len((await admin.describe_topics(name))[0].partitions) < partitions:
         await admin.add_partitions(name, partitions)
-    if copies:
-        await admin.alter_replicas(name, copies)
+    if replicas:
+        await admin.alter_replicas(name, replicas)
     if configs:
         await admin.alter_configs(name, configs)
     tell(f"topic {name} is up to date")

@@ -14,7 +14,7 @@ VOTERS = "controller.quorum.voters"
 SERVERS = "controller.quorum.bootstrap.servers"
 ZOOKEEPER = "zookeeper.connect"
 #: A value above 1 in any of these settings suggests a cluster of several brokers.
-COUNTS_OF_COPIES = (
+REPLICA_COUNTS = (
     "default.replication.factor",
     "min.insync.replicas",
     "offsets.topic.replication.factor",
@@ -54,7 +54,7 @@ def translate_quorum(setup: KafkaSetup, *, is_protected: bool) -> bool:
 
 def _refuse_one_of_several(setup: KafkaSetup) -> None:
     """Refuse a ZooKeeper-based configuration that seems to have other brokers, since we can't discover them."""
-    for name in ("broker.id", "node.id", *COUNTS_OF_COPIES):
+    for name in ("broker.id", "node.id", *REPLICA_COUNTS):
         if re.fullmatch(r"[0-9]{1,10}", text := setup.text(name)) and int(text) > 1:
             why = f"is {text}, so this looks like one of several brokers, which can't find each other through ZooKeeper"
             raise setup.refusal(setup.entries[name], f"{why}. {CHOOSE}")

@@ -12,7 +12,7 @@ from walrusmq.broker.handlers.api_versions import api_versions
 from walrusmq.broker.handlers.cluster_view import failover_waits, listed_nodes
 from walrusmq.broker.handlers.metadata import metadata
 from walrusmq.broker.metadata.commands import (
-    COPIES_LEVEL,
+    REPLICATION_LEVEL,
     CreateTopic,
     EndSession,
     NewPartition,
@@ -27,7 +27,7 @@ from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequest
 
 def with_topics() -> FakeNode:
     node = FakeNode()
-    node.apply(SetFeatureLevel(level=COPIES_LEVEL))
+    node.apply(SetFeatureLevel(level=REPLICATION_LEVEL))
     node.join(2, CLIENT=("two", 2000))
     for name, assigned in (("led", [2, 1]), ("followed", [1, 2]), ("single", [2])):
         partitions = [NewPartition(assigned=assigned)]

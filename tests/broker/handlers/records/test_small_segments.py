@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from support.nodes.copied_topic import copied_topic
 from support.nodes.embedded import Wire, fetch
 from support.nodes.embedded_clusters import roll
+from support.nodes.replicated_topic import replicated_topic
 from support.waiting import until
 from support.wire.reading import found_in, only_partition
 
@@ -27,7 +27,7 @@ async def fetched(nodes, offset, **how):
 
 
 async def test_a_fetch_gets_as_many_small_segments_as_its_limits_allow(tmp_path, monkeypatch):
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await seal_each_value(nodes)
         size = nodes.partition().sealed[0].size_bytes
         assert await fetched(nodes, 2) == EVERYTHING[2:]
@@ -39,14 +39,14 @@ async def test_a_fetch_gets_as_many_small_segments_as_its_limits_allow(tmp_path,
 
 
 async def test_a_fetch_ends_before_a_segment_that_cannot_be_read_yet(tmp_path):
-    async with copied_topic(tmp_path, 1) as nodes:
+    async with replicated_topic(tmp_path, 1) as nodes:
         await seal_each_value(nodes)
         nodes.log_path(1, 4).write_bytes(b"damaged")
         assert await fetched(nodes, 0) == EVERYTHING[:3]
 
 
 async def test_small_segments_on_another_node_are_read_ahead(tmp_path):
-    async with copied_topic(tmp_path, 2) as nodes:
+    async with replicated_topic(tmp_path, 2) as nodes:
         await seal_each_value(nodes)
         await roll(list(nodes.values()), "t", 2)
         assert nodes.partition().sealed[0].holders == (1,)

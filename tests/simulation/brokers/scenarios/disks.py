@@ -93,7 +93,7 @@ def no_disk_has_room_to_replay_its_journal(scene: Scene) -> None:
 
 
 @scenario(**JOURNALED, copies=1, topics=(ROTATING, EXPIRING, COMPACTED), think_s=0.01)
-def no_disk_has_room_to_replay_its_only_copies(scene: Scene) -> None:
+def no_disk_has_room_to_replay_its_only_replicas(scene: Scene) -> None:
     no_disk_has_room_to_replay_its_journal(scene)
 
 
@@ -154,7 +154,7 @@ def a_returning_node_cannot_list_its_expired_segments(scene: Scene) -> None:
 
 @scenario(**JOURNALED, patience_us=20 * US_PER_S)
 def a_disk_fails_while_its_journal_is_replayed(scene: Scene) -> None:
-    """All three nodes are needed for three copies, so this one must get its partitions back without a restart."""
+    """All three nodes are needed for three replicas, so this one must get its partitions back without a restart."""
     scene.start_clients()
     scene.wait(500)
     scene.cut_power(scene.leader)

@@ -140,7 +140,7 @@ def all_members_lose_power(scene: Scene) -> None:
 
 
 @scenario(fsync="interval")
-def the_last_copy_moves_between_two_answers(scene: Scene) -> None:
+def the_last_replica_moves_between_two_answers(scene: Scene) -> None:
     """No member is a witness. The only one with the record copies it to one that has answered, and is then wiped."""
     closer, filled, last = scene.leader, *scene.followers
     scene.produce()
@@ -175,7 +175,7 @@ def a_member_comes_back_with_an_older_log(scene: Scene) -> None:
 
 @scenario(copies=2, assigned=(3, 4), topics=(ROTATING, COMPACTED))
 def a_crash_damages_one_log_and_shortens_another(scene: Scene) -> None:
-    """Only the damage can be detected. With two copies, one trusted member's answer is enough."""
+    """Only the damage can be detected. With two replicas, one trusted member's answer is enough."""
     victim, other = scene.leader, scene.followers[0]
     second = Producer(scene, "second", scene.partitions[1])
     for _ in range(2):
@@ -214,7 +214,7 @@ def a_log_is_shortened_after_a_clean_stop(scene: Scene) -> None:
 
 @scenario(topics=(COMPACTED,), segment_entries=3)
 def the_closer_has_lost_its_producer_state(scene: Scene) -> None:
-    """Its files go back to before a rollover. It recovers its copy twice while the other members are down."""
+    """Its files go back to before a rollover. It recovers its replica twice while the other members are down."""
     producer, closer = IdempotentProducer(scene, "idempotent", scene.where), scene.leader
     scene.until(scene.spawn(producer.produce(1)).done)
     older = {path: bytes(file.cached) for path, file in closer.disk.files(TOPICS)}
@@ -234,7 +234,7 @@ def the_closer_has_lost_its_producer_state(scene: Scene) -> None:
 
 
 @scenario()
-def a_node_restarts_with_its_copy_for_a_seal_that_is_late(scene: Scene) -> None:
+def a_node_restarts_with_its_replica_for_a_seal_that_is_late(scene: Scene) -> None:
     """The node isn't a member, and has only copied the log for the seal. So it must not set that log aside."""
     scene.produce()
     scene.hold_proposals()

@@ -76,8 +76,8 @@ def an_offset_flips_into_a_gap_of_a_compacted_log(scene: Scene) -> None:
 
 
 @scenario(nodes=3, assigned=(1, 2, 3), patience_us=20 * US_PER_S)
-def the_longest_copy_is_damaged_after_a_clean_stop(scene: Scene) -> None:
-    """The shutdown vouches for the log's end. But only this copy has the last record, and no node can copy that."""
+def the_longest_replica_is_damaged_after_a_clean_stop(scene: Scene) -> None:
+    """The shutdown vouches for the log's end. But only this replica has the last record, and no node can copy that."""
     leader, *followers = scene.machines
     scene.produce()
     for follower in followers:
@@ -104,11 +104,11 @@ def a_member_finds_damage_before_its_checkpoint(scene: Scene) -> None:
     scene.until(lambda: scene.checks.partition(scene.where).sealed)
     (segment,) = scene.checks.partition(scene.where).sealed
     if scene.leader.node_id in segment.holders and not scene.checks.has_copy(scene.leader, path, segment):
-        raise Violation(HOLDERS, f"{scene.leader} holds {segment}, although it has found its copy damaged")
+        raise Violation(HOLDERS, f"{scene.leader} holds {segment}, although it has found its replica damaged")
 
 
 @scenario(patience_us=20 * US_PER_S)
-def the_longest_copy_has_a_bad_sector(scene: Scene) -> None:
+def the_longest_replica_has_a_bad_sector(scene: Scene) -> None:
     """A follower knows its size from memory, but can't read the last record, which no other member has."""
     short, long = scene.closers()
     scene.produce()

@@ -1,7 +1,7 @@
-"""Reads the files of another node's copy of a segment, and answers such reads.
+"""Reads the files of another node's replica of a segment, and answers such reads.
 
-Every copy is a prefix of the same log, so a partial copy can be completed from any node. Repair and failovers both do
-that.
+Every replica is a prefix of the same log, so a partial replica can be completed from any node. Repair and failovers
+both do that.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import InvalidRequest, KafkaError, KafkaStorageError
 from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest, ReadCopyResponse
 from walrusmq.segments.log.partition_folder import LOG
-from walrusmq.segments.sealed.copied_files import COPIED, copied_path, read_part
+from walrusmq.segments.sealed.replica_files import COPIED, copied_path, read_part
 from walrusmq.segments.store import SegmentStore
 
 TIMEOUT_MS = 10_000
@@ -29,7 +29,7 @@ class LogName(NamedTuple):
     generation: int = 0
 
 
-class CopyReads:
+class ReplicaReads:
     """Sends and answers ReadCopy requests. The caller must verify the bytes that it receives."""
 
     def __init__(self, store: SegmentStore, call_peer: CallPeer) -> None:
@@ -41,7 +41,7 @@ class CopyReads:
         return (await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=file, position=position, end=end))).data
 
     async def doubt(self, node_id: int, log: LogName) -> None:
-        """Tell a node that its copy of an open segment seems to be damaged. Raises KafkaError, TransportError."""
+        """Tell a node that its replica of an open segment seems to be damaged. Raises KafkaError, TransportError."""
         await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=LOG, end=1, is_doubted=True))
 
     async def written_ms(self, node_id: int, log: LogName) -> int:
@@ -61,7 +61,7 @@ class CopyReads:
             raise InvalidRequest(f"a segment has no file {request.file!r}, or no position {request.position} in it")
         store = self._store
         if request.is_doubted:
-            store.verify_copy((request.topic_id, request.partition), request.segment_id)
+            store.verify_replica((request.topic_id, request.partition), request.segment_id)
         folder = store.folder_of("", request.topic_id, request.partition)
         path = copied_path(folder, request.segment_id, request.generation, request.file)
         read = partial(read_part, store.files, path, request.position, None if request.end < 0 else request.end)

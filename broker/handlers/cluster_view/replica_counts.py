@@ -1,4 +1,4 @@
-"""Counts the partitions and segments that lack replicas (*copies*), for metrics, the overview and commands. No I/O.
+"""Counts the partitions and segments that lack replicas, for metrics, the overview and commands. No I/O.
 
 A partition has one *open* segment, which is being written, and older *sealed* segments. Each segment has its own set of
 nodes. Open segments are judged by their `Placement`, so every count agrees with what Metadata tells clients.
@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.handlers.cluster_view.partition_placement import NO_LEADER, Placements
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
-from walrusmq.broker.metadata.members import min_insync, possible_copies
+from walrusmq.broker.metadata.members import min_insync, possible_replicas
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.replication.failover_end import is_enough, members_of
@@ -28,8 +28,8 @@ Sums = dict[tuple[int, ...], list[int]]
 """The number and the total bytes of sealed segments, keyed by the nodes that hold them."""
 
 
-class OpenCopies(NamedTuple):
-    """The copies of a partition's open segment."""
+class OpenReplicas(NamedTuple):
+    """The replicas of a partition's open segment."""
 
     has_leader: bool
     replicas: int
@@ -53,15 +53,15 @@ class OpenCopies(NamedTuple):
         return len(self.in_sync) < self.min_insync
 
 
-class Copies:
-    """Computes `OpenCopies` during one pass over the metadata. Partitions with the same placement share a result."""
+class Replicas:
+    """Computes `OpenReplicas` during one pass over the metadata. Partitions with the same placement share a result."""
 
     def __init__(self, image: ClusterImage) -> None:
         self._image = image
         self._placements = Placements(image)
-        self._known: dict[object, OpenCopies] = {}
+        self._known: dict[object, OpenReplicas] = {}
 
-    def of_open(self, partition: PartitionImage, config: LogConfig) -> OpenCopies:
+    def of_open(self, partition: PartitionImage, config: LogConfig) -> OpenReplicas:
         """The state of the open segment."""
         key = (
             partition.open.members, partition.open.is_synced, partition.member_incarnations, partition.copies,
@@ -71,7 +71,7 @@ class Copies:
         known = self._known.get(key)
         if known is None:
             placement, needed = self._placements.of(partition), min_insync(self._image, partition, config)
-            known = self._known[key] = OpenCopies(
+            known = self._known[key] = OpenReplicas(
                 has_leader=placement.leader_id != NO_LEADER,
                 replicas=len(placement.replica_nodes),
                 in_sync=tuple(placement.writing_nodes),
@@ -110,7 +110,7 @@ def sum_by_holders(partition: PartitionImage, sums: Sums) -> None:
 
 
 @dataclass(slots=True)
-class CopyCounts:
+class ReplicaCounts:
     """The counts for the whole cluster. A partition is judged by its open segment; ``segments`` are sealed ones."""
 
     partitions_without_leader: int = 0
@@ -126,47 +126,47 @@ class CopyCounts:
     """The unwritable partitions that store transactions."""
     unreadable_segments: int = 0
     under_replicated_segments: int = 0
-    """The segments that can be read, but have too few live copies."""
+    """The segments that can be read, but have too few live replicas."""
     repair_bytes: int = 0
-    """The total size of the copies that the under-replicated segments lack."""
+    """The total size of the replicas that the under-replicated segments lack."""
     stored_segments: int = 0
     stored_bytes: int = 0
     upload_bytes: int = 0
     """The size of the segments that belong in the object store, and aren't there yet."""
     segments_in_one_rack: int = 0
-    """Open and sealed segments whose copies are all in one rack, although the cluster has several racks."""
+    """Open and sealed segments whose replicas are all in one rack, although the cluster has several racks."""
     awaited_nodes: set[int] = field(default_factory=set)
     """The dead nodes that partitions and unreadable segments wait for."""
     lacking_topics: dict[str, None] = field(default_factory=dict)
     unavailable_topics: dict[str, None] = field(default_factory=dict)
     """The topics that can't be fully written or read. They are a subset of ``lacking_topics``."""
     single_copy_topics: dict[str, None] = field(default_factory=dict)
-    """The topics with a partition that is meant to have only one copy."""
+    """The topics with a partition that is meant to have only one replica."""
     held_segments: Counter[int] = field(default_factory=Counter)
-    """How many segments each node has a copy of: open segments, and sealed ones that aren't empty."""
+    """How many segments each node has a replica of: open segments, and sealed ones that aren't empty."""
 
 
-def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
-    """Count the missing copies in one pass over all partitions."""
-    counts, copies = CopyCounts(), Copies(image)
+def count_replicas(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaCounts]:
+    """Count the missing replicas in one pass over all partitions."""
+    counts, replicas = ReplicaCounts(), Replicas(image)
     placed: Counter[tuple[int, ...]] = Counter()
     # Some segments may still be in an earlier folder of the object store, and have to be copied from there.
     is_moving = bool(image.store_lineage.origins or image.store_lineage.former_folder)
     for topic in list(image.topics.values()):
         config = config_of(topic)
-        by_copies: dict[int, Sums] = {}
+        by_factor: dict[int, Sums] = {}
         for partition in topic.partitions:
-            opened = copies.of_open(partition, config)
+            opened = replicas.of_open(partition, config)
             if opened.is_under_replicated or not opened.has_leader:
                 _count_open(counts, topic, opened)
             placed[partition.open.members] += 1
-            sum_by_holders(partition, by_copies.setdefault(partition.copies, {}))
+            sum_by_holders(partition, by_factor.setdefault(partition.copies, {}))
             yield
-        if 1 in by_copies:
+        if 1 in by_factor:
             counts.single_copy_topics[topic.name] = None
-        for wanted, sums in by_copies.items():
+        for wanted, sums in by_factor.items():
             placed.update({holders: segments for holders, (segments, _) in sums.items()})
-            _count_sealed(counts, image, topic, sums, possible_copies(image, wanted))
+            _count_sealed(counts, image, topic, sums, possible_replicas(image, wanted))
             if config.is_stored:
                 counts.upload_bytes += sum(size for holders, (_, size) in sums.items() if STORE not in holders)
         for partition in topic.partitions if config.is_stored and is_moving else ():
@@ -188,7 +188,7 @@ def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
     return counts
 
 
-def _count_open(counts: CopyCounts, topic: TopicImage, opened: OpenCopies) -> None:
+def _count_open(counts: ReplicaCounts, topic: TopicImage, opened: OpenReplicas) -> None:
     counts.lacking_topics[topic.name] = None
     counts.under_replicated_partitions += opened.is_under_replicated
     counts.partitions_under_min_insync += opened.is_under_min_insync
@@ -203,7 +203,7 @@ def _count_open(counts: CopyCounts, topic: TopicImage, opened: OpenCopies) -> No
         counts.short_internal_partitions += 1
 
 
-def _count_sealed(counts: CopyCounts, image: ClusterImage, topic: TopicImage, sums: Sums, wanted: int) -> None:
+def _count_sealed(counts: ReplicaCounts, image: ClusterImage, topic: TopicImage, sums: Sums, wanted: int) -> None:
     for holders, (segments, size_bytes) in sums.items():
         if STORE in holders:
             counts.stored_segments += segments

@@ -1,4 +1,4 @@
-"""The requests of `Admin.alter_replicas`, which sets a topic's replication factor (its number of *copies*).
+"""The requests of `Admin.alter_replicas`, which sets a topic's replication factor.
 
 They are AlterPartitionReassignments requests with an extra field that only WalrusMQ knows.
 """
@@ -17,33 +17,33 @@ from walrusmq.protocol.messages.alter_partition_reassignments import (
 )
 
 AUTO = 0
-MAX_COPIES = 32767
+MAX_REPLICAS = 32767
 PARTITIONS_AT_ONCE = 200
 PASSING = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
 """A request that fails with one of these errors is sent again. Repeating the request is harmless."""
 
 
-def copies_of(replicas: object) -> int:
+def factor_of(replicas: object) -> int:
     """Convert the user's argument to the request's field ``copies``. Raises ValueError."""
     if replicas == "auto":
         return AUTO
-    if isinstance(replicas, int) and not isinstance(replicas, bool) and 1 <= replicas <= MAX_COPIES:
+    if isinstance(replicas, int) and not isinstance(replicas, bool) and 1 <= replicas <= MAX_REPLICAS:
         return replicas
-    raise ValueError(f'replicas must be "auto" or a number from 1 to {MAX_COPIES}, not {replicas!r}')
+    raise ValueError(f'replicas must be "auto" or a number from 1 to {MAX_REPLICAS}, not {replicas!r}')
 
 
-def copies_requests(topic: str, partitions: int, copies: int) -> Iterator[AlterPartitionReassignmentsRequest]:
+def factor_requests(topic: str, partitions: int, factor: int) -> Iterator[AlterPartitionReassignmentsRequest]:
     """The requests for all partitions. Their replica lists are empty, so that other brokers refuse them."""
     for start in range(0, partitions, PARTITIONS_AT_ONCE):
         indexes = range(partitions)[start : start + PARTITIONS_AT_ONCE]
         named = [ReassignablePartition(partition_index=index, replicas=[]) for index in indexes]
         yield AlterPartitionReassignmentsRequest(
-            topics=[ReassignableTopic(name=topic, partitions=named)], copies=copies
+            topics=[ReassignableTopic(name=topic, partitions=named)], copies=factor
         )
 
 
-async def ask_for_copies(cluster: Cluster, request: AlterPartitionReassignmentsRequest) -> None:
-    """Send one of `copies_requests`. Raises ClientError."""
+async def ask_for_replicas(cluster: Cluster, request: AlterPartitionReassignmentsRequest) -> None:
+    """Send one of `factor_requests`. Raises ClientError."""
     what = f"changing the copies of {request.topics[0].name}"
     response = await cluster.ask(request)
     check(response.error_code, what, response.error_message)

@@ -1,4 +1,4 @@
-"""Code that asks for production's copies runs against a single broker."""
+"""Code that asks for production's replicas runs against a single broker."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from walrusmq.testing import Broker
 CONFIGS = {"min.insync.replicas": "2"}
 
 
-async def test_each_client_creates_a_topic_with_three_copies_and_writes_to_it(walrus: Broker) -> None:
+async def test_each_client_creates_a_topic_with_three_replicas_and_writes_to_it(walrus: Broker) -> None:
     address = walrus.bootstrap_servers
     walrus.create_topic("kit", replication_factor=3, min_insync_replicas=2)
     confluent = AdminClient({"bootstrap.servers": address})

@@ -1,4 +1,4 @@
-"""The commands that change and show a topic's copies, and those that move its leaders, on three nodes."""
+"""The commands that change and show a topic's replicas, and those that move its leaders, on three nodes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPa
 pytestmark = pytest.mark.slow
 
 
-def test_topics_get_copies_and_keep_them_through_rollovers_and_a_drain(
+def test_topics_get_replicas_and_keep_them_through_rollovers_and_a_drain(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     settings = {"gateway.listen": "127.0.0.1:0", "replica.rejoin.ms": 1, "offsets.topic.num.partitions": 3}
@@ -42,7 +42,7 @@ def test_topics_get_copies_and_keep_them_through_rollovers_and_a_drain(
         assert "node 3 leads nothing" in run("node", "drain", "3")
         assert replicas() == [3, 3, 3]
 
-        # the releases without copies wait until this names their node no more
+        # the releases without replicas wait until this names their node no more
         request = DescribeTopicPartitionsRequest(
             topics=[TopicRequest(name="__consumer_offsets")], include_segments=True
         )

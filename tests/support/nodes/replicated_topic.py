@@ -1,4 +1,4 @@
-"""Nodes in the test's own loop, on disks that can fail, with a topic ``t`` that has several copies."""
+"""Nodes in the test's own loop, on disks that can fail, with a topic ``t`` that has several replicas."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ class Nodes(dict[int, Node]):
 
 
 @asynccontextmanager
-async def copied_topic(folder: Path, count: int = 3, **given: Any) -> AsyncIterator[Nodes]:
+async def replicated_topic(folder: Path, count: int = 3, **given: Any) -> AsyncIterator[Nodes]:
     """Nodes 1 to ``count``, without the topic yet."""
     nodes = Nodes(folder, PATIENT | given)
     try:

@@ -1,4 +1,4 @@
-"""A copy of a sealed log is completed from another, whatever is wrong with either."""
+"""A replica of a sealed log is completed from another, whatever is wrong with either."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.log.partition_folder import UNSYNCED, PartitionFolder
 from walrusmq.segments.sealed.compacted_files import salvage
-from walrusmq.segments.sealed.copied_files import LogCopy
+from walrusmq.segments.sealed.replica_files import SealedReplica
 from walrusmq.segments.segment import SealedSegment
 
 BATCHES = [
@@ -30,35 +30,35 @@ EPOCH = range(12, 16)
 """No checksum covers it, and it changes no record."""
 
 
-def a_copy(tmp_path: Path, own: bytes | None) -> LogCopy:
+def a_replica(tmp_path: Path, own: bytes | None) -> SealedReplica:
     files = OsFiles()
-    copy = LogCopy(files, PartitionFolder(files, str(tmp_path), "t", TOPIC_ID, 0), SEGMENT)
-    path = Path(copy.path)
+    replica = SealedReplica(files, PartitionFolder(files, str(tmp_path), "t", TOPIC_ID, 0), SEGMENT)
+    path = Path(replica.path)
     path.unlink(missing_ok=True)
     if own is not None:
         path.parent.mkdir(exist_ok=True)
         path.write_bytes(own)
-    copy.begin()
-    return copy
+    replica.begin()
+    return replica
 
 
-def complete(copy: LogCopy, sources: list[bytes], part_bytes: int) -> bytes:
-    while not copy.is_whole:
-        if copy.check() is None:
+def complete(replica: SealedReplica, sources: list[bytes], part_bytes: int) -> bytes:
+    while not replica.is_whole:
+        if replica.check() is None:
             continue
-        begin = copy.position
+        begin = replica.position
         for source in sources:
-            copy.forget_added()
-            while copy.position == begin and (data := source[copy.wanted_position :][:part_bytes]):
-                if copy.add(data) is not None:
+            replica.forget_added()
+            while replica.position == begin and (data := source[replica.wanted_position :][:part_bytes]):
+                if replica.add(data) is not None:
                     break
-        assert copy.position > begin
-    return Path(copy.path).read_bytes()
+        assert replica.position > begin
+    return Path(replica.path).read_bytes()
 
 
 def test_any_prefix_is_completed_from_parts_of_any_size(tmp_path):
     for size in range(0, len(LOG), 7):
-        assert complete(a_copy(tmp_path, LOG[:size] or None), [LOG], size % 200 + 1) == LOG
+        assert complete(a_replica(tmp_path, LOG[:size] or None), [LOG], size % 200 + 1) == LOG
 
 
 def test_a_flipped_bit_is_neither_kept_nor_copied(tmp_path):
@@ -67,17 +67,17 @@ def test_a_flipped_bit_is_neither_kept_nor_copied(tmp_path):
         if position % size not in EPOCH:
             damaged = bytearray(LOG)
             damaged[position] ^= 0x10
-            assert complete(a_copy(tmp_path, bytes(damaged)), [LOG], size) == LOG, position
-            assert complete(a_copy(tmp_path, None), [bytes(damaged), LOG], size) == LOG, position
+            assert complete(a_replica(tmp_path, bytes(damaged)), [LOG], size) == LOG, position
+            assert complete(a_replica(tmp_path, None), [bytes(damaged), LOG], size) == LOG, position
 
 
 def test_a_salvage_keeps_every_intact_batch(tmp_path):
     for number in range(len(BATCHES)):
         damaged = bytearray(LOG)
         damaged[number * len(BATCHES[0]) + 65] ^= 1
-        copy = a_copy(tmp_path, bytes(damaged))
-        new, lost_bytes = salvage(OsFiles(), copy._folder, SEGMENT, 0, 7)
-        assert Path(copy._folder.log_of(new)).read_bytes() == b"".join(BATCHES[:number] + BATCHES[number + 1 :])
+        replica = a_replica(tmp_path, bytes(damaged))
+        new, lost_bytes = salvage(OsFiles(), replica._folder, SEGMENT, 0, 7)
+        assert Path(replica._folder.log_of(new)).read_bytes() == b"".join(BATCHES[:number] + BATCHES[number + 1 :])
         assert lost_bytes == len(BATCHES[0])
 
 
@@ -127,15 +127,15 @@ def test_a_salvage_loses_only_the_batches_that_touch_an_unreadable_sector(
 def test_a_log_whose_sync_failed_is_written_again_even_after_another_generation_was_copied(tmp_path: Path) -> None:
     files = OsFiles()
     folder = PartitionFolder(files, str(tmp_path), "t", TOPIC_ID, 0)
-    old = Path(a_copy(tmp_path, LOG).path)
+    old = Path(a_replica(tmp_path, LOG).path)
     mark = Path(folder.file(SEGMENT.id, UNSYNCED))
     mark.touch()
 
     def copy_generation(generation: int) -> None:
-        copy = LogCopy(files, folder, replace(SEGMENT, generation=generation))
-        copy.begin()
-        complete(copy, [LOG], len(LOG))
-        copy.finish(-1)
+        replica = SealedReplica(files, folder, replace(SEGMENT, generation=generation))
+        replica.begin()
+        complete(replica, [LOG], len(LOG))
+        replica.finish(-1)
 
     copy_generation(7)
     assert mark.exists()

@@ -1,4 +1,4 @@
-"""The file I/O of repair: reads and verifies the local copy of a sealed log, and completes it from other copies.
+"""The file I/O of repair: reads and verifies the local replica of a sealed log, and completes it from other replicas.
 
 All calls are made on a thread, and may raise OSError.
 """
@@ -130,11 +130,11 @@ def is_intact(files: Files, path: str, place: LogPlace) -> bool:
     return end == place.size_bytes
 
 
-class LogCopy:
+class SealedReplica:
     """Verifies a sealed log from start to end, and replaces its missing or damaged batches.
 
-    Call `check` until it reports a problem, then `add` bytes from another node, and repeat until `is_whole`. All copies
-    have the same bytes at the same positions, so intact batches after a damaged one can stay.
+    Call `check` until it reports a problem, then `add` bytes from another node, and repeat until `is_whole`. All
+    replicas have the same bytes at the same positions, so intact batches after a damaged one can stay.
     """
 
     def __init__(self, files: Files, folder: PartitionFolder, segment: SealedSegment) -> None:
@@ -151,7 +151,7 @@ class LogCopy:
         self.is_unreadable = False
         """Whether `check` has met a read error."""
         self.was_damaged = False
-        """Whether `check` has ever met a read error or damage. A short file doesn't count: it may be a new copy."""
+        """Whether `check` has ever met a read error or damage. A short file doesn't count: it may be a new replica."""
         self._pending = bytearray()
         """Bytes from another node that don't form a whole batch yet. They begin at `position`."""
         self.path = folder.log_of(segment)

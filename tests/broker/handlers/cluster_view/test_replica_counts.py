@@ -1,4 +1,4 @@
-"""What counts as lacking copies."""
+"""What counts as lacking replicas."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from dataclasses import replace
 import pytest
 from support.metadata.made_up_images import SEGMENT_BYTES, image_with
 
-from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
+from walrusmq.broker.handlers.cluster_view.replica_counts import count_replicas
 from walrusmq.runtime.time_slicer import run_to_end
 from walrusmq.segments.log_config import LogConfig
 
 
 def counted(image, **config):
-    return run_to_end(count_copies(image, lambda _: LogConfig(**config)))
+    return run_to_end(count_replicas(image, lambda _: LogConfig(**config)))
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,7 @@ def counted(image, **config):
         pytest.param({"dead": [1], "wiped": [2, 3]}, (1, 1, 1), {1}, id="the only witness is dead"),
         pytest.param({"dead": [2, 3]}, (1, 1, 0), {2, 3}, id="too few nodes are live"),
         pytest.param({"dead": [2, 3], "nodes": 5}, (1, 1, 0), set(), id="others can replace them"),
-        pytest.param({"members": (1,), "copies": 1, "dead": [1]}, (1, 1, 1), {1}, id="the only copy is down"),
+        pytest.param({"members": (1,), "copies": 1, "dead": [1]}, (1, 1, 1), {1}, id="the only replica is down"),
         pytest.param({"members": (1,), "copies": 1, "restarted": [1]}, (0, 0, 0), set(), id="and is back"),
     ],
 )
@@ -58,5 +58,5 @@ def test_sealed_segments_are_counted_by_their_live_holders():
 
 
 @pytest.mark.parametrize(("racks", "expected"), [("", 0), ("aaaa", 0), ("aaab", 2), ("aabb", 0)])
-def test_copies_in_one_rack_count_only_if_there_is_another(racks, expected):
+def test_replicas_in_one_rack_count_only_if_there_is_another(racks, expected):
     assert counted(image_with(sealed=[(1, 2, 3), (1,)], nodes=4, racks=racks)).segments_in_one_rack == expected

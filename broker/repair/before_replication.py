@@ -1,4 +1,4 @@
-"""Moves segments during a rolling upgrade from a release without replication (feature level below `COPIES_LEVEL`).
+"""Moves segments during a rolling upgrade from a release without replication (feature level below `REPLICATION_LEVEL`).
 
 In such a cluster, each segment is on one node. An old node *pushes* a segment with CopySegment, whereas a new node asks
 the target to pull it. An old controller may also send EmptyNode, which this release refuses.
@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, Confirmation, MoveSegment
+from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, Confirmation, MoveSegment
 from walrusmq.broker.metadata.transaction_facts import compaction_command
 from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, SegmentName, Transfers, name_of
 from walrusmq.consensus.transport.errors import TransportError
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from walrusmq.segments.store import SegmentStore
 
 
-class BeforeCopies:
+class BeforeReplication:
     """Works with nodes and commands of releases without replication. Call `can_transfer` before a pull."""
 
     def __init__(self, parts: NodeParts, store: SegmentStore, transfers: Transfers, call_peer: CallPeer) -> None:
@@ -45,7 +45,7 @@ class BeforeCopies:
         which only new nodes accept.
         """
         node = self._parts.image.nodes[node_id]
-        if node.highest_feature_level >= COPIES_LEVEL:
+        if node.highest_feature_level >= REPLICATION_LEVEL:
             return True
         if self._can_transfer.get(node_id, (None, False))[0] != node.incarnation:
             try:
@@ -73,11 +73,11 @@ class BeforeCopies:
         transfers.keep(current, segment.generation)
         try:
             if request.is_complete:
-                copy = await transfers.verified(current)
-                await transfers.run(name, partial(copy.finish, request.written_ms))
+                replica = await transfers.verified(current)
+                await transfers.run(name, partial(replica.finish, request.written_ms))
             elif request.file == LOG and 0 <= request.position <= end <= segment.size_bytes:
-                copy = await transfers.begin_copy(current)
-                await transfers.run(name, partial(copy.write_unverified, request.position, request.data))
+                replica = await transfers.begin_replica(current)
+                await transfers.run(name, partial(replica.write_unverified, request.position, request.data))
                 transfers.register_folder(current)
         except OSError as error:
             raise KafkaStorageError(str(error)) from error

@@ -1,4 +1,4 @@
-"""Scenarios with a replication factor of 1, where no other copy can make up for a mistake."""
+"""Scenarios with a replication factor of 1, where no other replica can make up for a mistake."""
 
 from __future__ import annotations
 

@@ -71,7 +71,7 @@ def flip(path: Path, position: int, bit: int = 6) -> None:
 
 
 async def create(nodes: Sequence[Node], leader: int = 1, **configs: str) -> None:
-    """Create the topic, with one copy."""
+    """Create the topic, with one replica."""
     async with await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t", retention_ms="-1", **configs)
     await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
@@ -91,7 +91,7 @@ async def assign(node: Node, copies: int) -> None:
 
 
 async def copied(nodes: Sequence[Node], copies: int) -> None:
-    """Give the topic this many copies, and wait until every node knows that they are made."""
+    """Give the topic this many replicas, and wait until every node knows that they are made."""
     await assign(nodes[0], copies)
     await until(lambda: all(len(each) == copies for node in nodes for each in holders(node)))
 

@@ -10,10 +10,10 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from support.nodes.copied_topic import PATIENT, copied_topic
 from support.nodes.embedded import Wire
 from support.nodes.embedded_clusters import again, leading, roll, three_nodes
-from support.nodes.sealed_copies import (
+from support.nodes.replicated_topic import PATIENT, replicated_topic
+from support.nodes.sealed_replicas import (
     SETTINGS,
     assign,
     consume,
@@ -31,7 +31,7 @@ from support.waiting import PATIENCE_S, until
 from support.wire.producing import put_batch
 
 from walrusmq.broker.node import Node
-from walrusmq.broker.repair.copy_reads import CopyReads, LogName
+from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError, NotEnoughReplicas, ReplicaNotAvailable
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
@@ -125,7 +125,7 @@ async def test_a_node_that_was_refilled_sets_nothing_aside_when_compaction_empti
             assert three.store.names_set_aside() == []
 
 
-async def test_a_new_generation_does_not_count_with_too_few_copies(tmp_path, monkeypatch):
+async def test_a_new_generation_does_not_count_with_too_few_replicas(tmp_path, monkeypatch):
     async with three_nodes(tmp_path, **BY_HAND) as nodes:
         one = nodes[0]
         await write_three_segments(nodes)
@@ -137,7 +137,7 @@ async def test_a_new_generation_does_not_count_with_too_few_copies(tmp_path, mon
         await until(lambda: has_just_the_chain(one))
 
 
-async def test_an_offset_that_flips_into_a_gap_is_found_in_a_copy_of_the_new_generation(tmp_path):
+async def test_an_offset_that_flips_into_a_gap_is_found_in_a_replica_of_the_new_generation(tmp_path):
     async with three_nodes(tmp_path, scrub_bytes_per_second=1 << 35, **BY_HAND) as nodes:
         one, two, _ = nodes
         await write_three_segments(nodes)
@@ -145,11 +145,11 @@ async def test_an_offset_that_flips_into_a_gap_is_found_in_a_copy_of_the_new_gen
         await until(lambda: has_just_the_chain(two) and sealed(two)[0].generation)
         with log_of(two).open("r+b") as log:
             log.write(sealed(two)[0].first_offset.to_bytes(8))
-        await until(lambda: two.store.counters.damaged_copies and content(log_of(two)) == content(log_of(one)))
+        await until(lambda: two.store.counters.damaged_replicas and content(log_of(two)) == content(log_of(one)))
 
 
 @pytest.mark.parametrize("position", [6, 14, 68], ids=["an offset", "an epoch", "a record"])
-async def test_the_damage_of_the_leaders_copy_is_not_spread(tmp_path, position):
+async def test_the_damage_of_the_leaders_replica_is_not_spread(tmp_path, position):
     async with three_nodes(tmp_path, **BY_HAND) as nodes:
         one = nodes[0]
         await write_three_segments(nodes)
@@ -221,17 +221,17 @@ async def test_a_live_holder_that_cannot_send_the_gaps_delays_compaction_unless_
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
 ) -> None:
     async with three_nodes(tmp_path, **UNSCRUBBED) as nodes:
-        one, read = nodes[0], CopyReads.read
+        one, read = nodes[0], ReplicaReads.read
         await compact_once(nodes)
         gaps_of(one).unlink()
 
-        async def read_all_but_gaps(self: CopyReads, node_id: int, log: LogName, file: str, *part: int) -> bytes:
+        async def read_all_but_gaps(self: ReplicaReads, node_id: int, log: LogName, file: str, *part: int) -> bytes:
             if file == GAPS:
                 raise error("no gaps")
             return await read(self, node_id, log, file, *part)
 
         with monkeypatch.context() as broken:
-            broken.setattr(CopyReads, "read", read_all_but_gaps)
+            broken.setattr(ReplicaReads, "read", read_all_but_gaps)
             with nullcontext() if error is InvalidRequest else pytest.raises(ReplicaNotAvailable, match="no gaps"):
                 await one.partitions.cleaner.compact_all()
         await one.partitions.cleaner.compact_all()
@@ -277,7 +277,7 @@ async def test_a_new_leader_continues_where_the_last_has_stopped(tmp_path, level
 @pytest.mark.parametrize("count", [1, 3])
 @pytest.mark.parametrize("is_removed", [False, True])
 async def test_a_segment_that_is_lost_does_not_stop_the_compaction_of_the_others(tmp_path, count, is_removed):
-    async with copied_topic(tmp_path, count, log_cleaner_backoff_ms=10**7) as nodes:
+    async with replicated_topic(tmp_path, count, log_cleaner_backoff_ms=10**7) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         for key, repeats in ((b"a", 1), (b"b", 5)):
             for _ in range(repeats):
@@ -308,7 +308,7 @@ async def test_a_lost_segment_that_is_put_back_revives_no_deleted_key(tmp_path):
             await write_segment(nodes, (b"b", b"other"))
             await nodes[1].partitions.cleaner.compact_all()
 
-    async with copied_topic(tmp_path, 1, log_cleaner_backoff_ms=10**7) as nodes:
+    async with replicated_topic(tmp_path, 1, log_cleaner_backoff_ms=10**7) as nodes:
         await nodes.create(1, cleanup_policy="compact", delete_retention_ms="0", min_cleanable_dirty_ratio="0")
         await write_segment(nodes, (b"a", b"deleted"))
         await write_segment(nodes, (b"a", None))
@@ -325,7 +325,7 @@ async def test_a_lost_segment_that_is_put_back_revives_no_deleted_key(tmp_path):
 
 
 async def test_damage_does_not_stop_the_compaction_of_records_without_timestamps(tmp_path):
-    async with copied_topic(tmp_path, 1, log_cleaner_backoff_ms=10**7) as nodes:
+    async with replicated_topic(tmp_path, 1, log_cleaner_backoff_ms=10**7) as nodes:
         await nodes.create(1, cleanup_policy="compact", min_compaction_lag_ms="1")
         for _ in range(2):
             await write_segment(nodes, (b"a", b"1"), (b"a", b"2"), timestamp=-1)

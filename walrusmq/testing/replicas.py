@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Set
 
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.metadata.members import possible_copies
+from walrusmq.broker.metadata.members import possible_replicas
 
 __tracebackhide__ = True
 
@@ -23,7 +23,7 @@ def shortages(controller: Services, serving: Mapping[int, int], known: Set[int |
     image = controller.image
     working = {node_id for node_id, incarnation in serving.items() if image.is_current(node_id, incarnation)}
     for topic, index, partition in image.partitions():
-        wanted = possible_copies(image, partition.copies)
+        wanted = possible_replicas(image, partition.copies)
         segments = [(each.id, each.holders) for each in partition.sealed if each.size_bytes and not each.stored_key]
         for segment_id, members in (*segments, (partition.open.id, image.current_members(partition))):
             if (count := len(working.intersection(members))) < wanted:

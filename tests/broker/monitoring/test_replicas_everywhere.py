@@ -1,4 +1,4 @@
-"""Metrics, Metadata, the page's events and the commands tell the same story about copies."""
+"""Metrics, Metadata, the page's events and the commands tell the same story about replicas."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ async def lose_node_3(nodes):
 
 
 @pytest.mark.usefixtures("no_late_reports")
-async def test_a_topic_counts_once_and_each_disk_counts_its_copies(tmp_path):
+async def test_a_topic_counts_once_and_each_disk_counts_its_replicas(tmp_path):
     async with three_nodes(tmp_path, **LONG_LEASES) as nodes:
         await filled(nodes)
         pages = [await scraped(node) for node in nodes]
