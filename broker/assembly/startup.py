@@ -177,7 +177,5 @@ class Startup:
             try:
                 self._outvoted.write()
             except OSError as refusal:
-                logger.error(
-                    "the next start will fail in the same way, since the disk refuses a flag file: %s", refusal
-                )
+                logger.error("the next start will fail in the same way: the disk refuses a flag file: %s", refusal)
         self._parts.lifecycle.fail(error)

@@ -89,10 +89,8 @@ class Mending:
         for holder in live_holders(self._image, current.segment):
             if holder == self._parts.me.node_id:
                 continue
-            if (
-                self._image.feature_level < REPLICATION_LEVEL
-                and not await self._changes.before_replication.can_transfer(holder)
-            ):
+            may_be_old = self._image.feature_level < REPLICATION_LEVEL
+            if may_be_old and not await self._changes.before_replication.can_transfer(holder):
                 return not self._store.is_restored
             try:
                 if await self._replica_reads.read(holder, LogName(*current.key), LOG, size - 1, size):

@@ -47,6 +47,10 @@ class StoredReplica(NamedTuple):
     is_offered: bool = False
 
 
+FindReplica = Callable[[], StoredReplica]
+"""Describes a replica that has to be recovered. Raises OSError."""
+
+
 class FollowerLogs:
     """A store's `FollowerLog`s, one for each partition. A replica that was never written has no object and no file."""
 
@@ -92,12 +96,7 @@ class FollowerLogs:
         return self.add(key, log, snapshot, config)
 
     async def recover(
-        self,
-        key: PartitionKey,
-        segment: OpenSegment,
-        find: Callable[[], StoredReplica],
-        config: LogConfig,
-        node_id: int,
+        self, key: PartitionKey, segment: OpenSegment, find: FindReplica, config: LogConfig, node_id: int
     ) -> FollowerLog:
         """Open a replica from whatever is on the disk, unless that has been done. Raises KafkaStorageError.
 
@@ -114,9 +113,8 @@ class FollowerLogs:
         return follower
 
     async def _recover(
-        self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredReplica], config: LogConfig, *,
-        is_member: bool,
-    ) -> FollowerLog:  # fmt: skip
+        self, key: PartitionKey, segment: OpenSegment, find: FindReplica, config: LogConfig, *, is_member: bool
+    ) -> FollowerLog:
         resources, producers = self._resources, Producers(self._resources.producer_expiration_ms)
         try:
             stored = find()
