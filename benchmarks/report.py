@@ -34,7 +34,7 @@ UNITS = {
     "gap_p90_ms": "ms p90",
     "gap_max_ms": "ms at most",
     "rollovers": "rollovers",
-    "turn_max_ms": "ms of CPU in the longest turn",
+    "turn_max_ms": "ms of CPU in the longest turn",  # these two keys say "turn" for a loop iteration
     "first_writes_turn_max_ms": "ms in the longest turn of the first writes",
     "ack_pause_ms": "ms without an acknowledgement",
     "read_pause_ms": "ms without a read",

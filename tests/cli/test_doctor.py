@@ -13,12 +13,12 @@ from walrusmq.cli.doctor import (
     GIB,
     Verdict,
     clock,
-    copies,
     disk,
     feature_level,
     file_limit,
     majority,
     racks,
+    replicas,
     states,
     versions,
 )
@@ -137,7 +137,7 @@ def three(*, in_racks="   ", levels=(3, 3, 3), **counts):
     ],
 )
 def test_a_cluster_that_could_be_safer_gets_one_warning(cluster, what, advice):
-    (found,) = (each for check in (copies, racks, feature_level) for each in check(cluster) if each.advice)
+    (found,) = (each for check in (replicas, racks, feature_level) for each in check(cluster) if each.advice)
     assert found.verdict is Verdict.WARNING
     assert what in found.what
     assert advice in found.advice
@@ -145,7 +145,7 @@ def test_a_cluster_that_could_be_safer_gets_one_warning(cluster, what, advice):
 
 @pytest.mark.parametrize("cluster", [three(), three(in_racks="abc"), three(in_racks="aaa"), DescribeClusterResponse()])
 def test_a_safe_cluster_gets_no_warning(cluster):
-    assert {each.verdict for check in (copies, racks, feature_level) for each in check(cluster)} <= {Verdict.GOOD}
+    assert {each.verdict for check in (replicas, racks, feature_level) for each in check(cluster)} <= {Verdict.GOOD}
 
 
 def test_a_node_that_has_long_been_dead_should_be_removed():
@@ -167,7 +167,7 @@ def test_what_keeps_records_out_is_a_problem() -> None:
     (finding,) = majority(lost)
     assert finding.verdict is Verdict.BAD
     assert "walrusmq node recover" in finding.advice
-    assert copies(lost) == []
+    assert replicas(lost) == []
     assert not any("remove" in each.advice for each in states(lost))
     (finding,) = majority(three_voters("live", "live", "live", controller_id=-1))
     assert finding.verdict is Verdict.BAD
