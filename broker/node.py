@@ -327,6 +327,7 @@ class Node:
         settings = self.settings
         await self.partitions.open(verdict, self._startup.folder, self._opened)
         self.partitions.follow_image()
+        self.apply_changed_settings()  # from here on, `_follow` does it
         if self.object_store is not None:
             self.object_store.start()
             self._opened.push_async_callback(self.object_store.stop)

@@ -13,9 +13,10 @@ from support.timing.clocks import MovedClock
 from support.wire.producing import try_put_batch
 from support.wire.reading import only_partition
 
+from walrusmq.broker.assembly.startup import Startup
 from walrusmq.broker.handlers import alter_configs
 from walrusmq.broker.handlers.incremental_alter_configs import incremental_alter_configs
-from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
+from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition, SetConfigs
 from walrusmq.broker.metadata.config_changes import Operation
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.topic_configs import log_config
@@ -276,3 +277,13 @@ async def test_the_producer_id_expiration_can_be_changed_at_run_time(tmp_path: P
         assert node.led.find("u", 0, -1).producers.expiration_ms == 4000
     async with running_node(tmp_path, clock=clock) as node:
         assert node.led.find("t", 0, -1).producers.expiration_ms == 4000
+
+
+async def test_a_setting_that_changes_while_the_node_starts_takes_effect(tmp_path, monkeypatch):
+    async def change_a_setting(startup):
+        config = NamedValue(name="producer.id.expiration.ms", value="4000")
+        await startup._parts.proposer.propose(SetConfigs(resource_type=NODE, name="", configs=[config]))
+
+    monkeypatch.setattr(Startup, "create_users_and_topics", change_a_setting)
+    async with running_node(tmp_path) as node:
+        assert node.settings.producer_id_expiration_ms == 4000
