@@ -135,7 +135,8 @@ class Sources:
         if len(ends) > 1:
             choices = " or ".join(each.offered_at(url.root) for each in ends)
             raise NotRestorable(
-                f"several clusters have stored snapshots there, and none continues the others. Name one: {choices}"
+                f"several clusters have stored snapshots there, and none continues the others. Name one: {choices}. "
+                "To leave out a practice restore instead, give its folder to --restore-ignore"
             )
         return self.by_folder[ends[0].newest.folder]
 

@@ -14,7 +14,7 @@ from walrusmq.cli import FAILED
 from walrusmq.cli.commands import Failed, count, show_result
 
 MAX_TOPICS_SHOWN = 10
-KEEPS = ", and its partitions keep their offsets."
+KEEPS = ", and its partitions keep their offsets. If it has already run on this folder, a gap from that start stays."
 JUMPS = (
     ". But partitions that depend on it will continue after a gap in their offsets, because this isn't a whole copy "
     "of a node that had stopped cleanly. To avoid that, start and stop the node on its old folder, and copy all of it."
