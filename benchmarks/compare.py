@@ -100,8 +100,8 @@ class Comparison:
     def _three_nodes(self) -> None:
         """Measure only WalrusMQ: three nodes of Kafka overload a small machine, so a ratio would be unfair."""
         fsync, idle_s = self._options.fsync, IDLE_S * self._options.scale
-        self._table(f"Three nodes: copies with `fsync={fsync}`, the rest with the default settings")
-        with self._reporting("three copies"), local_cluster(settings={"fsync": fsync}) as nodes:
+        self._table(f"Three nodes: replication with `fsync={fsync}`, the rest with the default settings")
+        with self._reporting("three replicas"), local_cluster(settings={"fsync": fsync}) as nodes:
             self._loads(THREE_REPLICAS, as_one(nodes))
 
         def idle(index: int) -> Round:

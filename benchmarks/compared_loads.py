@@ -117,8 +117,8 @@ SAME_DURABILITY = (
     Load("TLS, consume", _consume(tls=True), PER_GB),
 )
 THREE_REPLICAS = (
-    Load("three copies, large batches", _produce(LARGE), PER_GB),
-    Load("three copies, small batches", _produce(SMALL), PER_GB),
-    Load("three copies, small batches, raw client", _raw_small_batches, PER_GB),
-    Load("three copies, 32 connections", _requests(32, 1), PER_REQUEST),
+    Load("three replicas, large batches", _produce(LARGE), PER_GB),
+    Load("three replicas, small batches", _produce(SMALL), PER_GB),
+    Load("three replicas, small batches, raw client", _raw_small_batches, PER_GB),
+    Load("three replicas, 32 connections", _requests(32, 1), PER_REQUEST),
 )

@@ -8,5 +8,5 @@ The *group* is the set of nodes that replicate the log, and each of them is a *m
 - ``group_storage`` is the folder on disk: the ``log`` (see ``log_file`` and ``entry``), each ``snapshot``, the term and
   vote (``storage``), and a ``reserve`` of free space.
 - ``sync_mark``, ``history`` and ``history_guard`` detect disks that have lost synced data.
-- ``transport`` has the connections between nodes.
+- ``transport`` has the connections between nodes, and ``errors`` the exceptions.
 """

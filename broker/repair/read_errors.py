@@ -50,7 +50,7 @@ class ReadErrors:
         if place is None or suffix not in OF_A_LOG or (segment := partition.sealed[place]).generation != generation:
             return False
         folder = store.folder_of(topic.name, *key)
-        if suffix != LOG:  # even if this node has given up its replica, or the file would fail each new replica too
+        if suffix != LOG:  # also if the replica was given up: otherwise the file would spoil each new one
             store.resources.file_thread(folder).start(f"removing {path}", partial(remove_if_present, store.files, path))
             return False
         # Don't give up the only replica: the error may be temporary, and consumers never return to what they skipped.

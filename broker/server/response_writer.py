@@ -252,7 +252,7 @@ class ResponseWriter:
             self.traces.mark_sent()
 
     def _send_small_pieces(self) -> int:
-        """Join and send the pieces before the next large file region. Returns what they cost of the budget."""
+        """Join and send the pieces before the next large file region. Returns how much of the budget they use."""
         outgoing = self.parts
         pieces = []
         size = copied = 0

@@ -190,7 +190,7 @@ class ClusterSettings:
         Integer(0, MAX_INT64),
         300_000,
         "How long a node may be down before others copy its sealed segments. A segment with fewer than "
-        "min.insync.replicas live copies is copied at once.",
+        "min.insync.replicas live replicas is copied at once.",
         is_changeable=True,
     )
     node_draining: bool = ours(
@@ -204,7 +204,7 @@ class ClusterSettings:
         Integer(0, MAX_INT32),
         0,
         "How long a node of a cluster may keep serving after SIGTERM. In that time it drains itself, and waits until "
-        "the others have a majority and enough copies without it. 0: it stops at once.",
+        "the others have a majority and enough replicas without it. 0: it stops at once.",
     )
     feature_level_max: int | None = ours(
         Integer(1, MAX_INT32),

@@ -63,7 +63,7 @@ class TopicDefaults:
     allow_fewer_replicas: bool = ours(
         Boolean(),
         False,
-        "Accept a replication factor above the number of nodes. The missing copies are made as nodes join.",
+        "Accept a replication factor above the number of nodes. The missing replicas are made as nodes join.",
         is_changeable=True,
     )
 

@@ -30,7 +30,7 @@ from walrusmq.testing.waits import POLL_S
 __tracebackhide__ = True
 
 WAIT_SHARE = 0.4
-"""One wait's share of the whole hold. So a producer needs no more than two retries."""
+"""The share of the hold for which one request waits. With this, a producer needs no more than two retries."""
 FREEING_S = 0.05
 """After a wait, output is refused for this long, which clears the connection. Clients wait longer before they retry."""
 
