@@ -99,7 +99,7 @@ def board(name: str, title: str, variables: Sequence[dashboard.QueryVariable], *
     built.variables([dashboard.DatasourceVariable("datasource").label("Data source").type("prometheus"), *variables])
     ids = itertools.count(1)
     for row in rows:
-        assert GRID_COLUMNS % len(row) == 0
+        assert GRID_COLUMNS % len(row) == 0, f"a row's number of panels must divide {GRID_COLUMNS}"
         for panel in row:
             built.with_panel(panel.id(next(ids)).span(GRID_COLUMNS // len(row)))
     content = json.loads(JSONEncoder().encode(built.build()))
