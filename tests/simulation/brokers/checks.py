@@ -457,13 +457,23 @@ class Checks:
             machine = self._machines[node_id]
             if machine.node_id == node_id and (is_new_log or node_id not in old.holders):  # else it was replaced
                 damaged = self.damaged.setdefault(machine.number, set())
-                if machine.number in self._unregistered:
+                if machine.number in self._unregistered or self._awaits_tails(machine, topic, index, new):
                     damaged.add(path)
                 elif self.has_copy(machine, path, new) or not self._world.faults.has_rotted(machine, path):
                     damaged.discard(path)
                 if path not in damaged and not self._world.damage.has_harmed(machine, path):
                     self._check_replica(machine, path, new)
                     self._check_content(machine, (topic.name, index), path, new)
+
+    def _awaits_tails(self, machine: Machine, topic: TopicImage, index: int, segment: SealedSegment) -> bool:
+        """Whether a damaged journal has left a log short. It is sealed with its tails' size, and repaired from them."""
+        journals = (f"{TOPICS}/journal-{number}" for number in (0, 1))
+        ends = [each.end_position for each in topic.partitions[index].tails if each.segment_id == segment.id]
+        return (
+            segment.size_bytes in ends
+            and any(self._world.damage.has_harmed(machine, each) for each in journals)
+            and not self.has_copy(machine, log_path(topic, index, segment), segment)
+        )
 
     def _is_kept_in_journal(self, machine: Machine, path: str, content: bytes) -> bool:
         """After a log's sync has failed, the journal keeps those of its records that the log lacks."""
