@@ -410,3 +410,14 @@ async def test_below_its_feature_level_a_cluster_seals(tmp_path, bucket):
 def test_the_settings_decide_between_tails_and_seals(given, tails_ms, within_ms):
     settings = Settings.load({"remote.storage.url": "file:///store", **given})
     assert (settings.store_tails_ms, settings.store_within_ms) == (tails_ms, within_ms)
+
+
+async def test_damage_between_intact_batches_is_repaired_from_the_tails(tmp_path, bucket):
+    records = [b"first", b"a" * 2000, b"last"]
+    async with tailing(tmp_path, bucket) as old:
+        await store(old, *records)
+        log = Path(old.led.get("t", 0).log.file.path)
+        await old.stop()
+    flip_bit(log)
+    async with running_node(tmp_path / "old", **in_memory(bucket, **QUICK)) as node:
+        assert await committed_values(node) == records
