@@ -107,6 +107,11 @@ class Operator:
         self._removal = self._world.spawn(self._remove(self._client(), machine))
         self.jobs.append(self._removal)
 
+    @property
+    def _has_two_bad_disks(self) -> bool:
+        """Only then may a removal need ``--lose-records``. A loss must still be explained by the faults."""
+        return len(self._world.checks.losers | self._world.checks.doubters) > 1
+
     async def _remove(self, client: Client, machine: Machine) -> None:
         world, node_id = self._world, machine.node_id
         if len([each for each in world.in_service if each is not machine]) < MIN_NODES:
@@ -123,7 +128,7 @@ class Operator:
             if is_gone and response.error_code in (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGISTERED):
                 break
             # A node that is only down comes back with its records, so the operator waits for it.
-            may_give_up = machine.is_retired and len(world.checks.losers) > 1
+            may_give_up = machine.is_retired and self._has_two_bad_disks
             if may_give_up and "--lose-records" in (response.error_message or ""):
                 self._give_up(client.chance.choice(world.in_service), node_id)
             await asyncio.sleep(RETRY_S)
@@ -140,7 +145,7 @@ class Operator:
             await asyncio.sleep(4 * RETRY_S)
             # before its successor has registered, the cluster would shrink to two nodes, where one replica is enough
             has_successor = len(world.checks.image.nodes.keys() - {node_id}) >= MIN_NODES
-            if world.is_ending and len(world.checks.losers) > 1 and has_successor:
+            if world.is_ending and self._has_two_bad_disks and has_successor:
                 self._give_up(client.chance.choice(world.in_service), node_id)
 
     def _give_up(self, asked: Machine, node_id: int) -> None:

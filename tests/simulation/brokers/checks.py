@@ -81,6 +81,8 @@ class Checks:
         """The logs that a fault has destroyed, by machine. The image may still list its node as their holder."""
         self.losers: set[Machine] = set()
         """The machines that may have lost something that they had acknowledged."""
+        self.doubters: set[Machine] = set()
+        """The machines that report a loss because a sync has failed, though they may have lost nothing."""
         self._world = world
         self._index = 0
         self._chains: dict[Where, tuple[dict[int, SealedSegment], OpenSegment]] = {}

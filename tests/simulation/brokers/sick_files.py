@@ -94,6 +94,8 @@ class SickFiles:
         if sickness.error != HANGS:
             if call in SYNCS and path.startswith(TOPICS) and machine.world.plan.copies == 1:  # its node rewinds
                 machine.world.checks.sync_failed(machine, path)
+            if call in SYNCS and path.startswith(TOPICS):
+                machine.world.checks.doubters.add(machine)
             raise OSError(sickness.error, os.strerror(sickness.error))
         while on_thread() and machine.sickness is sickness:
             pause(STEP_US)
