@@ -39,7 +39,7 @@ class Load(NamedTuple):
     intervals: int
 
 
-LOADS = (Load(1_000, 1_000, 16), Load(3, 30_000, 560))
+LOADS = (Load(1_000, 30_000, 16), Load(3, 30_000, 560))
 
 
 def total(nodes: Sequence[LocalNode], name: str) -> float:
