@@ -12,6 +12,7 @@ from walrusmq.broker.handlers.records.fetch_errors import FetchErrors, read_refu
 from walrusmq.broker.handlers.records.fetch_sessions import FetchPlan
 from walrusmq.broker.handlers.records.stale_clients import (
     epoch_to_check,
+    fetches_from_both_leaders,
     is_fetch_redirected,
     read_refusal_here,
 )
@@ -260,7 +261,9 @@ class FetchReader:
     def _is_forwarded(self, wanted: WantedPartition) -> bool:
         """Whether a partition that this node doesn't lead is read from its leader, in place of an error."""
         context, epoch = self._context, wanted.current_leader_epoch
-        if self._is_replica or is_fetch_redirected(context, epoch) or context.node.is_ending_waits:
+        if self._is_replica or context.node.is_ending_waits:
+            return False
+        if is_fetch_redirected(context, epoch) or fetches_from_both_leaders(context):
             return False
         refusal = read_refusal_here(context, wanted.topic, wanted.index, epoch)
         return refusal is None and context.node.reads().has_room(context)

@@ -6,7 +6,7 @@ normally *forwards* the request to the new one.
 
 A client is *redirected*, with that error and the new leader's address, only if its software is known to cope. The
 request's version is no proof that the client copes: @platformatic/kafka sends Fetch 17, but ignores the leader in the
-response.
+response. kafka-python's consumer gets the error too, because it copes better with that than with forwarding.
 """
 
 from __future__ import annotations
@@ -109,6 +109,15 @@ def is_fetch_redirected(context: Context, leader_epoch: int) -> bool:
     if connection.is_librdkafka:
         return leader_epoch >= 0 and not connection.stalls_at_new_leader
     return context.api_version >= FIRST_FETCH_WITH_LEADERS and _is_worth_redirecting(context)
+
+
+def fetches_from_both_leaders(context: Context) -> bool:
+    """Whether forwarding could make this consumer read records twice. It gets NOT_LEADER_OR_FOLLOWER, as in Kafka.
+
+    After a metadata refresh, kafka-python asks the new leader while its fetch at the former one still waits. If both
+    answers arrive together, its iterator yields the records of both. Before 2.1, only its default client id names it.
+    """
+    return (context.connection.software or context.client_id or "").startswith("kafka-python")
 
 
 def epoch_to_end(context: Context, topic: TopicKey, index: int, leader_epoch: int) -> int:

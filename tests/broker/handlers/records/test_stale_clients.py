@@ -333,6 +333,24 @@ async def test_a_librdkafka_that_would_stall_is_forwarded_and_sees_a_truncation_
     assert only_partition(await wire.ask(ask_end, 4)).end_offset == 1
 
 
+@pytest.mark.parametrize(
+    ("software", "client_id", "is_forwarded"),
+    [("kafka-python", "billing", False), (None, "kafka-python-2.0.2", False), ("aiokafka", "kafka-python", True)],
+)
+async def test_only_one_node_gives_records_to_kafka_python(nodes, wire, software, client_id, is_forwarded):
+    topic = await led_by_one(nodes, wire)
+    wire.client_id = client_id
+    if software:
+        await introduce(wire, software)
+    waiting = fetch(topic, 0, max_wait_ms=FOREVER_MS)
+    wire.send(waiting, 4)
+    await until(lambda: nodes[0].services.waiting_fetches)
+    await roll(nodes, topic, 2)
+    await put(nodes, topic, b"next")
+    part = only_partition(await wire.receive(waiting, 4))
+    assert (part.error_code, found_in(part)) == ((0, [(0, b"next")]) if is_forwarded else (NOT_LEADER, []))
+
+
 async def test_librdkafka_is_told_the_leader_without_an_error_unless_it_keeps_asking(nodes: Nodes, wire: Wire) -> None:
     topic = await led_by_one(nodes, wire)
     await put(nodes, topic, b"x")
