@@ -288,12 +288,12 @@ class Node:
         await self._check_settings()
         startup = self._startup
         await startup.open_folder(self.object_store)
-        self.image.subscribe(self._follow)
+        self.image.subscribe(self._follow_access)
         verdict = await startup.open_logs(self._stop_log)
         self.apply_changed_settings()
+        self.image.subscribe(self._follow_settings)
         await self._bind_ports()
         await startup.register({port.key: port.address for port in self.listener.ports})
-        self.apply_changed_settings()  # registering may have applied further entries of the metadata log
         await startup.create_users_and_topics()
         await self._open_partitions(verdict)
         await self._accept_clients()
@@ -327,7 +327,6 @@ class Node:
         settings = self.settings
         await self.partitions.open(verdict, self._startup.folder, self._opened)
         self.partitions.follow_image()
-        self.apply_changed_settings()  # from here on, `_follow` does it
         if self.object_store is not None:
             self.object_store.start()
             self._opened.push_async_callback(self.object_store.stop)
@@ -499,17 +498,18 @@ class Node:
             self.settings, {**self.addresses, **others}, needs_secret=self.cluster.secrecy.is_required
         )
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
-        """Apply the settings, ACLs, quotas and users that a command or a snapshot has changed."""
+    def _follow_settings(self, index: int, command: Any, result: Any) -> None:
         is_for_nodes = isinstance(command, SetConfigs) and command.resource_type == ResourceType.BROKER
         is_for_me = is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id))
+        if is_for_me or isinstance(command, ImageReplaced | RemoveNode):
+            self.apply_changed_settings()
+
+    def _follow_access(self, index: int, command: Any, result: Any) -> None:
+        """Apply the ACLs, quotas and users that a command or a snapshot has changed."""
         if isinstance(command, ImageReplaced):
             if self.services.logins is not None:
                 self.services.logins.revoke_removed()
             self._ports.follow_rules(has_new_quotas=True)
-        # Until the partitions are open, `_start` applies the settings.
-        if self.partitions.follows_image and (is_for_me or isinstance(command, ImageReplaced | RemoveNode)):
-            self.apply_changed_settings()
         elif isinstance(command, ChangeAcls | SetQuotas):
             self._ports.follow_rules(has_new_quotas=isinstance(command, SetQuotas))
         elif isinstance(command, DeleteCredential | SetCredentials) and self.services.logins is not None:

@@ -77,7 +77,7 @@ class PartitionServices:
         self.cleaner = Cleaner(parts, lambda: self.sealed.changes, store, self.led)
         self._scrubber = Scrubber(parts, store, lambda: self.sealed.transfers)
         self._replication: ReplicationServices | None = None
-        self.follows_image = self._may_repair = False
+        self._follows_image = self._may_repair = False
         self.lacks_store: list[str] = []
         """A warning for operators, if segments are in an object store that this node isn't configured for."""
         cluster.register_handlers(self._peer_handlers)
@@ -121,7 +121,7 @@ class PartitionServices:
         self._parts.image.subscribe(self.led.follow)
         self._parts.image.subscribe(self.leases.follow)
         self._parts.disk.on_unreadable = ReadErrors(self._parts, self._store).found
-        self.follows_image = True
+        self._follows_image = True
         image = self._parts.image
         if self._replication is not None or len(image.nodes) > 1 or image.removed_nodes:
             self.replication.start()
@@ -136,12 +136,12 @@ class PartitionServices:
             from walrusmq.broker.replication.assembly import ReplicationServices
 
             self._replication = ReplicationServices(self._parts, self._store, self._cluster, self.led, self.rollovers)
-            if self.follows_image:
+            if self._follows_image:
                 self._replication.start()
         return self._replication
 
     async def _stop_replication_parts(self) -> None:
-        self.follows_image = False
+        self._follows_image = False
         if self._replication is not None:
             await self._replication.stop()
 
