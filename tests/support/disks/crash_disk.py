@@ -168,8 +168,8 @@ class CrashDisk(OsFiles):
             growth = max(0, position + len(data) - os.fstat(fd).st_size)
             if self.room is not None:
                 if growth > self.room:
-                    data = data[: len(data) - growth + self.room]
-                    growth = self.room
+                    data = data[: max(0, len(data) - growth + self.room)]  # the growth includes any gap before the data
+                    growth = self.room if data else 0
                 self.room -= growth
                 if not data:
                     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
