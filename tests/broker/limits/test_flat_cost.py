@@ -137,6 +137,7 @@ async def test_an_idle_node_touches_no_file(tmp_path: Path) -> None:
     ):
         await create_topic(wire, "t", 100, retention_ms=CENTURY_MS)
         await put_in_turn(wire, 100, 100)
+        await put_in_turn(wire, 1)  # a new log is listed after its acknowledgement, but before the next sync
         before = files.calls.copy()
         with patch.object(node.partitions.retention, "apply", wraps=node.partitions.retention.apply) as checks:
             await until(lambda: checks.call_count > 50)
