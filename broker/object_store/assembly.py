@@ -79,6 +79,7 @@ class ObjectStore:
         settings = parts.settings
         assert settings.remote_storage_url is not None
         self._parts = parts
+        self._cleaner = partitions.cleaner
         if bucket is None:
             bucket = open_bucket(settings.remote_storage_url, settings)
             _refuse_store_in(data_dir, settings.remote_storage_url)
@@ -129,6 +130,7 @@ class ObjectStore:
         until_s = asyncio.get_running_loop().time() + self._parts.settings.store_stop_s
         try:
             async with asyncio.timeout_at(until_s):
+                await self._cleaner.stop()  # the snapshot couldn't name what it writes from now on
                 async with asyncio.timeout(ANSWER_S):
                     await self.claim.check()
                 try:

@@ -11,11 +11,22 @@ import pytest
 from support.external.buckets import MemoryBucket
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.nodes.embedded_clusters import leading, others, put, roll, three_nodes
-from support.nodes.restores import QUICK, commit, committed, next_snapshot, old_node, restored_node, url_of, values
+from support.nodes.restores import (
+    QUICK,
+    commit,
+    committed,
+    next_snapshot,
+    old_node,
+    restored_node,
+    seal,
+    url_of,
+    values,
+)
 from support.nodes.sealed_replicas import create, sealed
 from support.nodes.tiered import configure, hold_uploads, in_memory, stored
 from support.timing.clocks import StoppedClock
 from support.waiting import until
+from support.wire.producing import put_batch
 from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.broker.metadata.commands import RecordTails
@@ -28,6 +39,8 @@ from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.client import Consumer
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
+from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.segments.sealed import merging
 
 
 @pytest.fixture
@@ -352,6 +365,35 @@ async def test_a_tail_has_no_record_that_a_power_loss_could_take(tmp_path, bucke
     async with tailing(tmp_path, bucket, fsync="never") as node:
         await store(node, b"a")
         assert node.led.get("t", 0).log.synced_offset == 1
+
+
+async def test_no_merge_comes_between_a_shutdowns_last_upload_and_its_snapshot(tmp_path, bucket, monkeypatch):
+    """A snapshot can't name a merged segment before its upload, so it would repeat the previous snapshot's chain."""
+    rarely = {"remote_storage_upload_ms": 10**6, "remote_snapshot_interval_ms": 10**6, "log_cleaner_backoff_ms": 1}
+    written = [b"a", b"b", b"c", b"d", b"open"]
+    async with tailing(tmp_path, bucket, **rarely) as old, await Wire.to(old) as wire:
+        await configure(old, cleanup_policy="compact")
+        at_work, store_all = old.partitions.cleaner._is_at_work, old.object_store.backlog.store_all
+        await at_work.acquire()
+        for value in written:
+            await put_batch(wire, encode_batch([Record(0, 1000, value, value)]))
+            if value != b"open":
+                await seal(old)
+            if value == b"c":
+                await old.object_store.snapshots.store_last()
+
+        async def store_all_and_let_the_cleaner_run():
+            await store_all()
+            hold_uploads(monkeypatch, lambda _: True)
+            at_work.release()
+            async with at_work:
+                pass
+
+        monkeypatch.setattr(merging, "MIN_PIECES", 3)
+        monkeypatch.setattr(old.object_store.backlog, "store_all", store_all_and_let_the_cleaner_run)
+        await old.stop()
+    async with restored(tmp_path, bucket) as new:
+        assert await values(new) == written
 
 
 async def test_many_partitions_share_a_command(tmp_path, bucket):
