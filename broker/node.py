@@ -210,9 +210,7 @@ class Node:
             store_problems=lambda: self.object_store.health.problems() if self.object_store else partitions.lacks_store,
             unstored_age_ms=lambda: int(self.object_store.backlog.age_s * 1000) if self.object_store else -1,
             # A cycle: monitoring watches the handlers, and one of them reports what monitoring has seen.
-            own_problems=lambda: (
-                self.monitoring.readiness.for_doctor(partitions.rollovers) + partitions.retention.problems()
-            ),
+            own_problems=lambda: self.monitoring.readiness.for_doctor(partitions),
             describe_clients=lambda request: self.monitoring.describe_clients(request),
             count_set_aside=lambda: self.monitoring.readiness.count_set_aside(),
         )

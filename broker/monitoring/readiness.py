@@ -10,8 +10,8 @@ from walrusmq.broker.cluster.outvoted import outvoted_problems
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.monitoring.catching_up import CatchingUp
+from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.partitions.leases import Leases
-from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.runtime.disk_health import LOG_FAILS, DiskHealth
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.lifecycle import Lifecycle
@@ -58,8 +58,9 @@ class Readiness:
             return [self._why_not_serving()]
         return self._reasons(self._store.write_failures()[:MAX_REASONS])
 
-    def for_doctor(self, rollovers: Rollovers) -> list[str]:
-        """List why this node refuses records, for ``walrusmq doctor``. No topic is named, since ACLs may hide it."""
+    def for_doctor(self, partitions: PartitionServices) -> list[str]:
+        """List this node's problems, for ``walrusmq doctor``. No topic is named, since ACLs may hide it."""
+        rollovers, sealed = partitions.rollovers, partitions.loaded_sealed
         refused, stuck = len(self._store.write_failures()), rollovers.count_older(rollovers.patience_s(STUCK_S))
         lines = [f"the disk has refused the last write of {refused} of its partitions"] if refused else []
         lines += [f"{stuck} of its partitions can't open their next segment, and take no records"] if stuck else []
@@ -69,7 +70,10 @@ class Readiness:
             lines.append(f"{len(self._unopened)} of its partitions can't be opened: its log says why")
         if self._disk.is_stalled and not self._disk.fault and (call := self._disk.slow_call) is not None:
             lines.append(f"the disk of {self._disk.folder} doesn't answer: {call.name} of {call.path} is under way")
-        return self._reasons(lines) + self.outvoted()
+        lines = self._reasons(lines) + self.outvoted() + partitions.retention.problems()
+        if sealed is not None and (lost := sealed.inventory.mending.count_given_up()):
+            lines.append(f"{lost} of its segments lack records that no live node has, so consumers skip them")
+        return lines
 
     def outvoted(self) -> list[str]:
         """Describe the records that this node has set aside because the cluster lost them, and how to recover them."""

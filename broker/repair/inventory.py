@@ -87,7 +87,7 @@ class Inventory:
         self._store = store
         self._transfers = changes.transfers
         self._log_config = log_config
-        self._mending = Mending(parts, store, changes, replica_reads)
+        self.mending = Mending(parts, store, changes, replica_reads)
         self._tasks = Tasks(logger)
         self._checks = WorkQueue(self._check_segment, SEGMENTS_AT_ONCE, logger, "checking a segment's files", PAUSES)
         self._relistings = WorkQueue(self._list, 1, logger, "listing a partition's files", PAUSES)
@@ -148,7 +148,7 @@ class Inventory:
     def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
         """See `StoreResources.report_damage`."""
         name = SegmentName(folder.topic_id, folder.index, segment.id)
-        if self._image.feature_level < REPLICATION_LEVEL or self._mending.is_given_up(name, segment):
+        if self._image.feature_level < REPLICATION_LEVEL or self.mending.is_given_up(name, segment):
             return False
         findings = self._findings.setdefault(name, _Findings())
         if segment.generation not in findings.damage:
@@ -159,7 +159,7 @@ class Inventory:
     def _record_damage(self, folder: PartitionFolder, segment: SealedSegment, findings: _Findings, why: str) -> None:
         findings.damage[segment.generation] = why
         self._store.counters.damaged_replicas += 1
-        self._mending.log(logging.WARNING, "%s (%s) is damaged: %s", folder.log_of(segment), folder.topic, why)
+        self.mending.log(logging.WARNING, "%s (%s) is damaged: %s", folder.log_of(segment), folder.topic, why)
 
     def _changed(self, command: Any, segments: Iterable[SealedSegment]) -> None:
         for segment in segments:
@@ -225,7 +225,7 @@ class Inventory:
         except OSError as error:
             if key not in self._relistings:
                 text = "the files of %s-%d can't be listed, which is tried again later: %s"
-                self._mending.log(logging.ERROR, text, topic.name, index, error)
+                self.mending.log(logging.ERROR, text, topic.name, index, error)
             if self._is_first_listing:
                 self._never_listed.add(key)
             self._relistings.retry(key)
@@ -256,7 +256,7 @@ class Inventory:
             wait_s = await self._put_in_order(name, findings)
         except (KafkaError, OSError) as error:
             if self._checks.retry(name, USUAL) >= PAUSES.longest_s:
-                self._mending.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
+                self.mending.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
             # The repair may be waiting for a dead node. That must not keep this node from becoming ready.
             if len(self._image.live_nodes) < len(self._image.nodes):
                 self._mismatched.discard(name)
@@ -323,18 +323,18 @@ class Inventory:
         if size < segment.size_bytes and self._image.feature_level < REPLICATION_LEVEL:
             findings.unneeded_since_s.clear()
             return False
-        if size < segment.size_bytes and not findings.damage and not self._mending.is_given_up(name, segment):
+        if size < segment.size_bytes and not findings.damage and not self.mending.is_given_up(name, segment):
             self._record_damage(folder, segment, findings, f"only {size} of its {segment.size_bytes} bytes are there")
         older = [each for each, other in others.items() if each < segment.generation and other > segment.size_bytes]
         if older and findings.may_be_put_back and self._store.holds_alone(segment) and size >= segment.size_bytes:
-            await self._mending.take_back(held, min(older))
+            await self.mending.take_back(held, min(older))
             findings.may_be_put_back = False
             self._add(name, others)
             return False
         if size < segment.size_bytes or findings.damage:
             # A log that is shorter than this one may be what a crash has left of a salvage or a compaction.
             spare = min((generation for generation, other in others.items() if other >= max(size, 1)), default=None)
-            await self._mending.mend(held, has_bytes=size > 0, spare_generation=spare)
+            await self.mending.mend(held, has_bytes=size > 0, spare_generation=spare)
             findings.damage.clear()
             return False
         if size > segment.size_bytes > 0:
@@ -391,9 +391,9 @@ class Inventory:
         if self._store.holds(segment) or not segment.size_bytes or segment.stored_key:
             return False
         is_current = generation == segment.generation
-        if not await self._mending.is_held_elsewhere(current):
+        if not await self.mending.is_held_elsewhere(current):
             if is_current and size >= segment.size_bytes:
-                await self._mending.adopt(current)
+                await self.mending.adopt(current)
             return True
         return is_current and shortage(image, image.partition(current.topic_id, current.index), segment) is not None
 
@@ -412,7 +412,7 @@ class Inventory:
     async def _is_last_replica(self, current: LocalSegment) -> bool:
         """Whether an uploaded segment has no other live holder, and no intact object either. Raises KafkaError."""
         segment, stored = current.segment, self._transfers.stored
-        if not segment.stored_key or self._store.holds(segment) or await self._mending.is_held_elsewhere(current):
+        if not segment.stored_key or self._store.holds(segment) or await self.mending.is_held_elsewhere(current):
             return False
         return stored is None or not await stored.is_intact(segment)
 

@@ -83,6 +83,11 @@ class Mending:
         """Whether readers must skip the segment's damaged and missing batches, instead of waiting for them."""
         return self._given_up.get(name) == segment
 
+    def count_given_up(self) -> int:
+        """How many of the segments that still exist were given up."""
+        current = filter(None, (find_sealed(self._image, name) for name in self._given_up))
+        return sum(self.is_given_up(name_of(each), each.segment) for each in current)
+
     async def is_held_elsewhere(self, current: LocalSegment) -> bool:
         """Whether another live holder has a file of the full size. Raises KafkaError if that is uncertain."""
         size, unreachable = current.segment.size_bytes, None

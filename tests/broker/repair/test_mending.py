@@ -7,6 +7,7 @@ import os
 from pathlib import Path
 
 import pytest
+from support.nodes.doctor import doctors_problems
 from support.nodes.embedded import Wire, running_node
 from support.nodes.embedded_clusters import again, leading, put, roll, three_nodes
 from support.nodes.sealed_replicas import (
@@ -25,7 +26,7 @@ from support.nodes.sealed_replicas import (
 from support.waiting import until
 from support.wire.group_members import commit, committed, loaded, make_coordinator
 
-from walrusmq.broker.metadata.commands import MarkLeaving
+from walrusmq.broker.metadata.commands import MarkLeaving, MoveLogStart
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.sealed import compacted_files
@@ -299,13 +300,32 @@ async def test_a_missing_last_replica_may_come_back_until_its_node_leaves(tmp_pa
         async with again(two, **SETTINGS):
             assert await consume(one, 1) == [b"open"]
             assert "t-0 has lost offsets 0 to 9" in caplog.text
+            (problem,) = await doctors_problems(one)
+            assert (
+                problem.what == "node 2: 1 of its segments lack records that no live node has, so consumers skip them"
+            )
         (tmp_path / "unmounted").rename(log_of(two))
         async with again(two, **SETTINGS):
             assert await consume(one, 11) == [*VALUES, b"open"]
+            assert not await doctors_problems(one)
         log_of(two).unlink()
         async with again(two, **SETTINGS):
             await one.proposer.propose(MarkLeaving(node_id=2, is_leaving=True))
             await until(lambda: not sealed(one) and "lost offsets 0 to 9 for good" in caplog.text)
+
+
+async def test_doctor_reports_a_missing_last_replica_until_its_records_are_deleted(tmp_path):
+    async with running_node(tmp_path, **SETTINGS) as node:
+        await create([node], leader=1)
+        await write_segment([node])
+        await put([node], "t", b"open")
+    log_of(node).unlink()
+    async with running_node(tmp_path, **SETTINGS) as node:
+        assert await consume(node, 1) == [b"open"]
+        assert len(await doctors_problems(node)) == 1
+        topic_id = node.image.topics_by_name["t"].id
+        await node.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=len(VALUES)))
+        assert not await doctors_problems(node)
 
 
 async def test_a_damaged_replica_is_not_given_up_while_the_other_holder_is_down(tmp_path):

@@ -468,7 +468,7 @@ class Checks:
                     self._check_content(machine, (topic.name, index), path, new)
 
     def _awaits_tails(self, machine: Machine, topic: TopicImage, index: int, segment: SealedSegment) -> bool:
-        """Whether a damaged journal has left a log short. It is sealed with its tails' size, and repaired from them."""
+        """Whether a damaged journal has left a log short. It is sealed with its tails' size, and then mended."""
         journals = (f"{TOPICS}/journal-{number}" for number in (0, 1))
         ends = [each.end_position for each in topic.partitions[index].tails if each.segment_id == segment.id]
         return (
