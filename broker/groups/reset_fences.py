@@ -39,11 +39,12 @@ class ResetFences:
         self._effects = effects
         self._fences: dict[str, ResetFenceValue] = {}
 
-    def replay(self, group_id: str, value: ResetFenceValue | None) -> None:
-        """Apply a stored record."""
+    def replay(self, group_id: str, value: ResetFenceValue | None, now_ms: int) -> None:
+        """Apply a stored record. The clock of the coordinator that wrote it may have been ahead."""
         if value is None:
             self._fences.pop(group_id, None)
         else:
+            value.until_ms = min(value.until_ms, now_ms + FENCE_MS)
             self._fences[group_id] = value
 
     def stands(self, group_id: str, now_ms: int) -> bool:

@@ -129,7 +129,7 @@ class GroupShard:
         elif isinstance(key, SilentMembersKey):
             self.silent.replay(value)
         elif isinstance(key, ResetFenceKey):
-            self.fences.replay(key.group_id, value)
+            self.fences.replay(key.group_id, value, self.made_ms)
         else:  # the latest record with a value decides the group's type
             kind = StoredGroup if isinstance(key, CONSUMER_KEYS) else StoredShareGroup
             stored = self._stored.get(key.group_id)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.nodes.embedded import Wire, create_topic, running_node
+from support.timing.clocks import MovedClock
 from support.waiting import until
 from support.wire.group_members import (
     commit,
@@ -105,6 +106,18 @@ async def test_a_fence_stops_only_the_removed_members_and_only_until_they_are_ba
     async with started(tmp_path) as (_, wire):
         wire.client_id = "tool" if end == "another client" else wire.client_id
         assert await commit(wire, "g", 5, is_reset=end == "an operator") == 0
+
+
+async def test_a_fence_from_the_future_stands_no_longer_than_any_other(tmp_path, monkeypatch) -> None:
+    clock = MovedClock()
+    async with started(tmp_path, clock=MovedClock(clock.ms + 365 * 86_400_000)) as (_, wire):
+        await static_member(wire, "g")
+        await reset(wire, 2)
+    async with started(tmp_path, clock=clock) as (_, wire):
+        assert await commit(wire, "g", 5) == UNKNOWN
+    monkeypatch.setattr(reset_fences, "FENCE_MS", 0)
+    async with started(tmp_path, clock=clock) as (_, wire):
+        assert await commit(wire, "g", 5) == 0
 
 
 async def test_a_member_that_had_dropped_out_before_the_reset_cannot_undo_it(tmp_path) -> None:
