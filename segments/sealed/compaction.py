@@ -32,6 +32,7 @@ from walrusmq.protocol.records.header import (
 )
 from walrusmq.protocol.records.record_bytes import Pause, no_pause, pack, rebased, unpack, walk
 from walrusmq.protocol.records.varints import wrapped
+from walrusmq.runtime.clock import is_ahead
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.log_config import FOREVER
 from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment
@@ -165,6 +166,13 @@ class CompactionRules:
     may_expire: bool = True
     """False while a segment is skipped, because its records may need the tombstones and markers after them."""
 
+    def horizon_of(self, header: BatchHeader) -> int | None:
+        """A batch's delete horizon. If a clock that was behind has set it, retention counts from the batch's time."""
+        horizon_ms, time_ms = header.delete_horizon_ms, header.max_timestamp
+        if horizon_ms is not None and is_ahead(time_ms, horizon_ms) and not is_ahead(time_ms, self.now_ms):
+            return time_ms + self.delete_retention_ms
+        return horizon_ms
+
     def has_expired(self, horizon_ms: int | None) -> bool:
         """Whether a tombstone or a marker with this delete horizon may be removed."""
         return self.may_expire and horizon_ms is not None and self.now_ms >= horizon_ms
@@ -256,7 +264,7 @@ def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRule
     Raises KafkaError if it is malformed.
     """
     header, records = unpack(data, rules.max_unpacked_bytes)
-    horizon = header.delete_horizon_ms
+    horizon = rules.horizon_of(header)
     is_over = rules.has_expired(horizon)
     kept = bytearray()
     count, latest, has_tombstones = 0, NO_TIMESTAMP, False
@@ -292,7 +300,7 @@ def _kept_marker(data: bytes | memoryview, rules: CompactionRules) -> Kept | Non
     It is kept as long as a tombstone, for consumers that have already read some of the transaction's records.
     """
     header = parse_header(data)
-    horizon = header.delete_horizon_ms
+    horizon = rules.horizon_of(header)
     if horizon is None:
         with suppress(KafkaError):
             return _with_horizon(header, unpack(data)[1], Codec.NONE, rules, no_pause)

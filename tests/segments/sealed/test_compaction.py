@@ -42,6 +42,10 @@ def batches_of(logs: list[list[tuple[bytes | None, bytes | None]]], codec: Codec
     return batches
 
 
+def tombstone_at(timestamp: int) -> bytes:
+    return encode_batch([Record(0, timestamp, b"a", None)])
+
+
 def rules(now_ms: int = NOW_MS, **producer_ends: int) -> CompactionRules:
     return CompactionRules(now_ms, RETENTION_MS, {int(name[1:]): end for name, end in producer_ends.items()})
 
@@ -143,6 +147,22 @@ def test_a_tombstone_is_removed_when_its_retention_expires() -> None:
     assert records_of(once)[1].timestamp == 12, "its own time is no other for that"
     assert compact(once, by=rules(NOW_MS + RETENTION_MS - 1)) == once
     assert [record.offset for record in records_of(compact(once, by=rules(NOW_MS + RETENTION_MS)))] == [1, 3]
+
+
+@pytest.mark.parametrize("is_marker", [False, True])
+def test_a_clock_that_was_behind_shortens_no_tombstones_retention(is_marker: bool) -> None:
+    first = encode_marker(Marker(7, 0, 1, is_commit=True), NOW_MS) if is_marker else tombstone_at(NOW_MS)
+    once = compact([bytes(first), encode_batch([Record(1, NOW_MS, b"b", b"1")])], by=rules(0))
+    assert compact(once, by=rules(NOW_MS + RETENTION_MS - 1)) == once
+    assert compact(once, by=rules(NOW_MS + RETENTION_MS)) == once[1:]
+    if not is_marker:
+        assert next(compacted(once, noted(once), rules(), 1)).expiry_ms == NOW_MS + RETENTION_MS
+
+
+def test_a_tombstone_from_the_future_stays_no_longer_than_any_other() -> None:
+    once = compact([tombstone_at(2 * NOW_MS)])
+    assert records_of(once)
+    assert not records_of(compact(once, by=rules(NOW_MS + RETENTION_MS)))
 
 
 def test_a_retained_tombstone_removes_earlier_values_of_its_key() -> None:
