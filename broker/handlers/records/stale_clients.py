@@ -115,7 +115,7 @@ def fetches_from_both_leaders(context: Context) -> bool:
     """Whether forwarding could make this consumer read records twice. It gets NOT_LEADER_OR_FOLLOWER, as in Kafka.
 
     After a metadata refresh, kafka-python asks the new leader while its fetch at the former one still waits. If both
-    answers arrive together, its iterator yields the records of both. Before 2.1, only its default client id names it.
+    answers arrive together, its iterator yields the records of both. Before 3.0, only its default client id names it.
     """
     return (context.connection.software or context.client_id or "").startswith("kafka-python")
 
