@@ -32,6 +32,7 @@ from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAv
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.clock import AHEAD_MS
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.waits import Alarms, Deadlines, Deferred
 from walrusmq.segments.segment import OpenSegment
@@ -109,6 +110,7 @@ class Shards(Generic[S]):
         self._tenures: dict[int, _Tenure[S]] = {}
         self._one_loaded = asyncio.Event()
         self._ahead_ms = self._clock.now_ms() - int(self._clock.monotonic() * 1000)
+        self._logged_jump_ms = 0
         self._is_stopped = False
 
     def start(self) -> None:
@@ -134,6 +136,21 @@ class Shards(Generic[S]):
     def now_ms(self) -> int:
         """The shards' clock. It starts at the wall clock time, and is monotonic from then on."""
         return int(self._clock.monotonic() * 1000) + self._ahead_ms
+
+    def check_clock(self) -> int:
+        """Return how far the wall clock has jumped away from the shards' clock, or 0. Each jump is logged once."""
+        jump_ms = self._clock.now_ms() - self.now_ms()
+        if abs(jump_ms) <= AHEAD_MS:
+            self._logged_jump_ms = 0
+            return 0
+        if abs(jump_ms - self._logged_jump_ms) > AHEAD_MS:
+            self._logged_jump_ms = jump_ms
+            self.log.logger.warning(
+                "the clock has jumped by %+d s, but the coordinator of %s keeps the time that it started with, so what "
+                "it stores may expire early or late. Correct the clock, or restart this node if the clock is right now",
+                round(jump_ms / 1000), self.log.name,
+            )  # fmt: skip
+        return jump_ms
 
     def time_ms(self, monotonic_s: float) -> float:
         """Convert a time of the monotonic clock to the shards' clock."""

@@ -278,6 +278,7 @@ class GroupCoordinator:
     async def expire_offsets(self) -> None:
         """Remove the offsets that have expired, and groups without members that have none left (KIP-211)."""
         retention_ms = self._settings.offsets_retention_minutes * MS_PER_MINUTE
+        self.shards.check_clock()
         await self.committed.expire(retention_ms, self._clock.now_ms)
 
     async def store_silent_members(self) -> None:

@@ -302,7 +302,8 @@ class TransactionCoordinator:
 
     async def expire_ids(self) -> None:
         """Forget the ids that haven't been used for ``transactional.id.expiration.ms``."""
-        since_ms = self.shards.now_ms() - self._settings.transactional_id_expiration_ms
+        now_ms = self.shards.now_ms() + min(self.shards.check_clock(), 0)  # the earlier of two clocks that disagree
+        since_ms = now_ms - self._settings.transactional_id_expiration_ms
         for shard in self.shards.loaded:
             idle = [key async for key in self._slicer.each(shard.ids) if shard.is_idle(key, since_ms)]
             await self._forget(shard, idle, since_ms)

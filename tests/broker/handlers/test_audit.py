@@ -76,7 +76,7 @@ async def test_a_storm_of_changes_and_of_expired_offsets_is_summed_up_and_hides_
     *_, deletion, summary = lines = audited(caplog)
     assert (len(lines), deletion) == (AUDIT_LINES_PER_SOURCE + 3, "deleted topic t")
     assert summary == f"40 more changes in the last 10 s: {WHO} reset group (40)"
-    *expiries, summary = (each for each in caplog.messages if "expire" in each or "expiries" in each)
+    *expiries, summary = (each for each in caplog.messages if "expired" in each or "expiries" in each)
     assert len(expiries) == 20
     assert expiries[0].endswith("have expired: offsets.retention.minutes is 10080")
     assert summary.startswith("40 more expiries of groups' offsets")

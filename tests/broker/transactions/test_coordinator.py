@@ -384,6 +384,22 @@ async def test_an_id_from_the_future_ages_from_the_next_start(tmp_path: Path) ->
         assert await node.slicer.run(coordinator.transactions()) == []
 
 
+async def test_a_clock_that_was_ahead_at_the_start_expires_no_id_and_is_logged(tmp_path: Path, caplog) -> None:
+    clock, year_ms = StoppedClock(), 365 * 86_400_000
+    async with node_with_topic(tmp_path, clock=clock) as (node, wire):
+        await started(wire, "idle")
+    clock.ms += year_ms
+    async with node_with_topic(tmp_path, clock=clock) as (node, wire):
+        coordinator, groups = node.services.transactions(), node.coordinator
+        await until(lambda: not coordinator.is_loading)
+        clock.ms -= year_ms
+        for _ in range(2):
+            await coordinator.expire_ids()
+            await groups.expire_offsets()
+        assert [name for name, _ in await node.slicer.run(coordinator.transactions())] == ["idle"]
+        assert caplog.text.count("the clock has jumped by -31536000 s") == 2
+
+
 async def test_the_ids_that_have_been_idle_longest_make_room_for_new_ones(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
