@@ -49,3 +49,12 @@ async def test_a_refresh_shows_a_deleted_and_a_recreated_topic(bootstrap: str, t
             pass
         with pytest.raises(BrokerError, match="UNKNOWN_TOPIC"):
             await cluster.topic(topic, 0.1)
+
+
+async def test_only_the_latest_coordinators_are_remembered(bootstrap: str, topic: str, monkeypatch) -> None:
+    monkeypatch.setattr("walrusmq.client.cluster.MAX_COORDINATORS", 2)
+    groups = [f"{topic}-{number}" for number in range(4)]
+    async with connected(bootstrap) as (cluster, _):
+        found = [await cluster.coordinator(group) for group in groups]
+        assert [key for _, key in cluster._coordinators] == groups[2:]
+        assert await cluster.coordinator(groups[0]) == found[0]

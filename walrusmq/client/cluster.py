@@ -42,6 +42,8 @@ MAX_TRIED_NODES = 3
 """How many nodes are tried at startup. If none is reachable, the advertised addresses are wrong."""
 CREATION_TIMEOUT_S = 5.0
 """How long to retry an unknown topic, which a broker may be creating."""
+MAX_COORDINATORS = 10_000
+"""How many groups' and transactional ids' coordinators are remembered. An `Admin` may meet ever new ones."""
 GROUP, TRANSACTION = 0, 1
 """The kinds of coordinators in FindCoordinator."""
 COORDINATED = {GROUP: "group", TRANSACTION: "transactional id"}
@@ -460,6 +462,8 @@ class Cluster:
             if not found.error_code:
                 self.metadata.nodes[found.node_id] = Node(found.node_id, found.host, found.port)
                 self._coordinators[kind, key] = found.node_id
+                if len(self._coordinators) > MAX_COORDINATORS:
+                    del self._coordinators[next(iter(self._coordinators))]
                 return int(found.node_id)
             problem = BrokerError(found.error_code, what, found.error_message)
             if not problem.is_retriable:
