@@ -437,6 +437,7 @@ class Partition:
         assert segment.first_offset == log.end_offset == self.high_watermark, "the next segment continues the last"
         assert segment.leader_epoch >= self.leader_epoch, "the leader epoch never goes back"
         self._end_stream()
+        self.producers.forget_expired(self.resources.clock.now_ms())
         if sealed is None:
             log.file.close()
             self.resources.file_thread(log.folder).start(

@@ -430,6 +430,10 @@ class Producers:
             state.last_seen_ms, state.transactions = last_seen_ms, transactions
         self._totals.change(0, len(self._states))
 
+    def forget_expired(self, now_ms: int) -> None:
+        """Free the producers that have expired. Otherwise they stay until their room is needed."""
+        self._forget([key for key, state in self._states.items() if state.has_expired(now_ms, self.expiration_ms)])
+
     def clear(self) -> None:
         """Drop all state, because the partition is gone."""
         self.restore([])

@@ -10,6 +10,7 @@ import random
 from collections import Counter, OrderedDict
 from collections.abc import Iterable
 from dataclasses import dataclass
+from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.handlers.records.subscription import PartitionKey, Subscription, TopicKey, WantedPartition
@@ -23,8 +24,10 @@ FINAL_EPOCH = -1
 INITIAL_EPOCH = 0
 MAX_EPOCH = 2**31 - 1
 NO_SESSION = 0
-#: A session that has been idle this long can be evicted for a new one.
+#: A session that has been idle this long is evicted for a new one.
 EVICT_AFTER_S = 120.0
+#: How many such sessions a new one evicts even if there is room. With more than one, their number shrinks.
+EVICTED_EACH_TIME = 2
 #: The limit on partitions in all sessions. A larger fetch still works, but gets no session.
 MAX_CACHED_PARTITIONS = 500_000
 #: The limit on partitions that are kept for consumers without a session. Each takes under 1 KB.
@@ -118,8 +121,8 @@ class KeptSubscriptions:
 class FetchSessions:
     """All sessions of a node, bounded in number and partitions.
 
-    When the cache is full, a long-idle session is evicted. If there is none, the client address with the most
-    partitions loses a session. An evicted client starts a new session.
+    Many clients never close their session, so a new one evicts some that have long been idle. If the cache is full
+    even so, the client address with the most partitions loses a session. An evicted client starts a new session.
     """
 
     __slots__ = ("_held", "_max_sessions", "_partitions", "_random", "_sessions")
@@ -235,6 +238,9 @@ class FetchSessions:
         session.size = size
 
     def _make_room(self, partitions: int, now_s: float, owner: str) -> bool:
+        for oldest in list(islice(self._sessions.values(), EVICTED_EACH_TIME)):
+            if now_s - oldest.last_used_s >= EVICT_AFTER_S:
+                self.close(oldest.id)
         while self._sessions and (
             len(self._sessions) >= self._max_sessions or self._partitions + partitions > MAX_CACHED_PARTITIONS
         ):

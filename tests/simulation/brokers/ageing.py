@@ -22,9 +22,13 @@ from simulation.brokers.store_world import URL, _Checks
 from simulation.brokers.world import STARTS, BrokerWorld
 from simulation.events import US_PER_MS, US_PER_S
 
+from walrusmq.broker.groups import rebalances
+from walrusmq.broker.handlers.records import fetch_sessions
 from walrusmq.broker.metadata import appliers, first_epochs
 from walrusmq.broker.object_store import assembly, snapshots
+from walrusmq.broker.server import listener
 from walrusmq.client import Admin, Consumer, Producer, TopicPartition
+from walrusmq.segments.log import expected_files
 
 DAY_MS = 2_000
 WEEK_MS = 7 * DAY_MS
@@ -33,13 +37,17 @@ SETTLING_MS = 5 * DAY_MS
 WRITES_PER_DAY = 3
 KEYS = 1_500
 """The keys of the compacted topic. Each write changes another one, and a year doesn't get through all of them."""
-REMEMBERED_TOPICS = 10
-"""In place of the limits on what the metadata remembers of deleted topics, which take years to reach."""
+REMEMBERED = 10
+"""In place of the limits on what a node remembers of topics, groups and clients that are gone. They take years."""
 SHORTENED = (
     (assembly, "CHECK_S", 0.5),
     (snapshots, "EARLY_MS", 300),
-    (appliers, "MAX_DELETED_TOPICS", REMEMBERED_TOPICS),
-    (first_epochs, "MAX_DELETED_NAMES", REMEMBERED_TOPICS),
+    (appliers, "MAX_DELETED_TOPICS", REMEMBERED),
+    (first_epochs, "MAX_DELETED_NAMES", REMEMBERED),
+    (expected_files, "MAX_DELETED", REMEMBERED),
+    (rebalances, "MAX_GROUPS", REMEMBERED),
+    (listener, "MAX_ONE_RECORD_CONNECTIONS", REMEMBERED),
+    (fetch_sessions, "EVICT_AFTER_S", DAY_MS / 1000),
 )
 TOPICS = {
     "events": {"retention.ms": str(WEEK_MS)},
@@ -80,6 +88,7 @@ class AgeingWorld(BrokerWorld):
             "replica.rejoin.ms": 200,
             "monitor.check.ms": 500,
             "log.retention.check.interval.ms": 1_000,
+            "log.roll.ms": WEEK_MS,
             "log.segment.delete.delay.ms": 500,
             "log.cleaner.backoff.ms": 1_000,
             "log.cleaner.delete.retention.ms": DAY_MS,

@@ -63,3 +63,13 @@ def test_partitions_in_all_sessions_are_bounded(monkeypatch: pytest.MonkeyPatch)
     assert sessions.create(subscription_of(wanted(0), wanted(1)), False, 0.0) is not None
     assert sessions.create(subscription_of(wanted(0), wanted(1)), False, 1.0) is None
     assert sessions.create(subscription_of(wanted(0)), False, 1.0) is not None
+
+
+def test_abandoned_sessions_do_not_pile_up() -> None:
+    sessions = FetchSessions(1000)
+    living, *_ = [sessions.create(subscription_of(wanted(0)), False, 0.0) for _ in range(10)]
+    for epoch in range(1, 20):
+        now_s = epoch * (EVICT_AFTER_S + 1)
+        run_to_end(sessions.advance(living.id, epoch, [], [], False, now_s))
+        assert sessions.create(subscription_of(wanted(0)), False, now_s) is not None
+    assert len(sessions) == 2
