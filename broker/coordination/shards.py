@@ -97,6 +97,7 @@ class Shards(Generic[S]):
         self._awake = parts.awake
         self._slicer = parts.slicer
         self._settings = parts.settings
+        self._disk = parts.disk
         self._deadlines = deadlines
         self._on_loaded = on_loaded
         self._send_marker = send_marker
@@ -292,8 +293,8 @@ class Shards(Generic[S]):
 
         self.log.append(shard.index, write, settled)
         if not is_settled:
-            until_s = self._clock.monotonic() + self._settings.offsets_commit_timeout_ms / 1000
-            bucket = self._deadlines.add(token, until_s, timed_out)
+            timeout_s = self._disk.patience_s(self._settings.offsets_commit_timeout_ms / 1000)
+            bucket = self._deadlines.add(token, self._clock.monotonic() + timeout_s, timed_out)
 
     def _send(self, send: Send, shard: S, tenure: _Tenure[S]) -> None:
         assert self._send_marker is not None, "only the shards of transactions send markers"

@@ -55,8 +55,8 @@ logger = logging.getLogger("walrusmq.groups")
 MAX_CHANGES = 128
 #: The limit on requests in flight to one node.
 MAX_REQUESTS = 8
-#: The timeout for a change at another node, including the time that it is queued here.
-CHANGE_TIMEOUT_MS = 6000
+#: The timeout for a change at another node, including the time that it is queued here. Slow disks get more.
+CHANGE_TIMEOUT_S = 6.0
 #: The pauses between tries of a claim while the coordinator moves or loads.
 RETRY_PAUSES_S = doubling_pauses_s(0.002, 0.4, count=9)
 #: How long a coordinator waits for a leader. A missing answer is tolerated.
@@ -103,6 +103,7 @@ class ShareStore:
         self._me = parts.me
         self._image = parts.image
         self._slicer = parts.slicer
+        self._change_timeout_s = partial(parts.disk.patience_s, CHANGE_TIMEOUT_S, steps=2)
         self._led = led
         self._cluster = cluster
         self._coordinator = coordinator
@@ -255,7 +256,7 @@ class ShareStore:
     async def _send(self, node_id: int, change: ShareStateChange, changed: Changed) -> None:
         outcome: ShareState | KafkaError = CoordinatorNotAvailable(f"the request to node {node_id} was given up")
         try:
-            async with asyncio.timeout(CHANGE_TIMEOUT_MS / 1000):
+            async with asyncio.timeout(self._change_timeout_s()):
                 outcome = _outcome(change, await self._batcher.call(node_id, change))
         except (TransportError, KafkaError, TimeoutError) as error:
             outcome = CoordinatorNotAvailable(f"node {node_id} didn't answer: {error}")
@@ -264,7 +265,8 @@ class ShareStore:
 
     async def _request(self, node_id: int, changes: list[ShareStateChange]) -> list[ShareStateAnswer]:
         request = ChangeShareStatesRequest(applied_index=self._image.applied_index, changes=changes)
-        response: ChangeShareStatesResponse = await self._cluster.call(node_id, request, CHANGE_TIMEOUT_MS)
+        timeout_ms = round(self._change_timeout_s() * 1000)
+        response: ChangeShareStatesResponse = await self._cluster.call(node_id, request, timeout_ms)
         return response.answers
 
     def _by_leader(self, partitions: Iterable[PartitionId]) -> dict[int, list[PartitionId]]:

@@ -400,7 +400,7 @@ class GroupSettings:
         Integer(1, MAX_INT64), 600_000, "How often expired offsets are removed."
     )
     offsets_commit_timeout_ms: int = kafkas(
-        Integer(1), 5000, "How long a commit may take. After that the client is told to retry."
+        Integer(1), 5000, "How long a commit may take, unless the disk is slow. Then the client is told to retry."
     )
     offsets_topic_num_partitions: int = kafkas(
         Integer(1), 50, "The number of partitions of __consumer_offsets. It can't change once the topic exists."

@@ -51,9 +51,9 @@ class Queue:
         self.accepted_us: dict[Sent, int] = {}
         """When each acceptance was confirmed."""
 
-    def start(self) -> None:
+    def start(self, fraction: float = FRACTION) -> None:
         """Start the workers, in some seeds."""
-        self.is_used = self._world.random("share group").random() < FRACTION
+        self.is_used = self._world.random("share group").random() < fraction
         for name in "ab" if self.is_used else "":
             self._world.spawn(Worker(self._world, f"worker {name}", self).run())
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from simulation.brokers.scene import Scene, scenario
-from simulation.brokers.slow_disks import SlowDisks
+from simulation.brokers.slow_disks import NEVER_STUCK, SlowDisks
+from simulation.violations import Violation
 
 SLOW = {"nodes": 3, "assigned": (), "slow_sync_us": 2_800_000}
 
@@ -30,3 +31,21 @@ def only_one_disk_is_fast(scene: Scene) -> None:
     with disks.slowing([each for each in scene.machines if each is not fast]):
         disks.nothing_fails()
         disks.the_controller_is_killed()
+
+
+@scenario(**SLOW, think_s=2.0, segment_entries=10_000, patience_us=120_000_000)
+def groups_store_their_state_on_slow_disks(scene: Scene) -> None:
+    """A write takes longer than ``offsets.commit.timeout.ms``, and so would each retry of it."""
+    disks = SlowDisks(scene)
+
+    def failures() -> int:
+        return sum(shares.counts.failures for each in scene.machines if (shares := each.node.services.shares.started))
+
+    scene.start_clients()
+    scene.queue.start(fraction=1)
+    with disks.slowing(scene.machines):
+        disks.nothing_fails()
+        before = failures()
+        scene.sick_disks.check_progress()
+        if failures() > before:
+            raise Violation(NEVER_STUCK, f"{failures() - before} writes of a share state have timed out")
