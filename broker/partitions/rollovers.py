@@ -130,6 +130,8 @@ class Rollovers:
         self.slots = RankedSlots(CLOSES_AT_ONCE)
         """Limits how many segments are being closed at once, by rollovers and failovers together."""
         self._warnings = LogBudget(WARNINGS_PER_S)
+        self.due_move: Callable[[Partition], tuple[str, int | None] | None] = lambda _: None
+        """The reason and the next leader, if a partition must leave this node. `MemberChanges` sets it."""
 
     def begin(
         self, partition: Partition, reason: str, next_leader: int | None = None, *, can_wait: bool = False
@@ -268,6 +270,8 @@ class Rollovers:
 
     async def _record(self, partition: Partition, sealed: SealedSegment, reason: str, requested: int | None) -> None:
         """Choose the next segment's nodes, and propose the rollover. Each retry chooses again. Raises KafkaError."""
+        if reason in ("entries", "bytes"):  # on slow disks, each segment may be full before a move can begin
+            reason, requested = self.due_move(partition) or (reason, requested)
         why, leaders = RolloverReason[reason.upper()], self._candidates(partition, reason, requested)
         known = self._image.partition(partition.topic_id, partition.index)
         if known.former_assigned and requested is None and reason in ROTATING:

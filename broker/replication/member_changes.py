@@ -18,6 +18,7 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.runtime.work_queue import Pauses, WorkQueue
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log_config import Durability, LogConfig
 
 logger = logging.getLogger("walrusmq.rollovers")
@@ -82,6 +83,7 @@ class MemberChanges:
     def start(self) -> None:
         """Check now, and whenever `check_soon` is called."""
         self._has_started = True
+        self._rollovers.due_move = self._due_move
         self.check_soon()
 
     async def stop(self) -> None:
@@ -103,6 +105,11 @@ class MemberChanges:
         partition = self._image.partition(topic_id, index)
         if wanted_change(self._image, partition, self._led.log_config(self._image.topics[topic_id]), frozenset()):
             self.check_later()
+
+    def _due_move(self, partition: Partition) -> Change | None:
+        """The change that is due, if it needs another leader. Any rollover makes the other changes."""
+        change, _ = self._judge(self._image.partition(partition.topic_id, partition.index), partition.config)
+        return change if change is not None and (change[0] == "leaving" or change[1] is not None) else None
 
     async def _check_all(self, _: None) -> None:
         parts, image = self._parts, self._image

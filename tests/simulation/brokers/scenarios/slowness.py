@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from simulation.brokers.plan import COMPACTED
 from simulation.brokers.scene import Scene, scenario
 from simulation.brokers.slow_disks import NEVER_STUCK, SlowDisks
 from simulation.violations import Violation
@@ -49,3 +50,25 @@ def groups_store_their_state_on_slow_disks(scene: Scene) -> None:
         scene.sick_disks.check_progress()
         if failures() > before:
             raise Violation(NEVER_STUCK, f"{failures() - before} writes of a share state have timed out")
+
+
+ALWAYS_FULL = SLOW | {"topics": (COMPACTED,), "segment_entries": 1, "slow_sync_us": 600_000, "patience_us": 40_000_000}
+"""Each segment is full as soon as it opens, and the partition doesn't rotate."""
+
+
+@scenario(**ALWAYS_FULL)
+def a_leader_leaves_although_each_segment_is_full_at_once(scene: Scene) -> None:
+    with SlowDisks(scene).slowing(scene.machines):
+        scene.wait(2_000)
+        scene.operator.replace(scene.machine_of(scene.checks.partition(scene.where).open.leader))
+        scene.until(scene.operator.jobs[-1].done)
+
+
+@scenario(**ALWAYS_FULL | {"nodes": 4})
+def a_reassignment_ends_although_each_segment_is_full_at_once(scene: Scene) -> None:
+    leader = scene.checks.partition(scene.where).open.leader
+    others = [each.node_id for each in scene.machines if each.node_id != leader]
+    with SlowDisks(scene).slowing(scene.machines):
+        scene.wait(2_000)
+        scene.operator.reassign(scene.where, others)
+        scene.until(lambda: set(scene.checks.partition(scene.where).open.members) == set(others))
