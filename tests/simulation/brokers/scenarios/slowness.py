@@ -64,10 +64,10 @@ def a_leader_leaves_although_each_segment_is_full_at_once(scene: Scene) -> None:
         scene.until(scene.operator.jobs[-1].done)
 
 
-@scenario(**ALWAYS_FULL | {"nodes": 4})
+@scenario(**ALWAYS_FULL | {"nodes": 5})
 def a_reassignment_ends_although_each_segment_is_full_at_once(scene: Scene) -> None:
     leader = scene.checks.partition(scene.where).open.leader
-    others = [each.node_id for each in scene.machines if each.node_id != leader]
+    others = [each.node_id for each in scene.machines if each.node_id != leader][:3]
     with SlowDisks(scene).slowing(scene.machines):
         scene.wait(2_000)
         scene.operator.reassign(scene.where, others)
