@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
+from glob import glob
 
 import pytest
 from support.disks.crash_disk import CrashDisk
@@ -35,8 +35,9 @@ def deletion(offset: int, partitions: int = 1) -> DeleteRecordsRequest:
 
 
 def log_bytes(node: Node) -> int:
-    files = node.store.files
-    return sum(files.size_of(str(path)) or 0 for path in Path(node.store.folder).glob("topics/*/*.log"))
+    """Unlike `Path.glob`, `glob` skips a folder that the node removes meanwhile."""
+    files, folder = node.store.files, node.store.folder
+    return sum(files.size_of(f"{folder}/{path}") or 0 for path in glob("topics/*/*.log", root_dir=folder))
 
 
 async def spend_reserve(node: Node) -> None:

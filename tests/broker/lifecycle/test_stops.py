@@ -128,7 +128,7 @@ async def test_a_stop_leaves_slow_removals_to_the_next_start(tmp_path: Path, mon
     is_stopping = threading.Event()
 
     def has_folders() -> bool:
-        return any(tmp_path.rglob("topics/*-0"))
+        return any(tmp_path.glob("topics/*-0"))
 
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
