@@ -48,8 +48,7 @@ class CrashDisk(OsFiles):
     def __init__(self, folder: Path, seed: int = 0) -> None:
         self._root = str(folder)
         self.chance = random.Random(seed)
-        self.room: int | None = None
-        """Free space in bytes, or None for no limit."""
+        self._room: int | None = None
         self.boots = 1
         """How often the machine has started."""
         self.calls: list[str] = []
@@ -67,6 +66,16 @@ class CrashDisk(OsFiles):
         self._stable: dict[str, Sectors] = {}
         self._inodes: dict[int, Sectors] = {}
         self._paths: dict[int, str] = {}
+
+    @property
+    def room(self) -> int | None:
+        """Free space in bytes, or None for no limit. Without the lock, a removal in progress could undo a change."""
+        return self._room
+
+    @room.setter
+    def room(self, room: int | None) -> None:
+        with self._lock:
+            self._room = room
 
     def fail(self, call: str, error: int = errno.EIO, *, path: str = "", times: int = 1) -> None:
         """Fail the next calls with that name whose path contains `path`."""
@@ -250,7 +259,7 @@ class CrashDisk(OsFiles):
 
     def free_bytes(self, path: str, /) -> int:
         self._enter("free_bytes", path, changes=False)
-        return super().free_bytes(path) if self.room is None else self.room
+        return super().free_bytes(path) if (room := self.room) is None else room
 
     def folder_id(self, path: str, /) -> int:
         return 1  # `power_on` recreates all folders
