@@ -8,7 +8,7 @@ the members, and of those that had dropped out before. It stands until as many m
 from __future__ import annotations
 
 import zlib
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Collection
 from itertools import islice
 
@@ -26,6 +26,8 @@ MAX_CLIENT_IDS = 20
 MAX_MEMBER_IDS = 5000
 #: How many groups' last resets a shard remembers. Only commits that are being stored need them.
 MAX_RESETS_KEPT = 100
+#: How often a removed member may join without getting partitions. Cooperative members need two joins.
+MAX_JOINS_ALONE = 3
 
 
 class ResetFences:
@@ -38,6 +40,8 @@ class ResetFences:
         """A token for the last reset of each group that was reset lately, so that a commit can notice a new one."""
         self._effects = effects
         self._fences: dict[str, ResetFenceValue] = {}
+        self._joins_alone: dict[str, Counter[int]] = {}
+        """By group, and by the checksums in its fence. This isn't stored: a new coordinator counts from 0."""
 
     def replay(self, group_id: str, value: ResetFenceValue | None, now_ms: int) -> None:
         """Apply a stored record. The clock of the coordinator that wrote it may have been ahead."""
@@ -55,11 +59,25 @@ class ResetFences:
         """Whether a fence stands for this member."""
         return self.stands(group_id, now_ms) and _checksum(member_id) in self._fences[group_id].member_checksums
 
+    def admit_alone(self, group_id: str, member_id: str) -> bool:
+        """Count a join of a member that a fence names. Return whether it may still join with its old id."""
+        joins = self._joins_alone.setdefault(group_id, Counter())
+        joins[_checksum(member_id)] += 1
+        return joins[_checksum(member_id)] <= MAX_JOINS_ALONE
+
+    def dismiss(self, group_id: str, member_id: str) -> None:
+        """Refuse all further joins of a member that a fence names."""
+        joins = self._joins_alone.setdefault(group_id, Counter())
+        joins[_checksum(member_id)] = MAX_JOINS_ALONE
+
     def begin(self, group_id: str) -> None:
         """Begin a reset. Raises CoordinatorLoadInProgress if another is under way."""
         if group_id in self.under_way:
             raise CoordinatorLoadInProgress(f"another reset of group {group_id} is under way")
+
         self.under_way.add(group_id)
+        self._joins_alone.pop(group_id, None)
+
         self.begun.pop(group_id, None)
         self.begun[group_id] = object()
         if len(self.begun) > MAX_RESETS_KEPT:
@@ -111,6 +129,7 @@ class ResetFences:
 
     def lift(self, group_id: str) -> None:
         """Remove a group's fence, if it has one. If that can't be stored, the next coordinator lifts it again."""
+        self._joins_alone.pop(group_id, None)
         if self._fences.pop(group_id, None) is not None:
             self._effects.append(Write([StateRecord(ResetFenceKey(group_id=group_id), None)], lambda *_: None))
 

@@ -7,7 +7,7 @@ from walrusmq.broker.groups.consumer import classic_requests
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, on_group
-from walrusmq.broker.handlers.steps.removed_members import must_join_alone
+from walrusmq.broker.handlers.steps.removed_members import code_for_heartbeat
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, ErrorCode, KafkaError
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
@@ -30,8 +30,8 @@ def _beat(request: HeartbeatRequest, context: Context) -> HeartbeatResponse | De
     coordinator = context.node.groups()
     group = coordinator.group_of_members(request.group_id)
     context.connection.activity.note_group(request.group_id)
-    if must_join_alone(request, context):
-        return HeartbeatResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS)
+    if coordinator.was_removed_by_reset(request.group_id, request.member_id):
+        return HeartbeatResponse(error_code=code_for_heartbeat(request, context))
     if isinstance(group, ClassicGroup):
         group.heartbeat(request.member_id, request.group_instance_id, request.generation_id, coordinator.now_ms())
         coordinator.act(group)

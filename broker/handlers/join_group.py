@@ -45,10 +45,10 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
             request.member_id, InconsistentGroupProtocol(f"a member can offer at most {MAX_PROTOCOLS} protocols")
         )
     coordinator = context.node.groups()
-    if coordinator.was_removed_by_reset(request.group_id, request.member_id):
-        return join_alone(request)
     client_host = f"/{context.connection.client_host}"
     try:
+        if coordinator.was_removed_by_reset(request.group_id, request.member_id):
+            return join_alone(request, context)
         group = coordinator.group_to_join(request, client_host)
     except KafkaError as error:
         return refused_join(request.member_id, error)

@@ -3,7 +3,7 @@
 It must give up its partitions, or it would go on from its old positions and commit those. Every client does that if a
 heartbeat fails with UNKNOWN_MEMBER_ID. But after that error in a JoinGroup or SyncGroup, kafka-python and librdkafka's
 cooperative static members just join again. So such a member first gets a generation of its own, without partitions.
-Its next heartbeat then fails.
+Its next heartbeat then fails. So does its next JoinGroup: the clients in Go and Ruby drop their id only there.
 
 kafka-python also keeps its positions if that error arrives while it prepares a join. So it always takes this way: until
 it has, its heartbeats and commits get REBALANCE_IN_PROGRESS, and it keeps its id.
@@ -27,10 +27,13 @@ KAFKA_PYTHON = "kafka-python"
 GENERATION_ALONE = 0
 
 
-def join_alone(request: JoinGroupRequest) -> JoinGroupResponse:
-    """Let the member into a generation that has no leader."""
-    if not request.protocols or request.protocols[0].name not in PLAIN_ASSIGNORS:
+def join_alone(request: JoinGroupRequest, context: Context) -> JoinGroupResponse:
+    """Let the member into a generation that has no leader, or refuse its id if it has been there."""
+    fences = context.node.groups().shard(request.group_id).fences
+    has_plain_assignor = bool(request.protocols) and request.protocols[0].name in PLAIN_ASSIGNORS
+    if not has_plain_assignor or not fences.admit_alone(request.group_id, request.member_id):
         return refused_join(request.member_id, UnknownMemberId(f"group {request.group_id} has been reset"))
+
     return JoinGroupResponse(
         generation_id=GENERATION_ALONE,
         protocol_type=request.protocol_type,
@@ -60,13 +63,15 @@ def code_for_commit(error: KafkaError, group_id: str, member_id: str, context: C
     return error.code
 
 
-def must_join_alone(request: HeartbeatRequest, context: Context) -> bool:
-    """Whether a heartbeat is to get REBALANCE_IN_PROGRESS in place of UNKNOWN_MEMBER_ID."""
-    return (
-        request.generation_id != GENERATION_ALONE
-        and context.node.groups().was_removed_by_reset(request.group_id, request.member_id)
-        and _is_kafka_python(context)
-    )
+def code_for_heartbeat(request: HeartbeatRequest, context: Context) -> ErrorCode:
+    """The error for the member's heartbeat."""
+    if request.generation_id == GENERATION_ALONE:
+        fences = context.node.groups().shard(request.group_id).fences
+        fences.dismiss(request.group_id, request.member_id)
+    elif _is_kafka_python(context):
+        return ErrorCode.REBALANCE_IN_PROGRESS
+
+    return ErrorCode.UNKNOWN_MEMBER_ID
 
 
 def _is_kafka_python(context: Context) -> bool:

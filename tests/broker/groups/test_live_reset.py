@@ -174,6 +174,25 @@ async def test_a_member_that_was_rejoining_gets_no_partitions_before_it_learns_o
         assert not node.coordinator.group("g").members
 
 
+@pytest.mark.parametrize(("sends_heartbeats", "joins"), [(True, 1), (False, reset_fences.MAX_JOINS_ALONE)])
+async def test_a_member_that_keeps_its_id_is_told_to_drop_it_when_it_joins(tmp_path, sends_heartbeats, joins) -> None:
+    """The clients in Go and Ruby drop their id only if JoinGroup refuses it."""
+    async with started(tmp_path) as (_, wire):
+        member = await static_member(wire, "g")
+        rejoining = join_request("g", member_id=member.member_id, group_instance_id="i")
+        await reset(wire, 2)
+
+        for _ in range(joins):
+            joined = await wire.ask(rejoining, 9)
+            assert not joined.error_code
+            member.generation = joined.generation_id
+            if sends_heartbeats:
+                assert await member.heartbeat(wire) == UNKNOWN
+
+        assert (await wire.ask(rejoining, 9)).error_code == UNKNOWN
+        assert await commit(wire, "g", 9) == UNKNOWN
+
+
 async def test_a_commit_that_was_checked_before_the_reset_is_not_stored_after_it(tmp_path, monkeypatch) -> None:
     async with started(tmp_path) as (node, wire), await Wire.to(node) as operator:
         member = await static_member(wire, "g")
