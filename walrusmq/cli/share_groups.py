@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 COLUMNS = ("topic", "partition", "start", "backlog", "in_flight", "members")
 
+SHARE = "share"
+"""The protocol of a share group."""
+
 
 def total(numbers: Iterable[int | None]) -> int | None:
     """The sum of the numbers that are known. None if there are only unknown ones."""
