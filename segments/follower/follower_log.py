@@ -34,6 +34,9 @@ from walrusmq.segments.sync_policy import begin_checkpoint, ever_syncs, sync_lat
 
 logger = logging.getLogger("walrusmq.segments")
 
+MAX_JOINED_BYTES = 1 << 18
+"""Queued batches share one trip to the thread up to this size. The event loop then verifies them in one go."""
+
 
 class GotBadBytes(KafkaStorageError):
     """The received bytes are damaged, or don't continue the follower's log."""
@@ -172,33 +175,52 @@ class FollowerLog:
         self.log.file.close()
 
     def _write_queued(self) -> None:
+        self._join_queued()
+
         log = self.log
         log.folder.is_made = True
         work = partial(self._write_on_thread, self._queued[0], log.position, has_leftover=log.has_leftover)
         self._resources.file_thread(log.folder).run(work).add_done_callback(self._thread_wrote)
 
-    def _write_on_thread(self, batches: bytes, position: int, *, has_leftover: bool) -> tuple[str, ...]:
-        """Returns the folders that the next sync must include. Raises OSError."""
-        files, log = self._resources.files, self.log
+    def _join_queued(self) -> None:
+        """Join the first queued batches. With one trip for each, a busy follower's queue would never empty."""
+        joined = [self._queued.popleft()]
+        size_bytes = len(joined[0])
+        while self._queued and size_bytes + len(self._queued[0]) <= MAX_JOINED_BYTES:
+            size_bytes += len(self._queued[0])
+            joined.append(self._queued.popleft())
+
+        self._queued.appendleft(b"".join(joined))
+
+    def _write_on_thread(self, batches: bytes, position: int, *, has_leftover: bool) -> tuple[tuple[str, ...], float]:
+        """Returns the folders that the next sync must include, and the seconds that the write took. Raises OSError."""
+        files = self._resources.files
+        log = self.log
         folders = () if position else log.folder.create(log.file.path)
+
         fd = files.open(log.file.path, create=not position)
         try:
             if has_leftover:
                 files.ftruncate(fd, position)
+            started_s = perf_counter()
             write_exactly(files, fd, batches, position)
+            return folders, perf_counter() - started_s
         finally:
             files.close(fd)
-        return folders
 
-    def _thread_wrote(self, writing: asyncio.Future[tuple[str, ...]]) -> None:
-        batches, error = self._queued.popleft(), writing.exception()
+    def _thread_wrote(self, writing: asyncio.Future[tuple[tuple[str, ...], float]]) -> None:
+        batches = self._queued.popleft()
+        error = writing.exception()
         if self.failure is None and error is not None:
             self.log.has_leftover = True
             self._write_failed(error)
         elif self.failure is None:
+            folders, seconds = writing.result()
+            self._resources.slow_writes.report_thread_write(self, len(batches), seconds)
             self.log.has_leftover = False
-            self.log.folders_to_sync += writing.result()
+            self.log.folders_to_sync += folders
             self._advance(memoryview(batches))
+
         if self.failure is not None:
             self._queued.clear()
         if self._queued:

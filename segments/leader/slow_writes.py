@@ -1,7 +1,10 @@
 """Moves writes to a thread while the disk is slow, so that a stall doesn't block heartbeats and other clients.
 
-After a write that took longer than `SLOW_WRITE_S`, a thread writes the batches of all partitions for a while. The event
-loop still does the steps before and after the write (see `validate`). A partition has one write under way at
+A write that took longer than `SLOW_WRITE_S` proves little: a CPU limit may have paused the process in the middle of it.
+And a write on the thread costs several times the CPU. So only the next `TRIAL_WRITES` go there. All writes move for
+`CALM_S` only if the disk blocks again and again.
+
+The event loop still does the steps before and after the write (see `validate`). A partition has one write under way at
 a time.
 """
 
@@ -9,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
@@ -29,7 +33,14 @@ logger = logging.getLogger("walrusmq.segments")
 MAX_INLINE_BYTES = 1 << 22
 """Larger batches are always checked and written on a thread. Their writes never count as slow."""
 CALM_S = 10.0
-"""Writes return to the event loop after this long without a slow write."""
+"""Writes return to the event loop after this long in which the disk hasn't blocked."""
+TRIAL_WRITES = 8
+"""How many writes go to the thread after a slow one. If that many in a row are slow, the disk blocks."""
+STALL_S = 0.18
+"""The disk also blocks if two writes within `CALM_S` take this long.
+
+A container's CPU limit pauses a process for up to 100 ms. Linux pauses a writer that outruns the disk for up to 200 ms.
+"""
 
 
 @dataclass(slots=True)
@@ -67,28 +78,65 @@ class SlowWrites:
         self._in_flight: dict[Partition, asyncio.Future[None]] = {}
         self._background = Background("walrus-writes")
         self._is_slow = False
-        self._last_slow_s = 0.0
+        self._trial_writes_left = 0
+        self._slow_writes_in_a_row = 0
+        self._stall_ended_s = -math.inf
+        self._blocked_s: float | None = None
+        """When the disk last blocked. None once it has been calm for `CALM_S`."""
 
     def report_slow(self, partition: object, seconds: float) -> None:
         """Count a write that took longer than `SLOW_WRITE_S`, and move the following writes to the thread."""
         self._counters.slow_writes += 1
+        self._slow_writes_in_a_row += 1
+        self._trial_writes_left = TRIAL_WRITES
+
+        if self._record_stall(seconds) or self._slow_writes_in_a_row >= TRIAL_WRITES:
+            self._record_blocked(partition, seconds)
+
         if not self._is_slow:
             self._is_slow = True
+            for led in self._partitions:
+                led.queue_appends()
+
+    def _record_stall(self, seconds: float) -> bool:
+        """Returns whether this write has stalled soon after another. Writes that overlap may share one pause."""
+        if seconds < STALL_S:
+            return False
+
+        now_s = perf_counter()
+        since_last_s = now_s - self._stall_ended_s
+        self._stall_ended_s = now_s
+        return STALL_S <= since_last_s <= seconds + CALM_S
+
+    def _record_blocked(self, partition: object, seconds: float) -> None:
+        if self._blocked_s is None:
             logger.warning(
                 "a write to %s took %d ms: a thread does all writes until none has been slow for %d s",
                 partition,
                 seconds * 1000,
                 CALM_S,
             )
-            for each in self._partitions:
-                each.queue_appends()
-        self._last_slow_s = perf_counter()
+        self._blocked_s = perf_counter()
+
+    def report_thread_write(self, partition: object, size_bytes: int, seconds: float) -> None:
+        """Record how long a write on a thread took."""
+        if seconds <= SLOW_WRITE_S:
+            self._slow_writes_in_a_row = 0
+            self._trial_writes_left = max(0, self._trial_writes_left - 1)
+        elif size_bytes <= MAX_INLINE_BYTES:
+            self.report_slow(partition, seconds)
 
     def is_slow(self) -> bool:
         """Whether batches are written on the thread now."""
-        if self._is_slow and perf_counter() - self._last_slow_s > CALM_S:
-            self._is_slow = False
+        if not self._is_slow:
+            return False
+
+        if self._blocked_s is not None and perf_counter() - self._blocked_s > CALM_S:
+            self._blocked_s = None
+            self._trial_writes_left = 0
             logger.info("no write was slow for %d s: the event loop does the writes again", CALM_S)
+
+        self._is_slow = self._blocked_s is not None or self._trial_writes_left > 0
         return self._is_slow
 
     def append(
@@ -135,8 +183,8 @@ class SlowWrites:
         partition = write.partition
         del self._in_flight[partition]
         write.handle.unpin()
-        if write.seconds > SLOW_WRITE_S and len(write.batch) <= MAX_INLINE_BYTES:
-            self.report_slow(partition, write.seconds)
+        self.report_thread_write(partition, len(write.batch), write.seconds)
+
         try:
             outcome = _outcome(write, writing.exception())
         except Exception as error:

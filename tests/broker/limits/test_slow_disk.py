@@ -33,6 +33,12 @@ def slow_writes_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("walrusmq.segments.leader.partition.SLOW_WRITE_S", SLOW_WRITE_S)
 
 
+@pytest.fixture
+def one_stall_is_enough(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep all writes on the thread after `make_slow`."""
+    monkeypatch.setattr(slow_writes, "TRIAL_WRITES", 1)
+
+
 class StallingFiles(OsFiles):
     """Writes to the logs of topics take `stall_s`, or wait while `gate` is not set."""
 
@@ -160,6 +166,7 @@ async def _receive(wire: Wire, count: int) -> list[Any]:
 
 @pytest.mark.parametrize("acks", [1, -1])
 @pytest.mark.parametrize("fsync", ["batch", "interval", "never"])
+@pytest.mark.usefixtures("one_stall_is_enough")
 async def test_all_fsync_and_acks_modes_work_during_and_after_a_slowdown(
     tmp_path: Path, acks: int, fsync: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -180,6 +187,7 @@ async def test_all_fsync_and_acks_modes_work_during_and_after_a_slowdown(
         assert len(await read_all(wire, "t")) == 7
 
 
+@pytest.mark.usefixtures("one_stall_is_enough")
 async def test_acks_0_stays_in_order_and_gets_backpressure(tmp_path: Path) -> None:
     files = StallingFiles()
     async with (
@@ -199,6 +207,7 @@ async def test_acks_0_stays_in_order_and_gets_backpressure(tmp_path: Path) -> No
         assert read == [b"first", *(b"%d" % number for number in range(200))]
 
 
+@pytest.mark.usefixtures("one_stall_is_enough")
 async def test_rollovers_on_a_slow_disk_lose_and_duplicate_nothing(tmp_path: Path) -> None:
     files = StallingFiles()
     async with running_node(tmp_path, files=files) as node, await Wire.to(node) as wire:

@@ -43,7 +43,8 @@ from walrusmq.segments.log_config import LogConfig, TimestampType
 
 
 def be_slow(partition: Partition) -> None:
-    partition.resources.slow_writes.report_slow(partition, 1.0)
+    for _ in range(slow_writes.TRIAL_WRITES):
+        partition.resources.slow_writes.report_slow(partition, 1.0)
 
 
 async def a_few_iterations() -> None:
@@ -52,7 +53,7 @@ async def a_few_iterations() -> None:
         await asyncio.sleep(0)
 
 
-async def test_a_slow_write_moves_the_writes_of_all_partitions_to_the_thread(
+async def test_slow_writes_in_a_row_move_the_writes_of_all_partitions_to_the_thread(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     store = a_store(tmp_path)
@@ -62,17 +63,41 @@ async def test_a_slow_write_moves_the_writes_of_all_partitions_to_the_thread(
     assert other.takes_directly
     with monkeypatch.context() as patched, caplog.at_level(logging.WARNING, logger="walrusmq.segments"):
         patched.setattr("walrusmq.segments.leader.partition.SLOW_WRITE_S", -1.0)
-        append(slow, "a")
-        append(slow, "b")
+        for _ in range(slow_writes.TRIAL_WRITES + 1):
+            append(slow, "a")
     assert not other.takes_directly
     assert len(caplog.messages) == 1
-    assert store.counters.slow_writes == 2
+    assert store.counters.slow_writes == slow_writes.TRIAL_WRITES + 1
     monkeypatch.setattr(slow_writes, "SLOW_WRITE_S", -1.0)
     assert await offset(send(store, other, "c")) == 2
-    assert store.counters.slow_writes == 3, "the thread counts too"
+    assert store.counters.slow_writes == slow_writes.TRIAL_WRITES + 2, "the thread counts too"
     monkeypatch.setattr(slow_writes, "CALM_S", 0.0)
     await until(lambda: not store.appends._queues)
     assert send(store, other, "d").done(), "no write was slow for a while"
+    await store.stop()
+
+
+@pytest.mark.parametrize(
+    ("seconds", "apart_s", "does_disk_block"),
+    [(0.095, 0.1, False), (2.0, 60.0, False), (2.0, 0.0, False), (0.2, 5.0, True)],
+    ids=["a CPU limit", "rare long pauses", "one pause in several writes", "a disk that stalls now and then"],
+)
+async def test_writes_stay_on_the_thread_only_if_the_disk_blocks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seconds: float, apart_s: float, does_disk_block: bool
+) -> None:
+    now_s = 0.0
+    monkeypatch.setattr(slow_writes, "perf_counter", lambda: now_s)
+    store = a_store(tmp_path)
+    partition = a_partition(store)
+
+    for _ in range(10):
+        now_s += apart_s
+        store.slow_writes.report_slow(partition, seconds)
+        for _ in range(slow_writes.TRIAL_WRITES):
+            assert store.slow_writes.is_slow()
+            await offset(send(store, partition, "a"))
+
+    assert store.slow_writes.is_slow() == does_disk_block
     await store.stop()
 
 
