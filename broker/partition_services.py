@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.compaction.cleaner import Cleaner
 from walrusmq.broker.data_folder import DataFolder
-from walrusmq.broker.metadata.commands import AGEING_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import StartupRepair
@@ -85,7 +85,7 @@ class PartitionServices:
         store.resources.callbacks = NodeCallbacks(
             remote_reader=self.remote_reads,
             mender=self._report_damage,
-            journals_starts=lambda: image.feature_level >= AGEING_LEVEL,
+            journals_starts=lambda: image.supports(Feature.JOURNALED_STARTS),
             report_loss=cluster.report_loss,
             on_failed_sync=lambda: self.replication.report_failed_sync(),
         )

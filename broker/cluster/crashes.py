@@ -14,7 +14,7 @@ import asyncio
 import logging
 
 from walrusmq.broker.cluster.controller import Controller
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
@@ -76,7 +76,7 @@ class Crashes:
         return node_id == self._proposer.log.leader and node_id not in self._deposed
 
     def _would_declare(self, node_id: int) -> bool:
-        is_able = self._controller.is_active and self._image.feature_level >= REPLICATION_LEVEL
+        is_able = self._controller.is_active and self._image.supports(Feature.REPLICATION)
         return is_able and self._image.is_live(node_id) and node_id not in self._declared
 
     async def _watch(self, node_id: int) -> None:

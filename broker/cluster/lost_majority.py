@@ -21,7 +21,6 @@ from walrusmq.broker.data_folder import DataFolder, DataFolderError
 from walrusmq.broker.metadata.command_encoding import encode_command
 from walrusmq.broker.metadata.commands import (
     NEVER_REGISTERED,
-    REPLICATION_LEVEL,
     Command,
     CompactSegment,
     EndSession,
@@ -30,6 +29,7 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     UnregisterNode,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.metadata.stored_image import stored_image
@@ -159,7 +159,7 @@ class StoppedMember:
 
     def _removal_commands(self, lost: Collection[int]) -> Iterator[Command]:
         """Yield the commands that remove the lost nodes. The caller applies each before taking the next."""
-        has_replicas = self._image.feature_level >= REPLICATION_LEVEL
+        has_replicas = self._image.supports(Feature.REPLICATION)
         if not has_replicas:
             yield from self._emptying_commands(lost)
         for node_id in lost:  # End all their sessions first, so that no lost node inherits a partition from another.
@@ -174,7 +174,7 @@ class StoppedMember:
                 yield UnregisterNode(node_id=node_id, incarnation=incarnation)
 
     def _emptying_commands(self, lost: Collection[int]) -> Iterator[Command]:
-        """Yield commands that move all segments off the lost nodes. Below `REPLICATION_LEVEL`, removal needs that."""
+        """Move all segments off the lost nodes. Without `Feature.REPLICATION`, removal needs that."""
         for topic, index, partition in list(self._image.partitions()):
             if partition.open.leader in lost:
                 yield self._begin_anew(topic.id, index, partition)

@@ -26,7 +26,8 @@ from walrusmq.broker.cluster.secrecy import Secrecy
 from walrusmq.broker.cluster.stepping_aside import SteppingAside
 from walrusmq.broker.cluster.voters import next_change
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand
-from walrusmq.broker.metadata.commands import IDLE_LEVEL, RemoveNode, UnregisterNode
+from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.forwarded_commands import check_forwarded
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
@@ -143,7 +144,7 @@ class MultiNode:
         if not log.is_alone:
             self._heartbeats.start()
         self._heartbeats.wake_if_needed()
-        if self._image.feature_level < IDLE_LEVEL and log.core.leadership is not None:
+        if not self._image.supports(Feature.IDLE_HEARTBEATS) and log.core.leadership is not None:
             log.core.leadership.hurry()
         if self.controller.on_change(now_s):
             self.admission.on_change(now_s)

@@ -16,8 +16,8 @@ from walrusmq.broker.cluster.peer_handlers import PeerHandlers
 from walrusmq.broker.cluster.peer_names import PeerNames, is_name
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
 from walrusmq.broker.data_folder import FORMAT_VERSION
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL
 from walrusmq.broker.metadata.feature_levels import highest_level
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.configuration import Configuration
@@ -159,7 +159,7 @@ class Peers:
         """Update the connections to match the members in the metadata log."""
         if self._me.incarnation > self.transport.identity.incarnation:
             self.transport.registered(self._me.incarnation)
-        if self._image.feature_level >= REPLICATION_LEVEL:
+        if self._image.supports(Feature.REPLICATION):
             self.transport.link_streams()
         core = self._proposer.log.core
         members = core.configuration

@@ -18,7 +18,6 @@ from walrusmq.broker.cluster.liveness import NodeSession
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
-    AGEING_LEVEL,
     CommandListener,
     EndSession,
     Loss,
@@ -29,6 +28,7 @@ from walrusmq.broker.metadata.commands import (
     SetConfigs,
 )
 from walrusmq.broker.metadata.feature_levels import highest_level
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, FeatureLevelRefused, NodeRemoved
 from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.members import DRAINING
@@ -184,7 +184,7 @@ class Registration:
 
     async def report_loss(self, only: LostSegment | None) -> bool:
         """Return once a registration that began after this call is in the image. See `Cluster.report_loss`."""
-        only = only if self._image.feature_level >= AGEING_LEVEL else None
+        only = only if self._image.supports(Feature.SEGMENT_LOSSES) else None
         self._run.lose_records(only)
         if self._is_stopped:
             raise asyncio.CancelledError

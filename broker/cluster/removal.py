@@ -19,8 +19,9 @@ from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, No
 from walrusmq.broker.cluster.leaving import LeavingMarks, counted, held_by, lost_with
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
-from walrusmq.broker.metadata.commands import NEVER_REGISTERED, REPLICATION_LEVEL, RemoveNode, UnregisterNode
+from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.feature_levels import raise_level_past_dead_nodes
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, NodeNotRegistered, StaleIncarnation
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import NoController
@@ -224,8 +225,8 @@ class Removal:
         lost = await self._slicer.run(lost_with(image, node_id))
         if not lost:
             return ""
-        can_give_up = image.feature_level >= REPLICATION_LEVEL
-        outdated = [node.id for node in image.live_nodes if node.highest_feature_level < REPLICATION_LEVEL]
+        can_give_up = image.supports(Feature.REPLICATION)
+        outdated = [node.id for node in image.live_nodes if node.highest_feature_level < Feature.REPLICATION.level]
         if request.loses_records and not can_give_up and not outdated:
             await raise_level_past_dead_nodes(image, self._proposer)
             raise DecommissionInProgress(f"the upgrade is finished without node {node_id}")
@@ -246,9 +247,9 @@ class Removal:
     async def _check_live(self, node_id: int) -> None:
         """Raise DecommissionInProgress while the node holds data, or UnsupportedVersion if the data can't be moved."""
         image = self._image
-        if image.feature_level < REPLICATION_LEVEL and any(image.partitions_on(node_id)):
+        if not image.supports(Feature.REPLICATION) and any(image.partitions_on(node_id)):
             raise UnsupportedVersion(
-                f"node {node_id} can't hand over its data below feature level {REPLICATION_LEVEL}: "
+                f"node {node_id} can't hand over its data below feature level {Feature.REPLICATION.level}: "
                 "upgrade all nodes first, and leave out feature.level.max"
             )
         held = await self._slicer.run(held_by(image, node_id))
@@ -263,7 +264,7 @@ class Removal:
     async def _propose(self, node_id: int, incarnation: int, *, loses_records: bool) -> None:
         image = self._image
         command: UnregisterNode | RemoveNode = UnregisterNode(node_id=node_id, incarnation=incarnation)
-        if image.feature_level >= REPLICATION_LEVEL:
+        if image.supports(Feature.REPLICATION):
             others = [each for each in image.nodes.values() if each.id != node_id]
             heirs = [each for each in others if each.is_live and not each.is_leaving] or others
             command = RemoveNode(

@@ -15,7 +15,8 @@ from functools import partial
 from operator import attrgetter
 from typing import NamedTuple, TypeVar
 
-from walrusmq.broker.metadata.commands import AGEING_LEVEL, Confirmation, MarkCleaned
+from walrusmq.broker.metadata.commands import Confirmation, MarkCleaned
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import wanted_holders
 from walrusmq.broker.metadata.image import StaleCompaction, StaleMove
 from walrusmq.broker.metadata.image_parts import Cleaned
@@ -69,7 +70,7 @@ class _SegmentsGone(Exception):
 class _WhileLed(Pace):
     """Ends a round when its partition leaves this node.
 
-    Below the feature level `REPLICATION_LEVEL`, the next leader may use the same generation numbers. If the partition
+    Without `Feature.REPLICATION`, the next leader may use the same generation numbers. If the partition
     then came back, a round that kept running could overwrite files that are in use.
     """
 
@@ -225,7 +226,7 @@ class CompactionRounds:
         """Record how far a round has come. Raises _SegmentsGone."""
         self._unrecorded[partition] = cleaned, epoch
         # If a skipped log is put back, this round's keys must still be applied to it.
-        if self._image.feature_level < AGEING_LEVEL or not self._is_whole(partition):
+        if not self._image.supports(Feature.MERGES) or not self._is_whole(partition):
             return
         try:
             await self._parts.proposer.propose(
@@ -289,7 +290,7 @@ class CompactionRounds:
 
     def may_merge(self, partition: Partition) -> bool:
         """Whether `merge` could find work. This doesn't look at the segments."""
-        if self._image.feature_level < AGEING_LEVEL or not partition.config.is_only_compacted:
+        if not self._image.supports(Feature.MERGES) or not partition.config.is_only_compacted:
             return False
         if partition.is_gone or partition.topic_id not in self._image.topics:
             return False

@@ -18,7 +18,6 @@ from walrusmq.broker.coordination.records import UnknownRecord
 from walrusmq.broker.coordination.snapshots import Snapshots
 from walrusmq.broker.coordination.state_log import StateLog, UnknownOutcome
 from walrusmq.broker.metadata.commands import (
-    SNAPSHOTS_LEVEL,
     CreateTopic,
     DeleteTopic,
     EndSession,
@@ -26,6 +25,7 @@ from walrusmq.broker.metadata.commands import (
     RemoveNode,
     RolloverSegment,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAvailable, KafkaError, NotCoordinator
@@ -426,7 +426,7 @@ class Shards(Generic[S]):
                 yield record.offset, record.key, record.value, NO_PRODUCER_ID
 
     def _snapshot_if_due(self, tenure: _Tenure[S]) -> None:
-        if tenure.is_writing_snapshot or tenure.is_over or self._image.feature_level < SNAPSHOTS_LEVEL:
+        if tenure.is_writing_snapshot or tenure.is_over or not self._image.supports(Feature.COORDINATOR_SNAPSHOTS):
             return
         if tenure.shard is not None and self.log.has_snapshots and tenure.snapshots.is_due:
             tenure.is_writing_snapshot = True

@@ -27,7 +27,8 @@ from walrusmq.broker.groups.shard import GroupShard
 from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.groups.share_groups import ShareGroups, TellLeaders
 from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.commands import SNAPSHOTS_LEVEL, CreatePartitions, CreateTopic, DeleteTopic, RemoveNode
+from walrusmq.broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, RemoveNode
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
@@ -283,7 +284,7 @@ class GroupCoordinator:
 
     async def store_silent_members(self) -> None:
         """Store the deadlines of members with overdue heartbeats, for the next coordinator."""
-        for shard in self.shards.loaded if self._image.feature_level >= SNAPSHOTS_LEVEL else ():
+        for shard in self.shards.loaded if self._image.supports(Feature.COORDINATOR_SNAPSHOTS) else ():
             await self._slicer.run(shard.silent.check(self.now_ms()))
             self.shards.act(shard)
 

@@ -13,7 +13,8 @@ from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.handlers.steps.partition_changes import Change, Outcome, carry_out, refuse, topic_with
-from walrusmq.broker.metadata.commands import AUTO_REPLICAS, REPLICATION_LEVEL, AssignPartition
+from walrusmq.broker.metadata.commands import AUTO_REPLICAS, AssignPartition
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.metadata.placement import checked_nodes, checked_replicas, with_replicas
 from walrusmq.broker.server.handling import handles
@@ -92,7 +93,7 @@ def _plan(
     present = possible_replicas(image, partition.copies)
     if len(nodes) == 1 and (context.client_id, context.api_version) == ROLLOVER_COMMAND:
         return partial(_move_leader, node, topic.id, index, nodes[0])
-    if len(nodes) == present == 1 and image.feature_level < REPLICATION_LEVEL:
+    if len(nodes) == present == 1 and not image.supports(Feature.REPLICATION):
         return partial(_move_leader, node, topic.id, index, nodes[0])
     if len(nodes) != present and not request.allow_replication_factor_change:
         raise InvalidReplicationFactor(f"The replication factor is changed from {present} to {len(nodes)}")
@@ -105,7 +106,7 @@ def _check_replicas(node: Services, factor: int) -> None:
     if factor < AUTO_REPLICAS:
         raise InvalidReplicationFactor(f"a partition can't have {factor} copies")
     if checked_replicas(node.image, node.settings, factor) != factor:
-        raise InvalidReplicationFactor(f"Copies need feature level {REPLICATION_LEVEL}: upgrade all brokers.")
+        raise InvalidReplicationFactor(f"Copies need feature level {Feature.REPLICATION.level}: upgrade all brokers.")
 
 
 async def _move_leader(node: Services, topic_id: bytes, index: int, leader: int) -> None:

@@ -8,7 +8,7 @@ from walrusmq.broker.groups.share.share_state import NO_OFFSET
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, each_topic, on_group
 from walrusmq.broker.handlers.steps.audit import audit
-from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidGroupId, InvalidRequest, KafkaError, UnknownTopicOrPartition
 from walrusmq.protocol.messages.alter_share_group_offsets import (
@@ -32,7 +32,7 @@ async def alter_share_group_offsets(
     coordinator, owner = context.node.groups(), f"/{context.connection.client_host}"
     stored = 0
     try:
-        context.require_feature_level(TRANSACTIONS_LEVEL, "share groups")
+        context.require_feature(Feature.SHARE_GROUPS)
         if not request.group_id:
             raise InvalidGroupId("a group's id can't be empty")
         await coordinator.wait_for_load(request.group_id)

@@ -7,7 +7,7 @@ import re
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import NO_RIGHTS
-from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.security.gateway_tokens import TOKEN_BYTES, Client
 from walrusmq.broker.server.handling import EncodedResponse, Outcome, handles
 from walrusmq.protocol.codec import codec
@@ -119,7 +119,7 @@ def _encoded(context: Context) -> EncodedResponse:
     finalized = {METADATA_VERSION: METADATA_LEVEL}
     if context.api_version >= FIRST_VERSION_WITH_LEVEL_ZERO:
         supported |= {name: (0, level) for name, level in FEATURES.items()}
-    if context.node.image.feature_level >= TRANSACTIONS_LEVEL:
+    if context.node.image.supports(Feature.TRANSACTIONS):
         finalized |= FEATURES
     response = ApiVersionsResponse(
         api_keys=OFFERED,

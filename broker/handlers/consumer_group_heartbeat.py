@@ -10,7 +10,7 @@ from walrusmq.broker.groups.consumer.consumer_requests import Client, check_hear
 from walrusmq.broker.groups.rebalances import CAME_BACK
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, READ, TOPIC, on_group
-from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError, NotCoordinator, UnsupportedVersion
 from walrusmq.protocol.messages.consumer_group_heartbeat import (
@@ -27,8 +27,9 @@ async def consumer_group_heartbeat(
     request: ConsumerGroupHeartbeatRequest, context: Context
 ) -> ConsumerGroupHeartbeatResponse:
     """Answer once the member's changes are stored. A heartbeat never waits for other members."""
-    if context.node.image.feature_level < TRANSACTIONS_LEVEL:
-        text = f"group.protocol=consumer needs feature level {TRANSACTIONS_LEVEL}: upgrade all nodes, or use classic"
+    if not context.node.image.supports(Feature.CONSUMER_PROTOCOL):
+        level = Feature.CONSUMER_PROTOCOL.level
+        text = f"group.protocol=consumer needs feature level {level}: upgrade all nodes, or use classic"
         context.connection.report(text)
         return refused_heartbeat(UnsupportedVersion(text))
     coordinator = context.node.groups()

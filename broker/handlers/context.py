@@ -14,6 +14,7 @@ from walrusmq.broker.handlers.cluster_view.listed_nodes import ListedNodes
 from walrusmq.broker.handlers.records.fetch_sessions import FetchPlan, FetchSessions, KeptSubscriptions
 from walrusmq.broker.handlers.records.subscription import PartitionKey
 from walrusmq.broker.metadata.commands import AllocateProducerIds
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.producer_ids import ProducerIds
 from walrusmq.broker.metadata.proposer import Proposer
@@ -260,10 +261,10 @@ class Context:
         """Lets a handler process a large request without blocking the event loop."""
         return self.node.slicer
 
-    def require_feature_level(self, level: int, feature: str) -> None:
-        """Raise UnsupportedVersion if the cluster's feature level is below ``level``, as in a rolling upgrade."""
-        if self.node.image.feature_level < level:
-            text = f"{feature} need feature level {level}: upgrade all nodes, and unset feature.level.max"
+    def require_feature(self, feature: Feature) -> None:
+        """Raise UnsupportedVersion if the cluster's feature level is too low, as in a rolling upgrade."""
+        if not self.node.image.supports(feature):
+            text = f"{feature.label} need feature level {feature.level}: upgrade all nodes, and unset feature.level.max"
             self.connection.report(text)
             raise UnsupportedVersion(text)
 

@@ -15,7 +15,7 @@ from walrusmq.broker.handlers.guards.needs import (
     cluster_operations,
     in_handler,
 )
-from walrusmq.broker.metadata.commands import AGEING_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.server.handling import Outcome, handles
 from walrusmq.protocol.errors import (
     BrokerNotAvailable,
@@ -67,7 +67,7 @@ async def _with_clients(
         if query.node_id != node.me.node_id:
             if not node.image.is_live(query.node_id):
                 raise BrokerNotAvailable(f"node {query.node_id} isn't live")
-            context.require_feature_level(AGEING_LEVEL, "the clients of other nodes")
+            context.require_feature(Feature.CLIENT_LISTS)
         response.clients = (
             await node.cluster.call(query.node_id, request, CLIENTS_TIMEOUT_MS, node.describe_clients)
         ).report

@@ -6,7 +6,7 @@ from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.handlers.cluster_view.addresses import addresses_of
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, in_handler
-from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.acls import ResourceType
@@ -68,7 +68,7 @@ async def _find(key: str, key_type: int, context: Context) -> Coordinator:
 def _check_type(key_type: int, context: Context) -> None:
     if key_type == TRANSACTION:
         try:
-            context.require_feature_level(TRANSACTIONS_LEVEL, "transactions")
+            context.require_feature(Feature.TRANSACTIONS)
         except UnsupportedVersion as error:
             if context.api_version == LIBRDKAFKAS_VERSION:
                 raise TransactionalIdAuthorizationFailed(str(error)) from None

@@ -19,7 +19,8 @@ from walrusmq.broker.handlers.guards.needs import (
     in_handler,
 )
 from walrusmq.broker.handlers.steps.audit import audit
-from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL, CreateTopic
+from walrusmq.broker.metadata.commands import CreateTopic
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topic_ids import new_topic_id
@@ -334,7 +335,7 @@ async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:
     for name in (each for each in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC) if each in names):
         try:
             if name == TRANSACTIONS_TOPIC:
-                context.require_feature_level(TRANSACTIONS_LEVEL, "transactions")
+                context.require_feature(Feature.TRANSACTIONS)
             await (node.groups() if name == OFFSETS_TOPIC else node.transactions()).leader_for(name)
         except KafkaError:  # the client asks again
             failed[name] = ErrorCode.LEADER_NOT_AVAILABLE

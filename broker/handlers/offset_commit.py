@@ -20,7 +20,7 @@ from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import GROUP, READ, Whole, each_topic, on_group, topic_refusal
 from walrusmq.broker.handlers.steps.audit import audit, who
 from walrusmq.broker.handlers.steps.removed_members import code_for_commit
-from walrusmq.broker.metadata.commands import AGEING_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import handles
@@ -150,7 +150,7 @@ async def _reset_live(
         check_parts()
 
     try:
-        context.require_feature_level(AGEING_LEVEL, "live resets")
+        context.require_feature(Feature.LIVE_RESETS)
         check_parts()
         await check_live_reset(shards, context.slicer, group_id)
         if accepted:

@@ -8,7 +8,7 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, WRITE, each_topic, on_group, on_transactional_id
 from walrusmq.broker.handlers.offset_commit import Accepted, check_offsets, fail, names_member, store
 from walrusmq.broker.handlers.steps.transaction_requests import recoverable_code
-from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered, handles
 from walrusmq.protocol.errors import ErrorCode, GroupIdNotFound, InvalidGroupId, KafkaError
@@ -65,7 +65,7 @@ async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], con
 
     The member is checked only after the wait for the ticket, so that no rebalance can come between check and write.
     """
-    context.require_feature_level(TRANSACTIONS_LEVEL, "transactions")
+    context.require_feature(Feature.TRANSACTIONS)
     if not request.group_id:
         raise InvalidGroupId("a group's id can't be empty")
     groups, adds = context.node.groups(), context.api_version >= FIRST_VERSION_THAT_ADDS

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, CLUSTER_ACTION, on_cluster
-from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError
@@ -43,7 +43,7 @@ async def write_txn_markers(request: WriteTxnMarkersRequest, context: Context) -
 async def _abort(marker: WritableTxnMarker, topic: str, index: int, context: Context) -> ErrorCode:
     node = context.node
     try:
-        context.require_feature_level(TRANSACTIONS_LEVEL, "transactions")
+        context.require_feature(Feature.TRANSACTIONS)
         partition = node.led.find(topic, index, NO_EPOCH)
         if marker.transaction_result:
             raise InvalidRequest("only its producer can commit a transaction")

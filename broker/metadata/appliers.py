@@ -16,13 +16,8 @@ from walrusmq.broker.metadata.command_checks import (
     node_set,
 )
 from walrusmq.broker.metadata.commands import (
-    AGEING_LEVEL,
     AUTO_REPLICAS,
     DERIVED_EPOCH,
-    EXPLICIT_EPOCHS_LEVEL,
-    REPLICATION_LEVEL,
-    TRANSACTIONS_LEVEL,
-    TURNS_LEVEL,
     AllocateProducerIds,
     AssignPartition,
     CreatePartitions,
@@ -42,6 +37,7 @@ from walrusmq.broker.metadata.commands import (
     SetFeatureLevel,
     UnregisterNode,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image_parts import DISTRUSTED, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.node_removal import check_registration, forget_node, remove_node
@@ -105,11 +101,11 @@ def _register_node(image: ImageState, index: int, command: RegisterNode) -> int:
         software_version=command.software_version,
         highest_feature_level=command.highest_feature_level,
     )
-    if image.feature_level >= REPLICATION_LEVEL:
+    if image.supports(Feature.REPLICATION):
         node.run_id = command.run_id
         if before is not None:
             node.is_leaving, node.losses = before.is_leaving, _losses(before, index, command)
-    for lost in command.lost_segments if image.feature_level >= AGEING_LEVEL else ():
+    for lost in command.lost_segments if image.supports(Feature.SEGMENT_LOSSES) else ():
         _distrust(image, command.node_id, lost)
     return index
 
@@ -160,7 +156,7 @@ def _create_topic(image: ImageState, index: int, command: CreateTopic) -> Steps[
         name=command.name,
         configs=_changed({}, command.configs),
         partitions=(yield from _new_partitions(image, command, epoch, 0)),
-        epoch_floor=epoch if image.feature_level >= EXPLICIT_EPOCHS_LEVEL else FIRST_EPOCH,
+        epoch_floor=epoch if image.supports(Feature.EXPLICIT_EPOCHS) else FIRST_EPOCH,
     )
     image.first_epochs.created(topic)
     image.topics[topic.id] = topic
@@ -189,7 +185,7 @@ def _first_epoch(image: ImageState, index: int, command: CreateTopic | CreatePar
     """The leader epoch of the partitions that the command at ``index`` creates."""
     if command.leader_epoch != DERIVED_EPOCH:
         return checked_epoch(command.leader_epoch)
-    if image.feature_level >= EXPLICIT_EPOCHS_LEVEL:
+    if image.supports(Feature.EXPLICIT_EPOCHS):
         return floor
     # at level 1, no epoch exceeds the index of the last command
     return min(index, HIGHEST_FIRST_EPOCH) if image.deleted_topics and not image.has_zero_epochs else FIRST_EPOCH
@@ -273,9 +269,9 @@ def _set_configs(image: ImageState, index: int, command: SetConfigs) -> None:
         image.node_configs[command.name] = configs
         if not configs:
             del image.node_configs[command.name]
-    elif command.resource_type == ResourceType.GROUP and image.feature_level >= TRANSACTIONS_LEVEL:
+    elif command.resource_type == ResourceType.GROUP and image.supports(Feature.GROUP_CONFIGS):
         _set_named_configs(image.group_configs, command, MAX_GROUPS_WITH_CONFIGS, "groups")
-    elif command.resource_type == ResourceType.CLIENT_METRICS and image.feature_level >= TRANSACTIONS_LEVEL:
+    elif command.resource_type == ResourceType.CLIENT_METRICS and image.supports(Feature.GROUP_CONFIGS):
         _set_named_configs(image.metrics_configs, command, MAX_METRICS_SUBSCRIPTIONS, "metrics subscriptions")
     else:
         raise InvalidRequest(f"there are no configs for resources of type {command.resource_type}")
@@ -307,11 +303,11 @@ def _set_feature_level(image: ImageState, index: int, command: SetFeatureLevel) 
             f"the feature level is {image.feature_level}, and the nodes support levels up to {known}: it can't be "
             f"{command.level}"
         )
-    if image.feature_level < EXPLICIT_EPOCHS_LEVEL <= command.level:
+    if image.feature_level < Feature.EXPLICIT_EPOCHS.level <= command.level:
         # At level 1, nodes may disagree about leader epochs. A common floor makes them agree from the next epoch on.
         for topic in image.topics.values():
             topic.epoch_floor = min(index, HIGHEST_FIRST_EPOCH)
-    if image.feature_level < REPLICATION_LEVEL <= command.level and OFFSETS_TOPIC in image.topics_by_name:
+    if image.feature_level < Feature.REPLICATION.level <= command.level and OFFSETS_TOPIC in image.topics_by_name:
         for partition in image.topics_by_name[OFFSETS_TOPIC].partitions:
             partition.copies = AUTO_REPLICAS
     image.feature_level = command.level
@@ -338,7 +334,7 @@ def _record_snapshot(image: ImageState, index: int, command: RecordSnapshot) -> 
 
 
 def _change_claim(image: ImageState, claim: StoreClaim) -> None:
-    if claim.folder != image.store.folder and image.feature_level >= TURNS_LEVEL:
+    if claim.folder != image.store.folder and image.supports(Feature.STORE_TURNS):
         image.store_lineage = image.store_lineage.after_leaving(image.store.folder)
     image.store = claim
 

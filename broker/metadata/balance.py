@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import is_draining
@@ -72,7 +72,7 @@ class Balance:
             if _moves_by_itself(topic, settings):
                 topics.append((topic.id, [_counted_leader(each) for each in topic.partitions]))
         moves = yield from evened(topics, nodes.keys() - self._refused)
-        for topic in list(image.topics.values()) if image.feature_level >= REPLICATION_LEVEL else ():
+        for topic in list(image.topics.values()) if image.supports(Feature.REPLICATION) else ():
             if is_internal(topic.name):
                 homes = [NO_NODE if each.former_assigned else each.assigned[0] for each in topic.partitions]
                 moves += yield from evened([(topic.id, homes)], nodes.keys() - self._refused)

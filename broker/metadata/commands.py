@@ -24,29 +24,8 @@ from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 
 FIRST_FEATURE_LEVEL = 1
-FEATURE_LEVEL = 6
+FEATURE_LEVEL = 7
 """The highest feature level that this version knows: which commands, in which versions, may be proposed."""
-EXPLICIT_EPOCHS_LEVEL = 2
-"""From this level on, commands can name leader epochs, and `RaiseFloors` exists."""
-
-REPLICATION_LEVEL = 3
-"""From this level on, a segment can have several members and several holders."""
-TRANSACTIONS_LEVEL = SECURITY_LEVEL = 4
-"""From this level on, the metadata has open transactions, group configs, users, ACLs and quotas."""
-STORE_LEVEL = 4
-"""From this level on, the object store can hold segments."""
-TURNS_LEVEL = 5
-"""From this level on, a cluster writes turns into the object store, which fence clones of the cluster."""
-SHARED_HAND_OVERS_LEVEL = 5
-"""From this level on, a request that forwards batches to a new leader may cover several partitions."""
-SNAPSHOTS_LEVEL = 5
-"""From this level on, coordinators store snapshots, and session deadlines for group members with late heartbeats."""
-IDLE_LEVEL = 5
-"""From this level on, all nodes know that an idle controller sends fewer heartbeats."""
-REGISTRY_LEVEL = 5
-"""From this level on, nodes pass requests for the schema registry on to each other."""
-AGEING_LEVEL = 6
-"""From this level on, nodes may write what 0.5.0 can't read, so a cluster can no longer go back to that release."""
 AUTO_REPLICAS = 0
 """As a replication factor, this means three replicas, or one on each node of a smaller cluster."""
 MAX_BATCHED = 100
@@ -215,7 +194,7 @@ class LostSegment:
 class RegisterNode:
     """A node has started. Its incarnation is the index of this command, and replaces the previous one.
 
-    The tagged fields take effect at `REPLICATION_LEVEL` and above. They are tags instead of a new version, because a
+    The tagged fields take effect with `Feature.REPLICATION`. They are tags instead of a new version, because a
     starting node doesn't know the cluster's feature level yet.
     """
 
@@ -230,7 +209,7 @@ class RegisterNode:
     """The run id that is stored with the node's records. If the image has a different id, the records are outdated."""
     loss: int = field(Int8, "0+", tag=2)
     lost_segments: list[LostSegment] = field(Array(LostSegment), "0+", tag=3)
-    """A loss in only these segments. It takes effect at `AGEING_LEVEL` and above."""
+    """A loss in only these segments. It takes effect with `Feature.SEGMENT_LOSSES`."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")

@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterable, Mapping
 from enum import IntEnum
 from typing import NamedTuple
 
-from walrusmq.broker.metadata.commands import ALL_NODES, TRANSACTIONS_LEVEL, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import ALL_NODES, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import (
     MAX_RECORDS_PER_REQUEST,
@@ -93,9 +94,9 @@ class ConfigPlanner:
         """Validate the changes to a group or a metrics subscription, and return the new values."""
         if not 0 < len(alteration.resource_name) <= MAX_GROUP_ID_LENGTH:
             raise InvalidRequest(f"The name of a {what} must have 1 to {MAX_GROUP_ID_LENGTH} characters.")
-        if self._image.feature_level < TRANSACTIONS_LEVEL:
+        if not self._image.supports(Feature.GROUP_CONFIGS):
             raise InvalidRequest(
-                f"Configs of a {what} need feature level {TRANSACTIONS_LEVEL}: upgrade all nodes first."
+                f"Configs of a {what} need feature level {Feature.GROUP_CONFIGS.level}: upgrade all nodes first."
             )
         values: dict[str, str | None] = {}
         for change in alteration.changes:

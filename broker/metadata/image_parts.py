@@ -52,7 +52,7 @@ class NodeImage:
     is_leaving: bool = False
     """Whether it is about to be removed."""
     run_id: bytes = ZERO_UUID
-    """The random id of the node's last start. It is zero if the node started before `REPLICATION_LEVEL`."""
+    """The random id of the node's last start. It is zero if the node started before `Feature.REPLICATION`."""
     losses: tuple[int, ...] = NO_LOSSES
     """Two incarnations: the last that reported a data `Loss` of either kind, and the last that reported `Loss.ANY`."""
 

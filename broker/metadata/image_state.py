@@ -13,6 +13,7 @@ from walrusmq.broker.metadata.commands import (
     FIRST_FEATURE_LEVEL,
     Loss,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.quotas import Quotas
@@ -68,6 +69,10 @@ class ImageState:
         self.led_counts: Counter[int] = Counter()
         """How many partitions each node leads."""
         self._interned: dict[tuple[int, ...], tuple[int, ...]] = {}
+
+    def supports(self, feature: Feature) -> bool:
+        """Whether the cluster's feature level allows the feature."""
+        return self.feature_level >= feature.level
 
     def topic(self, key: TopicKey) -> TopicImage | None:
         """The topic of this name or this id."""

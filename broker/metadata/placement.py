@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, AssignPartition, NewPartition
+from walrusmq.broker.metadata.commands import AssignPartition, NewPartition
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import is_draining, possible_replicas, wanted_members, with_racks_apart
 from walrusmq.broker.settings import Settings
@@ -21,12 +22,12 @@ def checked_replicas(image: ClusterImage, settings: Settings, factor: int) -> in
             f"{refusal}The target replication factor of {factor} cannot be reached because only {len(image.nodes)} "
             "broker(s) are registered. With allow.fewer.replicas=true, the other copies are made as brokers join."
         )
-    if image.feature_level >= REPLICATION_LEVEL:
+    if image.supports(Feature.REPLICATION):
         return factor
     if factor > 1:
         raise InvalidReplicationFactor(
-            f"{refusal}The cluster is at feature level {image.feature_level}, and copies need {REPLICATION_LEVEL}: "
-            "upgrade all brokers, and leave feature.level.max unset."
+            f"{refusal}The cluster is at feature level {image.feature_level}, "
+            f"and copies need {Feature.REPLICATION.level}: upgrade all brokers, and leave feature.level.max unset."
         )
     return 1
 
@@ -67,8 +68,10 @@ def checked_nodes(nodes: Sequence[int], image: ClusterImage) -> list[int]:
             raise InvalidReplicaAssignment(
                 f"The manual partition assignment includes broker {node}, but no such broker is registered."
             )
-    if len(nodes) > 1 and image.feature_level < REPLICATION_LEVEL:
-        raise InvalidReplicaAssignment(f"Several replicas need feature level {REPLICATION_LEVEL}: upgrade all brokers.")
+    if len(nodes) > 1 and not image.supports(Feature.REPLICATION):
+        raise InvalidReplicaAssignment(
+            f"Several replicas need feature level {Feature.REPLICATION.level}: upgrade all brokers."
+        )
     return list(nodes)
 
 

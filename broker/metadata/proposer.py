@@ -8,7 +8,8 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from walrusmq.broker.metadata.command_encoding import encode_command, encode_command_in_steps
-from walrusmq.broker.metadata.commands import MAX_BATCHED, REPLICATION_LEVEL, CommandBatch
+from walrusmq.broker.metadata.commands import MAX_BATCHED, CommandBatch
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.reserve_shares import ReserveShares
 from walrusmq.broker.metadata.transaction_facts import is_too_long_to_batch
@@ -63,7 +64,7 @@ class Proposer:
 
     async def propose_batched(self, command: Any) -> Any:
         """Like `propose`, for the types in `BATCHED`. Concurrent commands share a log entry, and may be reordered."""
-        if self._image.feature_level < REPLICATION_LEVEL or self.log.is_alone or is_too_long_to_batch(command):
+        if not self._image.supports(Feature.REPLICATION) or self.log.is_alone or is_too_long_to_batch(command):
             return await self.propose(command)
         with self.shares.admitted(command, BATCHED_BYTES):
             outcome = await self._batcher.call(command)

@@ -18,9 +18,7 @@ from walrusmq.broker.metadata.command_checks import (
     node_set,
 )
 from walrusmq.broker.metadata.commands import (
-    AGEING_LEVEL,
     DERIVED_EPOCH,
-    REPLICATION_LEVEL,
     CompactSegment,
     ForgetTails,
     MarkCleaned,
@@ -32,6 +30,7 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     SetHolders,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image_parts import Cleaned, HoldersChanged, PartitionImage, RolledOver, with_log_of
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import (
@@ -101,7 +100,7 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
 
 def _check_closer(image: ImageState, partition: PartitionImage, command: RolloverSegment) -> None:
     """Check who seals the segment. Only a failover may seal a fenced segment, and only the leader any other."""
-    if image.feature_level < REPLICATION_LEVEL or not partition.open.is_replicated:
+    if not image.supports(Feature.REPLICATION) or not partition.open.is_replicated:
         check_incarnation(image, command.leader, command.leader_incarnation)
     elif (is_fenced := image.is_fenced(partition)) != (command.reason == RolloverReason.LEADER_LOST):
         raise StaleRollover(f"segment {command.segment_id} {'is' if is_fenced else 'is not'} fenced")
@@ -109,7 +108,7 @@ def _check_closer(image: ImageState, partition: PartitionImage, command: Rollove
 
 def _check_holders(image: ImageState, old: OpenSegment, command: RolloverSegment) -> None:
     """Check the nodes of a rollover. If either segment is replicated, every listed node must have confirmed it."""
-    if image.feature_level < REPLICATION_LEVEL or not (old.is_replicated or len(command.next_members) > 1):
+    if not image.supports(Feature.REPLICATION) or not (old.is_replicated or len(command.next_members) > 1):
         if not set(command.members) <= set(old.members):
             raise InvalidReplicaAssignment(f"{command.members} aren't all members of segment {old.id}: {old.members}")
         return
@@ -150,7 +149,7 @@ def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> 
     if compacted is None:
         image.sealed_segment_count -= 1
         return None
-    if image.feature_level >= REPLICATION_LEVEL:  # no other holder has confirmed the new log
+    if image.supports(Feature.REPLICATION):  # no other holder has confirmed the new log
         writer = command.written_by if command.written_by >= 0 else partition.open.leader
         compacted = replace(compacted, holders=image.intern([writer]))
     _erase_cleaned(image, index, partition)
@@ -159,7 +158,7 @@ def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> 
 
 def _erase_cleaned(image: ImageState, index: int, partition: PartitionImage) -> None:
     """Have compaction start over, because a log may have older values again. They would outlive their tombstones."""
-    if image.feature_level >= AGEING_LEVEL:
+    if image.supports(Feature.MERGES):
         partition.cleaned = Cleaned(erased_index=index)
 
 
@@ -173,8 +172,8 @@ def _mark_cleaned(image: ImageState, index: int, command: MarkCleaned) -> None:
 
 
 def _changed_segment(image: ImageState, partition: PartitionImage, place: int, segment: SealedSegment) -> SealedSegment:
-    """Store a changed segment. Its version rises only at `REPLICATION_LEVEL` or above, as older snapshots lack it."""
-    if image.feature_level >= REPLICATION_LEVEL:
+    """Store a changed segment. Its version rises only with `Feature.REPLICATION`, as older snapshots lack it."""
+    if image.supports(Feature.REPLICATION):
         segment = replace(segment, version=segment.version + 1)
     partition.sealed[place] = segment
     partition.segments_changed()

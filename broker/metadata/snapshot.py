@@ -15,16 +15,8 @@ from itertools import chain, islice
 from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.acls import Acls, SavedAcl, loaded_acls, saved_acls
-from walrusmq.broker.metadata.commands import (
-    AGEING_LEVEL,
-    EXPLICIT_EPOCHS_LEVEL,
-    REPLICATION_LEVEL,
-    CommandAbort,
-    CommandListener,
-    CommandTail,
-    CommandTransaction,
-    NamedValue,
-)
+from walrusmq.broker.metadata.commands import CommandAbort, CommandListener, CommandTail, CommandTransaction, NamedValue
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NO_LOSSES, NOT_CLEANED, Cleaned, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
@@ -328,11 +320,11 @@ def _unpacked(blocks: list[bytes], version: int) -> Iterator[SavedSealedSegment]
 
 
 def _version_for(image: ImageState) -> int:
-    if image.feature_level < EXPLICIT_EPOCHS_LEVEL:
+    if not image.supports(Feature.EXPLICIT_EPOCHS):
         return ZERO_EPOCHS_VERSION if image.has_zero_epochs else LEVEL_1_VERSION
-    if image.feature_level >= AGEING_LEVEL:
+    if image.supports(Feature.TAILS):
         return SNAPSHOT_VERSION
-    older = {EXPLICIT_EPOCHS_LEVEL: LEVEL_2_VERSION, REPLICATION_LEVEL: LEVEL_3_VERSION}
+    older = {Feature.EXPLICIT_EPOCHS.level: LEVEL_2_VERSION, Feature.REPLICATION.level: LEVEL_3_VERSION}
     return older.get(image.feature_level, LEVEL_5_VERSION)
 
 

@@ -54,7 +54,7 @@ def claimed(claim: StoreClaim, command: ClaimStore) -> StoreClaim:
 
 
 class StoreLineage(NamedTuple):
-    """The cluster's origin, and the state that distinguishes it from its clones. Used at `TURNS_LEVEL` and above."""
+    """The cluster's origin, and the state that distinguishes it from its clones. Used with `Feature.STORE_TURNS`."""
 
     turn: int = 0
     """The number of the last turn that was begun in the folder: see ``object_store.turns``."""

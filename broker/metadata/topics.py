@@ -7,14 +7,8 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata import appliers
-from walrusmq.broker.metadata.commands import (
-    AGEING_LEVEL,
-    AUTO_REPLICAS,
-    REPLICATION_LEVEL,
-    CreateTopic,
-    NamedValue,
-    NewPartition,
-)
+from walrusmq.broker.metadata.commands import AUTO_REPLICAS, CreateTopic, NamedValue, NewPartition
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import possible_replicas, usual_min_insync
 from walrusmq.broker.metadata.placement import checked_nodes, checked_replicas, new_partition, places_of_new_topic
 from walrusmq.broker.settings.config_rows import ConfigRow, with_defaults
@@ -99,7 +93,7 @@ def describe_topic_configs(
 
 def cluster_defaults(image: ClusterImage, settings: Settings) -> dict[str, int]:
     """The effective values of the replication settings while they are unset."""
-    factor = possible_replicas(image, AUTO_REPLICAS) if image.feature_level >= REPLICATION_LEVEL else 1
+    factor = possible_replicas(image, AUTO_REPLICAS) if image.supports(Feature.REPLICATION) else 1
     of_new_topics = possible_replicas(image, default_replicas(settings, DEFAULT_FACTOR) or factor)
     return {DEFAULT_FACTOR: factor, OFFSETS_FACTOR: factor, "min.insync.replicas": usual_min_insync(of_new_topics)}
 
@@ -230,7 +224,7 @@ class TopicPlanner:
             raise InvalidPartitions("Number of partitions was set to an invalid non-positive value.")
         if requested.name in COORDINATORS_FACTORS and requested.replication_factor == DEFAULT_COUNT:
             # Internal topics are created even if the cluster has fewer nodes than their replication factor.
-            factor = replicas if self._image.feature_level >= REPLICATION_LEVEL else 1
+            factor = replicas if self._image.supports(Feature.REPLICATION) else 1
         else:
             factor = checked_replicas(self._image, self._settings, replicas)
         return factor, places_of_new_topic(self._image, self._led_counts, topic_id, factor, partitions)
@@ -257,9 +251,13 @@ class TopicPlanner:
 
 def check_known_to_all(image: ClusterImage, config_name: str) -> None:
     """Raise InvalidConfig for a topic's or node's config that a node of an older version would ignore."""
-    if image.feature_level < AGEING_LEVEL and config_name in (PROTECTION, TOPIC_CONFIGS[PROTECTION].node_config):
+    if not image.supports(Feature.TOPIC_PROTECTION) and config_name in (
+        PROTECTION,
+        TOPIC_CONFIGS[PROTECTION].node_config,
+    ):
         raise InvalidConfig(
-            f"{config_name} needs feature level {AGEING_LEVEL}: upgrade all nodes, and check feature.level.max"
+            f"{config_name} needs feature level {Feature.TOPIC_PROTECTION.level}: "
+            "upgrade all nodes, and check feature.level.max"
         )
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from walrusmq.broker.handlers.cluster_view.replica_counts import SEGMENTS_PER_STEP, ConfigOf, Replicas
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import live_holders, wanted_holders
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.metadata.members import possible_replicas, wanted_members
@@ -111,7 +111,7 @@ class CatchingUp:
     def start(self) -> None:
         """Call this just before the node serves. A one-node cluster has nothing to wait for."""
         image = self._node.image
-        if len(image.nodes) > 1 and image.feature_level >= REPLICATION_LEVEL and image.topics:
+        if len(image.nodes) > 1 and image.supports(Feature.REPLICATION) and image.topics:
             self.waits_for = [CHECKING]
             self._tasks.run(self._watch(), "waiting for this node's replicas")
 

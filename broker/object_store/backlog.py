@@ -13,7 +13,8 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
-from walrusmq.broker.metadata.commands import AGEING_LEVEL, ForgetTails, RolloverSegment, SetHolders
+from walrusmq.broker.metadata.commands import ForgetTails, RolloverSegment, SetHolders
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.tails import of_segment
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError
@@ -81,7 +82,7 @@ class Backlog:
 
     @property
     def _tails_ms(self) -> int:
-        return self._parts.settings.store_tails_ms if self._image.feature_level >= AGEING_LEVEL else 0
+        return self._parts.settings.store_tails_ms if self._image.supports(Feature.TAILS) else 0
 
     @property
     def _seal_ms(self) -> int:

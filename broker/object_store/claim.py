@@ -12,7 +12,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import STORE_LEVEL, TURNS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.store_claim import SEGMENTS, ClaimStore, MissFolder, is_in_folder
 from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Refused, StoreError
 from walrusmq.broker.object_store.scans import sealed_segments, segment_at
@@ -77,8 +77,8 @@ class Claim:
         """Like `check`, but also move to a new folder if a clone has taken over this folder."""
         await self.check()
         folder = await self.folder()
-        # Below `TURNS_LEVEL`, `confirm` takes no turn. If the feature level has risen since, take the first turn now.
-        if self._turns.is_exclusive is None and self._image.feature_level >= TURNS_LEVEL:
+        # Without `Feature.STORE_TURNS`, `confirm` takes no turn. If the level has risen since, take one now.
+        if self._turns.is_exclusive is None and self._image.supports(Feature.STORE_TURNS):
             folder = await self.confirm(self._image.applied_index)
         try:
             await self._turns.verify(folder)
@@ -155,8 +155,10 @@ class Claim:
 
     async def _check(self) -> str:
         image = self._image
-        if image.feature_level < STORE_LEVEL:
-            raise StoreError(f"it needs feature level {STORE_LEVEL}, and the cluster is at {image.feature_level}")
+        if not image.supports(Feature.OBJECT_STORE):
+            raise StoreError(
+                f"it needs feature level {Feature.OBJECT_STORE.level}, and the cluster is at {image.feature_level}"
+            )
         try:
             while not ((folder := image.store.folder) and await self._has_label(folder)):
                 await (self._mark_again(folder) if folder else self._make_folder(""))
@@ -202,7 +204,7 @@ class Claim:
         """Whether all live nodes find the folder empty. If only some do, those nodes have a wrong URL."""
         image, me = self._image, self._parts.me.node_id
         others = {node.id for node in image.live_nodes} - {me}
-        if others and image.feature_level >= TURNS_LEVEL and me not in image.store_lineage.missed_by:
+        if others and image.supports(Feature.STORE_TURNS) and me not in image.store_lineage.missed_by:
             await self._parts.proposer.propose(MissFolder(node_id=me))
         return others <= set(image.store_lineage.missed_by)
 

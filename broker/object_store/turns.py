@@ -14,7 +14,7 @@ import logging
 import uuid
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import TURNS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.store_claim import MAX_INDEX_DIGITS, BeginTurn, ClaimStore
 from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
 
@@ -83,7 +83,7 @@ class Turns:
         """Write the next turn, which fences older clones. Raises OtherWriter if a clone wrote it first."""
         image, turn = self._image, self._image.store_lineage.turn + 1
         await self.verify(folder)
-        if image.feature_level < TURNS_LEVEL:
+        if not image.supports(Feature.STORE_TURNS):
             return
         await self._parts.proposer.propose(BeginTurn(folder=folder, turn=turn, writer=random_name()))
         old = await self.verify(folder)

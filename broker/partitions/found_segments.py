@@ -15,12 +15,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from walrusmq.broker.metadata.commands import (
-    EXPLICIT_EPOCHS_LEVEL,
-    AllocateProducerIds,
-    Command,
-    RolloverReason,
-)
+from walrusmq.broker.metadata.commands import AllocateProducerIds, Command, RolloverReason
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.placement import is_compacted
@@ -109,7 +105,7 @@ class StartupRepair:
 
     async def raise_floors_later(self, led: LedPartitions, rollovers: Rollovers) -> None:
         """Wait until all nodes support floors. Then raise them, and begin new leader epochs. Raises KafkaError."""
-        await self._parts.proposer.log.wait_until(lambda: self._image.feature_level >= EXPLICIT_EPOCHS_LEVEL, None)
+        await self._parts.proposer.log.wait_until(lambda: self._image.supports(Feature.EXPLICIT_EPOCHS), None)
         await self._raise_floors()
         for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
             partitions = [each for topic, index in some if (each := led.get(topic.id, index)) is not None]
@@ -118,7 +114,7 @@ class StartupRepair:
 
     async def _raise_floors(self) -> None:
         me = self._me
-        self.lacks_floors = self._image.feature_level < EXPLICIT_EPOCHS_LEVEL
+        self.lacks_floors = not self._image.supports(Feature.EXPLICIT_EPOCHS)
         if self.lacks_floors:
             count = SKIPPED_PRODUCER_IDS + random.SystemRandom().randrange(SKIPPED_PRODUCER_IDS)
             command = AllocateProducerIds(node_id=me.node_id, incarnation=me.incarnation, count=count)

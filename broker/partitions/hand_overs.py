@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from walrusmq.broker.metadata.commands import SHARED_HAND_OVERS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.consensus.transport.errors import NotSent, RequestTooLarge, TransportError
 from walrusmq.protocol.errors import (
     ErrorCode,
@@ -337,9 +337,7 @@ class HandOvers:
         flight needs a new request. In an older request, it could overtake the previous flight.
         """
         lane, senders = flight.lane, frozenset([each.sender for each in flight.batches])
-        may_join = self._image.feature_level >= SHARED_HAND_OVERS_LEVEL and (
-            not lane.flights or lane.flights[-1].is_sent
-        )
+        may_join = self._image.supports(Feature.BATCHED_FORWARDING) and (not lane.flights or lane.flights[-1].is_sent)
         request = load.unsent.get(senders)
         if request is None or not may_join or not request.has_room_for(flight):
             request = load.unsent[senders] = _Request()

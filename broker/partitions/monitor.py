@@ -8,7 +8,8 @@ import logging
 import math
 from typing import Any
 
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, MoveLogStart, SetConfigs, SetFeatureLevel
+from walrusmq.broker.metadata.commands import MoveLogStart, SetConfigs, SetFeatureLevel
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import USUAL_REPLICAS
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
@@ -78,7 +79,7 @@ class Monitor:
         if (
             not self._has_checked_replicas
             and len(image.nodes) >= USUAL_REPLICAS
-            and image.feature_level >= REPLICATION_LEVEL
+            and image.supports(Feature.REPLICATION)
         ):
             self._has_checked_replicas = True
             await self._warn_of_single_replicas()

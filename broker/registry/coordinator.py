@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.coordination.state_log import StateLog, StateTopic, UnknownOutcome
-from walrusmq.broker.metadata.commands import REGISTRY_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import EPOCH_STEP
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
 from walrusmq.broker.registry.call import Call, Text
@@ -140,7 +140,7 @@ class Registry:
         await self.shards.log.make()
         self._check_topic()
         leader = await self.shards.log.leader_for(SCHEMAS_TOPIC)
-        if leader != self._parts.me.node_id and self._image.feature_level < REGISTRY_LEVEL:
+        if leader != self._parts.me.node_id and not self._image.supports(Feature.REGISTRY_FORWARDING):
             why = f"Node {leader} leads {SCHEMAS_TOPIC}. It can be asked once all nodes run this release."
             raise Refused(Code.FORWARDING_FAILED, why)
         timeout_ms = (ANSWER_TIMEOUT_S + 2) * 1000

@@ -1,4 +1,4 @@
-"""Moves segments during a rolling upgrade from a release without replication (feature level below `REPLICATION_LEVEL`).
+"""Moves segments during a rolling upgrade from a release without replication (without `Feature.REPLICATION`).
 
 In such a cluster, each segment is on one node. An old node *pushes* a segment with CopySegment, whereas a new node asks
 the target to pull it. An old controller may also send EmptyNode, which this release refuses.
@@ -9,7 +9,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, Confirmation, MoveSegment
+from walrusmq.broker.metadata.commands import Confirmation, MoveSegment
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.transaction_facts import compaction_command
 from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, SegmentName, Transfers, name_of
 from walrusmq.consensus.transport.errors import TransportError
@@ -45,7 +46,7 @@ class BeforeReplication:
         which only new nodes accept.
         """
         node = self._parts.image.nodes[node_id]
-        if node.highest_feature_level >= REPLICATION_LEVEL:
+        if node.highest_feature_level >= Feature.REPLICATION.level:
             return True
         if self._can_transfer.get(node_id, (None, False))[0] != node.incarnation:
             try:

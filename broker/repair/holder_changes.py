@@ -12,7 +12,8 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, Confirmation, MergedPiece, SetHolders
+from walrusmq.broker.metadata.commands import Confirmation, MergedPiece, SetHolders
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.metadata.transaction_facts import command_aborts
 from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, find_sealed, name_of
@@ -97,14 +98,14 @@ class HolderChanges:
         """
         name, image = name_of(current), self._image
         last = max(self.transfers.kept_generations(name) | {current.segment.generation})
-        if image.feature_level >= REPLICATION_LEVEL and image.applied_index <= last:
+        if image.supports(Feature.REPLICATION) and image.applied_index <= last:
             # An earlier attempt has used this number. Record the same holders again, which advances the log index. It
             # also raises the segment's version, so the earlier attempt's command is refused if it still arrives.
             await self.record(current, current.segment.holders)
             current = replace(current, segment=replace(current.segment, version=current.segment.version + 1))
         if find_sealed(image, name) != current:
             raise StaleMove(f"segment {name.segment_id} has changed")
-        generation = max(last + 1, image.applied_index if image.feature_level >= REPLICATION_LEVEL else 0)
+        generation = max(last + 1, image.applied_index if image.supports(Feature.REPLICATION) else 0)
         self.transfers.keep(current, generation)
         return current, generation
 
@@ -120,7 +121,7 @@ class HolderChanges:
         """
         segment, holders = new or current.segment, list(holders)
         confirmed = [answer for each in holders if isinstance(answer := answers.get(each), Confirmation)]
-        if self._image.feature_level < REPLICATION_LEVEL:
+        if not self._image.supports(Feature.REPLICATION):
             if new is None:
                 await self.before_replication.record_move(current, confirmed[0])
             else:

@@ -17,7 +17,6 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.commands import (
-    REPLICATION_LEVEL,
     CompactSegment,
     DeleteTopic,
     MoveLogStart,
@@ -25,6 +24,7 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     SetHolders,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import shortage
 from walrusmq.broker.repair.mending import Mending
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
@@ -148,7 +148,7 @@ class Inventory:
     def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
         """See `StoreResources.report_damage`."""
         name = SegmentName(folder.topic_id, folder.index, segment.id)
-        if self._image.feature_level < REPLICATION_LEVEL or self.mending.is_given_up(name, segment):
+        if not self._image.supports(Feature.REPLICATION) or self.mending.is_given_up(name, segment):
             return False
         findings = self._findings.setdefault(name, _Findings())
         if segment.generation not in findings.damage:
@@ -320,7 +320,7 @@ class Inventory:
     ) -> bool:
         """Return whether a log that this node should have is complete. If it isn't, start its repair."""
         segment, name = held.segment, SegmentName(held.topic_id, held.index, held.segment.id)
-        if size < segment.size_bytes and self._image.feature_level < REPLICATION_LEVEL:
+        if size < segment.size_bytes and not self._image.supports(Feature.REPLICATION):
             findings.unneeded_since_s.clear()
             return False
         if size < segment.size_bytes and not findings.damage and not self.mending.is_given_up(name, segment):

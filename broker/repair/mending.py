@@ -16,7 +16,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.metadata.tails import with_aborts_of
@@ -94,7 +94,7 @@ class Mending:
         for holder in live_holders(self._image, current.segment):
             if holder == self._parts.me.node_id:
                 continue
-            may_be_old = self._image.feature_level < REPLICATION_LEVEL
+            may_be_old = not self._image.supports(Feature.REPLICATION)
             if may_be_old and not await self._changes.before_replication.can_transfer(holder):
                 return not self._store.is_restored
             try:
@@ -134,7 +134,7 @@ class Mending:
     async def adopt(self, current: LocalSegment) -> None:
         """Become a holder of a segment that no live holder has, if the replica here is whole. Raises KafkaError."""
         log = LogName(*current.key)
-        if self._image.feature_level < REPLICATION_LEVEL or log in self._not_adopted:
+        if not self._image.supports(Feature.REPLICATION) or log in self._not_adopted:
             return
         confirmed = self._changes.own_confirmation()
         try:

@@ -13,7 +13,6 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.commands import (
-    REPLICATION_LEVEL,
     AssignPartition,
     Confirmation,
     MoveSegment,
@@ -22,6 +21,7 @@ from walrusmq.broker.metadata.commands import (
     SetConfigs,
     SetHolders,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import live_holders, wanted_holders
 from walrusmq.broker.metadata.image import PartitionImage, StaleMove, TopicImage
 from walrusmq.broker.metadata.members import min_insync
@@ -233,7 +233,7 @@ class Reconciler:
         If a node refuses, another node is asked in its place.
         """
         image, present = self._image, current.segment.holders
-        for node_id in (*present, *self._wanted(current)) if image.feature_level < REPLICATION_LEVEL else ():
+        for node_id in (*present, *self._wanted(current)) if not image.supports(Feature.REPLICATION) else ():
             if image.is_live(node_id) and not await self._changes.before_replication.can_transfer(node_id):
                 return  # until it has been upgraded
         answers: Answers = {}
@@ -265,7 +265,7 @@ class Reconciler:
             await self._changes.record(current, wanted, answers, stored_key="")
             return
         if set(wanted) == set(present) or (
-            image.feature_level < REPLICATION_LEVEL and not isinstance(answers.get(wanted[0]), Confirmation)
+            not image.supports(Feature.REPLICATION) and not isinstance(answers.get(wanted[0]), Confirmation)
         ):
             raise ReplicaNotAvailable(refusals(answers) or "too few nodes are live")
         await self._changes.record(current, wanted, answers)

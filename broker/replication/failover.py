@@ -26,7 +26,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from walrusmq.broker.metadata.commands import AGEING_LEVEL, MoveLogStart, RolloverReason
+from walrusmq.broker.metadata.commands import MoveLogStart, RolloverReason
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import offset_beyond
 from walrusmq.broker.metadata.image import PartitionImage, StaleIncarnation
 from walrusmq.broker.metadata.members import confirmations, min_insync
@@ -323,7 +324,7 @@ class Failover:
         chain = [*partition.sealed, sealed]
         start = await expired(chain, now_ms, config.retention_ms, config.retention_bytes, 0, old_start, written_ms) or 0
         is_due = start > old_start or (len(chain) > 1 and start >= chain[0].end_offset)
-        if is_due and self._image.feature_level >= AGEING_LEVEL:
+        if is_due and self._image.supports(Feature.DISCARDS):
             await self._parts.proposer.propose(
                 MoveLogStart(
                     topic_id=seal.topic_id, partition=seal.index, log_start_offset=start, open_segment_id=sealed.id

@@ -11,7 +11,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.broker.metadata.commands import AGEING_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.store_claim import begun_at
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError, Throttled
@@ -174,7 +174,7 @@ class Survey:
         """The cluster had come as far as this object shows."""
         self._image.applied_index = max(self._image.applied_index, begun_at(segment.stored_key))
         if segment.epochs:
-            self._image.feature_level = max(self._image.feature_level, AGEING_LEVEL)
+            self._image.feature_level = max(self._image.feature_level, Feature.MERGES.level)
 
     async def _continue(self, topic: TopicImage, index: int, later: Iterable[Unnamed], faults: Collection[str]) -> None:
         partition, bucket = topic.partitions[index], self._downloads.bucket_at("")

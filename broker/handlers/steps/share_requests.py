@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from walrusmq.broker.handlers.cluster_view.addresses import addresses_of, leader_hint
 from walrusmq.broker.handlers.context import Context, note_read
 from walrusmq.broker.handlers.guards.needs import GROUP, READ, Whole, in_handler, topic_refusal
-from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.shares.deliveries import FetchingMember
 from walrusmq.broker.shares.sessions import CLOSING_EPOCH, OPENING_EPOCH, MemberSession, PartitionKey, Sessions
 from walrusmq.broker.shares.share_partition import acknowledgements_of
@@ -33,7 +33,7 @@ NEEDS = (
 
 def session_of(request: ShareRequest, sessions: Sessions[T], context: Context) -> Steps[MemberSession[T]]:
     """Check a request, and open or update its session. Closing a session is left to the caller. Raises KafkaError."""
-    context.require_feature_level(TRANSACTIONS_LEVEL, "share groups")
+    context.require_feature(Feature.SHARE_GROUPS)
     group_id, member_id, epoch = request.group_id, request.member_id, request.share_session_epoch
     if isinstance(request, ShareAcknowledgeRequest):
         return sessions.advance(group_id, member_id, epoch)

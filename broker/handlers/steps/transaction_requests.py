@@ -6,7 +6,7 @@ import re
 
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.transactions.coordinator import Client, TransactionCoordinator
 from walrusmq.protocol.errors import ErrorCode, KafkaError
@@ -17,7 +17,7 @@ _STREAMS_PRODUCER = re.compile(r"-StreamThread-[0-9]{1,10}-producer\Z")
 
 async def coordinator_for(transactional_id: str, context: Context) -> TransactionCoordinator:
     """This node's coordinator, once a failover of the id's partition is over. Raises UnsupportedVersion."""
-    context.require_feature_level(TRANSACTIONS_LEVEL, "transactions")
+    context.require_feature(Feature.TRANSACTIONS)
     await context.node.failovers.wait_for(state_partition(context.node.image, TRANSACTIONS_TOPIC, transactional_id))
     return context.node.transactions()
 

@@ -10,7 +10,6 @@ from support.metadata.image_commands import Applied, create, register, roll, top
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand, encode_command
 from walrusmq.broker.metadata.commands import (
     AUTO_REPLICAS,
-    REPLICATION_LEVEL,
     CommandBatch,
     EndSession,
     Loss,
@@ -22,6 +21,7 @@ from walrusmq.broker.metadata.commands import (
     SetConfigs,
     SetFeatureLevel,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, StaleIncarnation, StaleRollover
 from walrusmq.broker.metadata.members import confirmations, min_insync, wanted_members
 from walrusmq.protocol.errors import InvalidRequest
@@ -30,7 +30,7 @@ from walrusmq.segments.log_config import LogConfig
 
 def cluster(*racks: str | None) -> Applied:
     nodes = [register(node_id, rack=rack) for node_id, rack in enumerate(racks, 1)]
-    return Applied(*nodes, SetFeatureLevel(level=REPLICATION_LEVEL))
+    return Applied(*nodes, SetFeatureLevel(level=Feature.REPLICATION.level))
 
 
 def shared(*, is_synced: bool = True) -> Applied:
@@ -118,7 +118,9 @@ def test_each_command_of_a_batch_is_applied_or_refused_by_itself() -> None:
     applied, seen = shared(), []
     applied.image.subscribe(lambda index, command, result: seen.append(type(command)))
     commands = [seal(applied.image, 1, 2), seal(applied.image, 1, 3), register(4)]
-    outcomes = applied.apply(CommandBatch(commands=[encode_command(each, REPLICATION_LEVEL) for each in commands]))
+    outcomes = applied.apply(
+        CommandBatch(commands=[encode_command(each, Feature.REPLICATION.level) for each in commands])
+    )
     assert [type(each) for each in outcomes[1:]] == [StaleRollover, UnreadableCommand]
     assert (outcomes[0].open.members, seen) == ((1, 2), [RolloverSegment])
 
@@ -126,5 +128,5 @@ def test_each_command_of_a_batch_is_applied_or_refused_by_itself() -> None:
 def test_the_new_level_gives_replicas_to_the_offsets_topic_and_to_no_other() -> None:
     offsets = create(2)
     offsets.name = "__consumer_offsets"
-    image = Applied(register(1), create(1), offsets, SetFeatureLevel(level=REPLICATION_LEVEL)).image
+    image = Applied(register(1), create(1), offsets, SetFeatureLevel(level=Feature.REPLICATION.level)).image
     assert [partition.copies for _, _, partition in image.partitions()] == [1, AUTO_REPLICAS]

@@ -6,7 +6,8 @@ import pytest
 from support.metadata.image_check import check_image
 from support.metadata.image_commands import Applied, create, register, roll, topic_id
 
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, EndSession, Loss, RemoveNode, SetFeatureLevel
+from walrusmq.broker.metadata.commands import EndSession, Loss, RemoveNode, SetFeatureLevel
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, StaleIncarnation
 from walrusmq.broker.metadata.members import confirmations
 from walrusmq.broker.metadata.node_removal import GAP_OFFSETS
@@ -14,7 +15,9 @@ from walrusmq.broker.metadata.node_removal import GAP_OFFSETS
 
 def cluster(*assigned: int) -> Applied:
     """Nodes 1 to 3, and a partition on some of them."""
-    return Applied(*map(register, (1, 2, 3)), SetFeatureLevel(level=REPLICATION_LEVEL), create(assigned=assigned))
+    return Applied(
+        *map(register, (1, 2, 3)), SetFeatureLevel(level=Feature.REPLICATION.level), create(assigned=assigned)
+    )
 
 
 def roll_to(applied: Applied, *members: int) -> None:

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from walrusmq.broker.metadata.command_encoding import COMMAND_TYPES
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, SECURITY_LEVEL, TURNS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.protocol.errors import KafkaError
 
@@ -36,12 +36,12 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
         "removed_nodes": sorted(image.removed_nodes),
         "node_configs": image.node_configs,
     }
-    if image.feature_level >= REPLICATION_LEVEL:
+    if image.supports(Feature.REPLICATION):
         facts |= {
             f"node {node.id}": {"run_id": node.run_id.hex(), "losses": node.losses, "is_leaving": node.is_leaving}
             for node in image.nodes.values()
         }
-    if image.feature_level >= SECURITY_LEVEL:
+    if image.supports(Feature.SECURITY):
         facts |= {"acls": list(image.acls.rules), "decoy_key": image.users.decoy_key, "store": image.store[:3]}
         facts |= {f"quotas {json.dumps(entity)}": limits for entity, limits in image.quotas.items()}
         facts |= {f"group {name}": configs for name, configs in image.group_configs.items()}
@@ -50,7 +50,7 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
                 [each.mechanism, each.iterations, each.salt, each.stored_key, each.server_key]
                 for each in credentials.values()
             )
-    if image.feature_level >= TURNS_LEVEL:
+    if image.supports(Feature.STORE_TURNS):
         facts["store_line"] = image.store_lineage
     if image.store.snapshot_index:
         facts["store_snapshot_index"] = image.store.snapshot_index

@@ -10,7 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.metadata.handler_fakes import FakeNode
 
-from walrusmq.broker.metadata.commands import REPLICATION_LEVEL, CreateTopic, EndSession, SetFeatureLevel
+from walrusmq.broker.metadata.commands import CreateTopic, EndSession, SetFeatureLevel
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.placement import assigned_with
 from walrusmq.broker.metadata.topics import (
     MAX_PARTITIONS_PER_REQUEST,
@@ -63,7 +64,7 @@ def with_topics(*names: str) -> FakeNode:
 
 def cluster(size: int, **settings: Any) -> FakeNode:
     node = FakeNode(**settings)
-    node.apply(SetFeatureLevel(level=REPLICATION_LEVEL))
+    node.apply(SetFeatureLevel(level=Feature.REPLICATION.level))
     for node_id in range(2, size + 1):
         node.join(node_id)
     return node
@@ -249,7 +250,7 @@ def test_one_request_creates_a_bounded_number_of_partitions() -> None:
         check_partition_total([wanted(partitions=MAX_PARTITIONS_PER_REQUEST), by_hand((0, [1]))], settings)
 
 
-@pytest.mark.parametrize("level", [1, REPLICATION_LEVEL])
+@pytest.mark.parametrize("level", [1, Feature.REPLICATION.level])
 def test_the_offsets_topic_is_created_even_if_there_are_too_few_nodes_for_its_replicas(level: int) -> None:
     node = FakeNode(offsets_topic_replication_factor=3, default_replication_factor=3, min_insync_replicas=2)
     if level > 1:

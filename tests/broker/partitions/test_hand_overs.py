@@ -14,7 +14,7 @@ from support.segments.segment_stores import TOPIC_ID
 from support.timing.clocks import pausable
 from support.waiting import until
 
-from walrusmq.broker.metadata.commands import SHARED_HAND_OVERS_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.partitions import hand_overs
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode, KafkaError
@@ -33,7 +33,7 @@ STORED, NOT_LEADER, TIMED_OUT = ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER
 class Stage:
     """One producer's lane. Node 1 leads at first."""
 
-    def __init__(self, feature_level: int = SHARED_HAND_OVERS_LEVEL) -> None:
+    def __init__(self, feature_level: int = Feature.BATCHED_FORWARDING.level) -> None:
         self.requests: list[list[int]] = []
         """The partitions of each."""
         self.got: dict[int, list[int]] = {1: [], 2: []}
@@ -196,10 +196,10 @@ async def test_lanes_take_turns_while_a_leader_has_all_the_requests_that_it_may(
 @pytest.mark.parametrize(
     ("senders", "feature_level", "max_partitions", "requests"),
     [
-        ((1, 1, 1), SHARED_HAND_OVERS_LEVEL, 3, [[0, 1, 2]]),
-        ((1, 1, 1), SHARED_HAND_OVERS_LEVEL, 2, [[0, 1], [2]]),
-        ((1, 2, 1), SHARED_HAND_OVERS_LEVEL, 3, [[0, 2], [1]]),
-        ((1, 1, 1), SHARED_HAND_OVERS_LEVEL - 1, 3, [[0], [1], [2]]),
+        ((1, 1, 1), Feature.BATCHED_FORWARDING.level, 3, [[0, 1, 2]]),
+        ((1, 1, 1), Feature.BATCHED_FORWARDING.level, 2, [[0, 1], [2]]),
+        ((1, 2, 1), Feature.BATCHED_FORWARDING.level, 3, [[0, 2], [1]]),
+        ((1, 1, 1), Feature.BATCHED_FORWARDING.level - 1, 3, [[0], [1], [2]]),
     ],
 )
 async def test_the_partitions_of_one_sender_share_a_request_if_all_nodes_can_read_that(

@@ -14,7 +14,7 @@ from support.seeds import seeds
 from support.segments.journaled import Journaled
 from support.segments.segment_stores import TOPIC_ID, acknowledged
 
-from walrusmq.broker.metadata.commands import AGEING_LEVEL
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.segments.log import journal_files
@@ -193,7 +193,9 @@ async def test_a_replay_needs_no_new_file_for_an_intact_producer_state(tmp_path)
     await story.store.stop()
 
 
-@pytest.mark.parametrize(("level", "is_journaled"), [(AGEING_LEVEL - 1, False), (AGEING_LEVEL, True)])
+@pytest.mark.parametrize(
+    ("level", "is_journaled"), [(Feature.JOURNALED_STARTS.level - 1, False), (Feature.JOURNALED_STARTS.level, True)]
+)
 async def test_the_journal_takes_first_files_only_from_their_feature_level_on(tmp_path, level, is_journaled):
     async with replicated_topic(tmp_path, 1, feature_level_max=level) as nodes:
         await nodes.create()

@@ -12,7 +12,6 @@ from walrusmq.broker.handlers.api_versions import api_versions
 from walrusmq.broker.handlers.cluster_view import failover_waits, listed_nodes
 from walrusmq.broker.handlers.metadata import metadata
 from walrusmq.broker.metadata.commands import (
-    REPLICATION_LEVEL,
     CreateTopic,
     EndSession,
     NewPartition,
@@ -20,6 +19,7 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     SetFeatureLevel,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import confirmations
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -27,7 +27,7 @@ from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequest
 
 def with_topics() -> FakeNode:
     node = FakeNode()
-    node.apply(SetFeatureLevel(level=REPLICATION_LEVEL))
+    node.apply(SetFeatureLevel(level=Feature.REPLICATION.level))
     node.join(2, CLIENT=("two", 2000))
     for name, assigned in (("led", [2, 1]), ("followed", [1, 2]), ("single", [2])):
         partitions = [NewPartition(assigned=assigned)]

@@ -1,0 +1,50 @@
+"""The features that wait for a *feature level*, because a node of an older release wouldn't understand them.
+
+Ask ``image.supports(Feature.MERGES)`` before using one. ``feature_levels`` raises the cluster's level.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, unique
+
+
+@unique
+class Feature(Enum):
+    """A feature, with the level that turns it on and its name in messages. A released level never gains a feature."""
+
+    EXPLICIT_EPOCHS = 2, "explicit leader epochs"
+    """Commands can name leader epochs, and `RaiseFloors` exists."""
+
+    REPLICATION = 3, "replicas"
+    """A segment can have several members and several holders."""
+
+    TRANSACTIONS = 4, "transactions"
+    CONSUMER_PROTOCOL = 4, "groups with the consumer protocol"
+    SHARE_GROUPS = 4, "share groups"
+    GROUP_CONFIGS = 4, "configs of groups and of client metrics"
+    SECURITY = 4, "users, ACLs and quotas"
+    OBJECT_STORE = 4, "object stores"
+
+    STORE_TURNS = 5, "turns in the object store"
+    """A cluster writes turns into the object store, which fence its clones."""
+    BATCHED_FORWARDING = 5, "forwarded batches of several partitions"
+    COORDINATOR_SNAPSHOTS = 5, "coordinator snapshots"
+    """Coordinators store snapshots, and session deadlines for group members with late heartbeats."""
+    IDLE_HEARTBEATS = 5, "fewer heartbeats of an idle controller"
+    REGISTRY_FORWARDING = 5, "forwarded requests for the schema registry"
+
+    TAILS = 6, "uploads of open segments"
+    MERGES = 6, "merges of compacted segments"
+    DISCARDS = 6, "discards of open segments in a failover"
+    SEGMENT_LOSSES = 6, "reports of losses in single segments"
+    JOURNALED_STARTS = 6, "segment starts in the journal"
+    TOPIC_PROTECTION = 6, "protected topics"
+    LIVE_RESETS = 6, "live resets"
+    CLIENT_LISTS = 6, "the clients of other nodes"
+
+    BALANCED_PLACEMENT = 7, "balanced replicas"
+    """The cluster spreads followers, sealed segments and voters over its nodes and racks."""
+
+    def __init__(self, level: int, label: str) -> None:
+        self.level = level
+        self.label = label
