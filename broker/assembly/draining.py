@@ -26,6 +26,7 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.disk_space import FULL_BYTES
 from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.segments.rollover_reason import RolloverReason
 
 logger = logging.getLogger("walrusmq.node")
 
@@ -173,7 +174,7 @@ class Drain:
                 led = [led[attempt % len(led)]]
             for some in batches(led, ROLLOVERS_AT_ONCE):
                 partitions = [self._partitions.led.get(topic.id, index) for topic, index, _ in some]
-                if begun := [rollovers.begin(each, "drain") for each in partitions if each is not None]:
+                if begun := [rollovers.begin(each, RolloverReason.DRAIN) for each in partitions if each is not None]:
                     await asyncio.wait(begun, timeout=MOVE_PATIENCE_S)
             await asyncio.sleep(
                 backoff.advance_s() if self._image.led_counts[self._node_id] >= fewest else CHECK_EVERY_S

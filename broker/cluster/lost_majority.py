@@ -25,7 +25,6 @@ from walrusmq.broker.metadata.commands import (
     CompactSegment,
     EndSession,
     RemoveNode,
-    RolloverReason,
     RolloverSegment,
     UnregisterNode,
 )
@@ -39,6 +38,7 @@ from walrusmq.consensus.group_storage import GroupStorage
 from walrusmq.consensus.raft.configuration import Configuration, decode_configuration, encode_configuration
 from walrusmq.consensus.raft.types import HardState
 from walrusmq.runtime.files import Files, OsFiles
+from walrusmq.segments.rollover_reason import RolloverReason
 
 UNUSABLE = (
     DataFolderError,

@@ -50,28 +50,6 @@ class NewerFeatureLevel(PicklableError):
         )
 
 
-class RolloverReason(IntEnum):
-    """Why a segment was sealed."""
-
-    ENTRIES = 1
-    BYTES = 2
-    AGE = 3
-    LEADER_LOST = 4
-    REPLICA_LOST = 5
-    REPLICA_GAINED = 6
-    DRAIN = 7
-    REBALANCE = 8
-    MANUAL = 9
-    RECOVERY = 10
-    LEAVING = 11
-    """The leader is leaving the cluster.
-
-    Its sealed segments move to other nodes too, so even a partition that normally stays on one node changes leader.
-    """
-    REASSIGNED = 12
-    """The partition should be on other nodes, or the setting for syncing its writes has changed."""
-
-
 class Loss(IntEnum):
     """Which acknowledged records a node may have lost. Each kind includes the kinds before it."""
 

@@ -13,22 +13,13 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.chain_summary import ChainSummary, summarize
-from walrusmq.broker.metadata.commands import (
-    DERIVED_EPOCH,
-    CompactSegment,
-    Loss,
-    RolloverReason,
-    RolloverSegment,
-    SetHolders,
-)
+from walrusmq.broker.metadata.commands import DERIVED_EPOCH, CompactSegment, Loss, RolloverSegment, SetHolders
 from walrusmq.broker.metadata.tails import Tail, still_needed
 from walrusmq.broker.metadata.transaction_facts import image_aborts, image_transactions, pass_on_aborts
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.segments.log_config import FOREVER
+from walrusmq.segments.rollover_reason import EPOCH_RAISING_REASONS
 from walrusmq.segments.segment import OpenSegment, SealedSegment
-
-EPOCH_RAISING_REASONS = frozenset({RolloverReason.RECOVERY, RolloverReason.LEADER_LOST})
-"""These reasons raise the leader epoch even if the leader stays, so that clients notice a truncated log."""
 
 DISTRUSTED = -2
 """Stands for a member's incarnation once it has reported a loss in that segment. It makes `has_lost` true."""

@@ -26,7 +26,6 @@ from walrusmq.broker.metadata.commands import (
     MoveSegment,
     NewTail,
     RecordTails,
-    RolloverReason,
     RolloverSegment,
     SetHolders,
 )
@@ -46,6 +45,7 @@ from walrusmq.protocol.errors import (
     InvalidRequest,
     OffsetOutOfRange,
 )
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import OpenSegment, SealedSegment, merged, place_of
 
 

@@ -25,6 +25,7 @@ from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
@@ -170,7 +171,7 @@ class Backlog:
             logger.error("%s has lost records that are in the object store, so its segment is sealed", partition)
             partition.mark_open_log_suspect()
         elif waiting.oldest_s is not None and 0 < self._seal_ms <= (now_s - waiting.oldest_s) * 1000:
-            self._rollovers.begin(partition, "age")
+            self._rollovers.begin(partition, RolloverReason.AGE)
         elif tails_s and waiting.fresh_s is not None:
             is_broken = len(of_segment(recorded, log.segment.id)) > len(tails)
             if is_broken or now_s - waiting.fresh_s >= tails_s * (1 - SPREAD * _lot_of(key)):
@@ -180,7 +181,7 @@ class Backlog:
 
     def _store_open(self, partition: Partition) -> None:
         if partition.log.position >= SEALED_BYTES:
-            self._rollovers.begin(partition, "age")
+            self._rollovers.begin(partition, RolloverReason.AGE)
         else:
             self._tails.store_soon(partition)
 
@@ -219,7 +220,7 @@ class Backlog:
 
     def _seal_now(self, partition: Partition) -> asyncio.Task[None]:
         partition.stop()  # so that it doesn't wait for its turn
-        return self._rollovers.begin(partition, "age")
+        return self._rollovers.begin(partition, RolloverReason.AGE)
 
     def _needs_seal(self, partition: Partition) -> bool:
         """Whether a shutdown seals the open segment, instead of uploading a tail."""

@@ -22,7 +22,7 @@ from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import RecordSnapshot, RolloverReason
+from walrusmq.broker.metadata.commands import RecordSnapshot
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
 from walrusmq.broker.metadata.store_claim import is_in_folder
@@ -45,6 +45,7 @@ from walrusmq.broker.settings.topic_configs import topic_defaults
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.clock import is_ahead
 from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import PartitionImage

@@ -8,6 +8,7 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.store import SegmentStore
 
 IN_USE_MS = 10_000
@@ -38,7 +39,7 @@ async def move_active_partitions(
         left_s = until_s - asyncio.get_running_loop().time()
         if left_s <= 0:
             break
-        await asyncio.wait([rollovers.begin(each, "drain") for each in partitions], timeout=left_s)
+        await asyncio.wait([rollovers.begin(each, RolloverReason.DRAIN) for each in partitions], timeout=left_s)
     await redirect_clients(led)
 
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from walrusmq.broker.metadata.commands import AllocateProducerIds, Command, RolloverReason
+from walrusmq.broker.metadata.commands import AllocateProducerIds, Command
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
 from walrusmq.broker.metadata.image_parts import TopicImage
@@ -31,6 +31,7 @@ from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.restarts.unrecorded import FoundSegments, set_aside_later_logs
 from walrusmq.segments.restarts.verdict import Action, Finding, FolderVerdict
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import PartitionKey, SealedSegment, place_of
 from walrusmq.segments.store import SegmentStore
 
@@ -110,7 +111,7 @@ class StartupRepair:
         for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
             partitions = [each for topic, index in some if (each := led.get(topic.id, index)) is not None]
             if partitions:
-                await asyncio.wait([rollovers.begin(partition, "recovery") for partition in partitions])
+                await asyncio.wait([rollovers.begin(partition, RolloverReason.RECOVERY) for partition in partitions])
 
     async def _raise_floors(self) -> None:
         me = self._me

@@ -58,6 +58,7 @@ from walrusmq.segments.leader.chain_changes import move_log_start, switch_genera
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.opening import OpenedLog
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, place_of
 from walrusmq.segments.store import SegmentStore
 
@@ -245,7 +246,7 @@ class LedPartitions:
 
     def _seal_after_crash(self, partition: Partition) -> None:
         if partition.recovery is not None and partition.recovery.needs_rollover:
-            self._rollovers.begin(partition, "recovery")
+            self._rollovers.begin(partition, RolloverReason.RECOVERY)
 
     async def stop(self) -> None:
         """Abandon background work. The next start finishes it."""
@@ -404,7 +405,7 @@ class LedPartitions:
         if image.open.is_replicated:
             self._replicate(partition)
         if image.copies != 1 and len(image.open.members) < min_insync(self._image, image, partition.config):
-            self._rollovers.begin(partition, "replica_gained")
+            self._rollovers.begin(partition, RolloverReason.REPLICA_GAINED)
         return partition
 
     def _delete_topic(self, topic: TopicImage) -> None:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.metadata.image_parts import EPOCH_RAISING_REASONS, RolledOver
+from walrusmq.broker.metadata.image_parts import RolledOver
+from walrusmq.segments.rollover_reason import EPOCH_RAISING_REASONS
 
 
 class Moves:

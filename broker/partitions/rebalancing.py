@@ -7,10 +7,10 @@ import logging
 import math
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import RolloverReason
 from walrusmq.protocol.errors import KafkaError, NotLeaderOrFollower, ReplicaNotAvailable, RequestTimedOut
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
+from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Protocol
 
-from walrusmq.broker.metadata.commands import RolloverReason
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.consensus.transport.errors import NotSent, TransportError
@@ -21,6 +20,7 @@ from walrusmq.protocol.errors import (
     RequestTimedOut,
 )
 from walrusmq.protocol.messages.internal.roll_over import ANY_NODE, RollOverRequest, RollOverResponse
+from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer, PeerHandler
@@ -146,7 +146,7 @@ class RequestedRollovers:
         may_move = partition.config.rotates_leader or goes_home or is_internal(self._image.topics[topic_id].name)
         if reason is RolloverReason.REBALANCE and not may_move:
             raise PolicyViolation(f"{partition} stays where it is: it is pinned or compacted")
-        rollover = self._rollovers.begin(partition, "drain" if drains else reason.name.lower(), requested)
+        rollover = self._rollovers.begin(partition, RolloverReason.DRAIN if drains else reason, requested)
         await asyncio.wait([rollover], timeout=self._rollovers.patience_s(TIMEOUT_S))
         if not rollover.done():
             raise RequestTimedOut(f"the rollover of {partition} isn't recorded yet; it is still in progress")

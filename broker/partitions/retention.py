@@ -25,6 +25,7 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.chain import expired
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import is_open_past, open_written_ms, written_ms
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import SealedSegment, place_of
 
 logger = logging.getLogger("walrusmq.retention")
@@ -164,7 +165,7 @@ class Retention:
         if partition.is_open and (
             partition.is_all_deleted or (retention_ms >= 0 and is_open_past(partition, now_ms - retention_ms))
         ):
-            self._rollovers.begin(partition, "age")
+            self._rollovers.begin(partition, RolloverReason.AGE)
 
     async def _move_log_start(self, partition: Partition, offset: int) -> None:
         sizes = [segment.size_bytes for segment in partition.chain.sealed if segment.end_offset <= offset]

@@ -17,7 +17,7 @@ from enum import IntEnum
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from walrusmq.broker.metadata.commands import RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.commands import RolloverSegment
 from walrusmq.broker.metadata.image import StaleIncarnation
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.metadata.placement import next_in_ring, spread_over_others
@@ -31,6 +31,7 @@ from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.ranked_slots import RankedSlots
 from walrusmq.segments.leader.sealing import SegmentGone, outline, seal
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
+from walrusmq.segments.rollover_reason import Effect, RolloverReason
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer
@@ -51,8 +52,6 @@ RETRIES_PER_S = 200
 MAX_STALE_TRIES = 3
 #: How long a node has to accept the next segment; producers wait meanwhile.
 OFFER_TIMEOUT_MS = 500
-#: The rollover reasons that rotate the leader. For other reasons, the leader stays.
-ROTATING = frozenset({"entries", "bytes", "age", "manual", "rebalance"})
 #: How many segments a node closes at once. They share requests and syncs, but more would delay the urgent ones.
 CLOSES_AT_ONCE = 100
 #: A rollover that can wait begins only while fewer than this many are under way. With more, each would take longer.
@@ -86,7 +85,7 @@ class _Rollover:
 
     __slots__ = ("is_admitted", "may_retry", "next_leader", "reason", "stopped_s", "task")
 
-    def __init__(self, reason: str, next_leader: int | None) -> None:
+    def __init__(self, reason: RolloverReason, next_leader: int | None) -> None:
         self.reason = reason
         self.next_leader = next_leader
         self.is_admitted = asyncio.Event()
@@ -130,13 +129,13 @@ class Rollovers:
         self.slots = RankedSlots(CLOSES_AT_ONCE)
         """Limits how many segments are being closed at once, by rollovers and failovers together."""
         self._warnings = LogBudget(WARNINGS_PER_S)
-        self.due_move: Callable[[Partition], tuple[str, int | None] | None] = lambda _: None
+        self.due_move: Callable[[Partition], tuple[RolloverReason, int | None] | None] = lambda _: None
         """The reason and the next leader, if a partition must leave this node. `MemberChanges` sets it."""
 
     def begin(
-        self, partition: Partition, reason: str, next_leader: int | None = None, *, can_wait: bool = False
+        self, partition: Partition, reason: RolloverReason, next_leader: int | None = None, *, can_wait: bool = False
     ) -> asyncio.Task[None]:
-        """Seal the partition's open segment, unless that is under way; ``reason`` is a value of RolloverReason.
+        """Seal the partition's open segment, unless that is under way.
 
         The next segment opens on ``next_leader`` if that node accepts it. None means the next node in the ring.
 
@@ -149,12 +148,12 @@ class Rollovers:
             rollover.task = asyncio.get_running_loop().create_task(self._roll(key), name=f"rollover {partition}")
             rollover.task.add_done_callback(partial(self._ended, key))
             self._waiting.move_to_end(key, last=not partition.config.is_reserved)
-        if rollover.stopped_s == math.inf and not (can_wait or reason == "age"):
+        if rollover.stopped_s == math.inf and not (can_wait or reason.implies(Effect.CAN_WAIT)):
             rollover.reason, rollover.next_leader = reason, next_leader
             self._stop(partition, rollover)
             self.slots.promote(key, _urgency(partition, reason))
         # Spreading out would gain nothing for a partition that has lost a member: it can't acknowledge records anyway.
-        if key in self._waiting and (reason == "replica_lost" or not partition.is_open):
+        if key in self._waiting and (reason is RolloverReason.REPLICA_LOST or not partition.is_open):
             self._admit(key)
         self._admit_next()
         return rollover.task
@@ -243,7 +242,7 @@ class Rollovers:
                         sealed = await seal(partition)
                     # a sync has failed: a new epoch tells consumers that records they saw may be lost
                     if partition.log.is_rewound:
-                        rollover.reason = "recovery"
+                        rollover.reason = RolloverReason.RECOVERY
                     if not self._is_wanted(partition, segment_id):
                         return
                     await self._record(partition, sealed, rollover.reason, rollover.next_leader)
@@ -265,27 +264,29 @@ class Rollovers:
                     async with asyncio.timeout(max(RETRY_S, self.stuck_count / RETRIES_PER_S)):
                         await rollover.may_retry.wait()
             else:
-                self._metrics.count_rollover(rollover.reason)
+                self._metrics.count_rollover(rollover.reason.label)
                 self._bursts.ended(asyncio.get_running_loop().time() - rollover.stopped_s)
 
-    async def _record(self, partition: Partition, sealed: SealedSegment, reason: str, requested: int | None) -> None:
+    async def _record(
+        self, partition: Partition, sealed: SealedSegment, reason: RolloverReason, requested: int | None
+    ) -> None:
         """Choose the next segment's nodes, and propose the rollover. Each retry chooses again. Raises KafkaError."""
-        if reason in ("entries", "bytes"):  # on slow disks, each segment may be full before a move can begin
+        if reason.implies(Effect.PRODUCERS_WAIT):  # on slow disks, each segment may be full before a move can begin
             reason, requested = self.due_move(partition) or (reason, requested)
-        why, leaders = RolloverReason[reason.upper()], self._candidates(partition, reason, requested)
+        leaders = self._candidates(partition, reason, requested)
         known = self._image.partition(partition.topic_id, partition.index)
-        if known.former_assigned and requested is None and reason in ROTATING:
+        if known.former_assigned and requested is None and reason.implies(Effect.ROTATES):
             requested, leaders = self._me.node_id, ()  # rotation pauses during a reassignment
         if (
             possible_replicas(self._image, known.copies) > 1
             or partition.log.segment.is_replicated
             or known.former_assigned
         ):
-            await self._seals().roll_over(partition, sealed, why, leaders, requested is not None)
+            await self._seals().roll_over(partition, sealed, reason, leaders, requested is not None)
             return
         leader = await self._next_leader(partition, sealed, leaders)
         still_open = partition.log.transactions.still_open()
-        command = rollover_command(self._me, partition.topic_id, partition.index, sealed, still_open, why, leader)
+        command = rollover_command(self._me, partition.topic_id, partition.index, sealed, still_open, reason, leader)
         await propose_rollover(self._proposer, command, partition)
 
     def _report_failure(self, partition: Partition, error: KafkaError) -> None:
@@ -307,16 +308,16 @@ class Rollovers:
         topic = self._image.topics.get(partition.topic_id)
         return topic is not None and topic.partitions[partition.index].open.id == segment_id and not partition.is_gone
 
-    def _candidates(self, partition: Partition, reason: str, requested: int | None) -> Sequence[int]:
+    def _candidates(self, partition: Partition, reason: RolloverReason, requested: int | None) -> Sequence[int]:
         """The nodes that may lead the next segment, in the order in which they are asked."""
         me = self._me.node_id
-        if requested is not None and reason != "recovery":
+        if requested is not None and reason is not RolloverReason.RECOVERY:
             return (requested,)
         members = partition.log.segment.members
-        if reason in ("leaving", "drain") or (len(members) > 1 and partition in partition.resources.refused_writes):
+        if reason.implies(Effect.EVACUATES) or (len(members) > 1 and partition in partition.resources.refused_writes):
             others = spread_over_others(self._image, me, partition.topic_id, partition.index)
             return sorted(others, key=lambda node_id: node_id not in members)
-        return next_in_ring(self._image, me) if reason in ROTATING and partition.rotates_leader else ()
+        return next_in_ring(self._image, me) if reason.implies(Effect.ROTATES) and partition.rotates_leader else ()
 
     async def _next_leader(self, partition: Partition, sealed: SealedSegment, candidates: Sequence[int]) -> int:
         """Offer the next segment to each candidate in turn. Returns the first that accepts, or else this node."""
@@ -343,14 +344,14 @@ class Rollovers:
         return self._me.node_id
 
 
-def _urgency(partition: Partition, reason: str) -> Urgency:
+def _urgency(partition: Partition, reason: RolloverReason) -> Urgency:
     if partition.config.is_reserved:
         return Urgency.COORDINATOR
     if partition.is_open:
-        followers = partition.followers if reason == "replica_lost" else None
+        followers = partition.followers if reason is RolloverReason.REPLICA_LOST else None
         is_recent = followers is not None and perf_counter() - followers.written_s < BUSY_S
         return Urgency.RECENT if is_recent else Urgency.UNHURRIED
-    is_busy = reason in ("entries", "bytes") or partition.high_watermark < partition.log.end_offset
+    is_busy = reason.implies(Effect.PRODUCERS_WAIT) or partition.high_watermark < partition.log.end_offset
     return Urgency.BUSY if is_busy else Urgency.IDLE
 
 

@@ -20,7 +20,6 @@ from walrusmq.broker.metadata.commands import (
     MarkLeaving,
     RegisterNode,
     RemoveNode,
-    RolloverReason,
     RolloverSegment,
     SetConfigs,
     SetFeatureLevel,
@@ -43,6 +42,7 @@ from walrusmq.broker.replication.warm_up import compile_codecs
 from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.replication")
@@ -151,7 +151,7 @@ class ReplicationServices:
             return
         if node_id in parts.image.current_members(topic.partitions[partition.index]):
             self._rest(node_id)
-        self._rollovers.begin(partition, "replica_lost")
+        self._rollovers.begin(partition, RolloverReason.REPLICA_LOST)
 
     def _rest(self, node_id: int) -> None:
         self.rejoins.failed(node_id, self._parts.clock.monotonic())

@@ -26,7 +26,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from walrusmq.broker.metadata.commands import MoveLogStart, RolloverReason
+from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import offset_beyond
 from walrusmq.broker.metadata.image import PartitionImage, StaleIncarnation
@@ -61,6 +61,7 @@ from walrusmq.segments.chain import expired
 from walrusmq.segments.leader.sealing import metadata_of
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import PartitionKey, SealedSegment
 from walrusmq.segments.store import SegmentStore
 
@@ -230,7 +231,7 @@ class Failover:
             return ""
         except (KafkaError, TransportError, OSError) as error:
             return str(error)
-        self._parts.metrics.count_rollover("leader_lost")
+        self._parts.metrics.count_rollover(RolloverReason.LEADER_LOST.label)
         self._closed += 1
         return ""
 

@@ -20,13 +20,14 @@ from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.runtime.work_queue import Pauses, WorkQueue
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.rollover_reason import RolloverReason
 
 logger = logging.getLogger("walrusmq.rollovers")
 
 CHECK_AGAIN_S = 0.5
 """The pause between checks while a partition waits for a node that has just started or failed."""
 
-Change = tuple[str, int | None]
+Change = tuple[RolloverReason, int | None]
 """The reason for a rollover, and the node that should lead next, if it matters."""
 
 
@@ -39,9 +40,9 @@ def wanted_change(
     """
     segment, leader = partition.open, partition.open.leader
     if segment.is_replicated and len(image.current_members(partition)) < len(segment.members):
-        return "replica_lost", None
+        return RolloverReason.REPLICA_LOST, None
     if len(segment.members) < min_insync(image, partition, config):
-        return "replica_gained", None
+        return RolloverReason.REPLICA_GAINED, None
     passed_over = unproven - set(segment.members)
     takers = [
         node.id
@@ -49,17 +50,17 @@ def wanted_change(
         if node.id != leader and not (node.is_leaving or node.id in passed_over or is_draining(image, node.id))
     ]
     if image.nodes[leader].is_leaving and takers:
-        return "leaving", None
+        return RolloverReason.LEAVING, None
     if partition.former_assigned and partition.assigned[0] in takers:
-        return "reassigned", partition.assigned[0]
+        return RolloverReason.REASSIGNED, partition.assigned[0]
     if leader not in partition.assigned and (assigned := [each for each in partition.assigned if each in takers]):
-        return "reassigned", assigned[0]
+        return RolloverReason.REASSIGNED, assigned[0]
     count = possible_replicas(image, partition.copies)
     wanted = wanted_members(image, leader, count, (*partition.assigned, *segment.members), passed_over)
     if set(wanted) != set(segment.members) and len(wanted) >= min_insync(image, partition, config):
-        return "replica_gained" if len(wanted) > len(segment.members) else "reassigned", None
+        return RolloverReason.REPLICA_GAINED if len(wanted) > len(segment.members) else RolloverReason.REASSIGNED, None
     if segment.is_replicated and segment.is_synced != (config.effective_durability is Durability.BATCH):
-        return "reassigned", None
+        return RolloverReason.REASSIGNED, None
     return None
 
 
@@ -109,7 +110,7 @@ class MemberChanges:
     def _due_move(self, partition: Partition) -> Change | None:
         """The change that is due, if it needs another leader. Any rollover makes the other changes."""
         change, _ = self._judge(self._image.partition(partition.topic_id, partition.index), partition.config)
-        return change if change is not None and (change[0] == "leaving" or change[1] is not None) else None
+        return change if change is not None and (change[0] == RolloverReason.LEAVING or change[1] is not None) else None
 
     async def _check_all(self, _: None) -> None:
         parts, image = self._parts, self._image

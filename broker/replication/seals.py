@@ -18,7 +18,7 @@ import logging
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from walrusmq.broker.metadata.commands import Confirmation, RolloverReason
+from walrusmq.broker.metadata.commands import Confirmation
 from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.metadata.members import (
     confirmations,
@@ -30,7 +30,7 @@ from walrusmq.broker.metadata.members import (
 )
 from walrusmq.broker.metadata.placement import assigned_with
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.partitions.rollovers import ROTATING, propose_rollover, rollover_command
+from walrusmq.broker.partitions.rollovers import propose_rollover, rollover_command
 from walrusmq.broker.replication.close_requests import CloseRequests
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
@@ -41,12 +41,10 @@ from walrusmq.segments.leader import sealing
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.producer_snapshots import encode_snapshot, up_to
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.rollover_reason import Effect, RolloverReason
 from walrusmq.segments.segment import NO_TIMESTAMP, OpenTransaction, SealedSegment
 
 logger = logging.getLogger("walrusmq.rollovers")
-
-REASSIGNING = frozenset({RolloverReason.MANUAL, RolloverReason.REBALANCE})
-"""A rollover for one of these reasons also changes the assignment: the next leader becomes its first node."""
 
 
 @dataclass(slots=True)
@@ -136,7 +134,7 @@ class Seals:
         if partition.sealed is not None and partition.log.segment.is_replicated and partition.is_all_deleted:
             await self.record(self._discard_of(partition, partition.sealed, confirmed))
             return
-        rotates = reason.name.lower() in ROTATING and partition.rotates_leader and not is_requested
+        rotates = reason.implies(Effect.ROTATES) and partition.rotates_leader and not is_requested
         producers = encode_snapshot(partition.producers.snapshot(self._parts.clock.now_ms()))
         members = [node_id for node_id in self._image.current_members(known) if node_id not in lost]
         seal = Seal(
@@ -277,7 +275,7 @@ class Seals:
         count, leader = possible_replicas(self._image, partition.copies), members[0]
         if seal.rotates:
             nodes = [*members, *partition.assigned]
-        elif seal.reason in REASSIGNING and leader != partition.open.leader:
+        elif seal.reason.implies(Effect.REASSIGNS) and leader != partition.open.leader:
             nodes = [*assigned_with(self._image, partition, leader), *members]
         else:
             return []

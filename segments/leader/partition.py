@@ -56,6 +56,7 @@ from walrusmq.segments.log.verification import FreshOffsets
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, TimestampType
 from walrusmq.segments.reads.reading import ReadEnds, UnreadableRanges
 from walrusmq.segments.resources import StoreResources
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, SealedSegment
 from walrusmq.segments.sync.commit import Acknowledged, Acknowledgements, LogSync
 from walrusmq.segments.sync_policy import begin_checkpoint, sync_later, syncs_each
@@ -74,7 +75,7 @@ class SegmentStopped(NotLeaderOrFollower):
     """The open segment no longer accepts appends, so nothing was written. The next segment opens shortly."""
 
 
-RequestRollover = Callable[["Partition", str], object]
+RequestRollover = Callable[["Partition", RolloverReason], object]
 """Starts the rollover of a partition. The second argument is the reason."""
 
 Mark = tuple[int, int, int]
@@ -389,7 +390,7 @@ class Partition:
         self.resources.refused_writes.add(self, error)
         self.thresholds.ms = AT_ONCE
         if self.followers is not None and self.is_open:
-            self._ask_for_rollover("replica_lost")
+            self._ask_for_rollover(RolloverReason.REPLICA_LOST)
         refusal = KafkaStorageError(f"{self} couldn't be written, and none of the batch was stored: {error}")
         if producer_id >= 0 and sequence >= 0:
             self.producers.refuse(producer_id, epoch, sequence, refusal, now_ms)
@@ -402,11 +403,8 @@ class Partition:
             if header.has_sequence:
                 self.producers.refuse(header.producer_id, header.producer_epoch, header.base_sequence, error, now_ms)
 
-    def rollover_due(self, now_ms: int) -> str | None:
-        """Name the limit that the open segment has reached: "entries", "bytes" or "age".
-
-        None if it has reached none.
-        """
+    def rollover_due(self, now_ms: int) -> RolloverReason | None:
+        """The limit on entries, bytes or age that the open segment has reached, if any."""
         return self.thresholds.due(self.log, now_ms)
 
     def finish_seal(self, sealed: SealedSegment, unwritten_producers: Snapshot | None) -> None:
@@ -484,9 +482,9 @@ class Partition:
     def mark_open_log_suspect(self) -> None:
         """Seal the open segment because it seems damaged. Only sealed segments can be repaired."""
         if self.is_open:
-            self._ask_for_rollover("recovery")
+            self._ask_for_rollover(RolloverReason.RECOVERY)
 
-    def _ask_for_rollover(self, reason: str) -> None:
+    def _ask_for_rollover(self, reason: RolloverReason) -> None:
         if self.on_full is not None:
             self.on_full(self, reason)
 
@@ -723,7 +721,7 @@ class Partition:
             self.high_position = log.position
         self.acknowledgements.fail(self.unacknowledged())
         self.notify()
-        self._ask_for_rollover("recovery")
+        self._ask_for_rollover(RolloverReason.RECOVERY)
 
     @property
     def log_end_offset(self) -> int:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from walrusmq.segments.log.checkpoint import CHECKPOINT_INTERVAL_BYTES
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.rollover_reason import RolloverReason
 
 MAX_ENTRIES = 2**31 - 1
 """The number of records at which a segment stops taking appends, regardless of the settings.
@@ -59,24 +60,24 @@ class Thresholds:
     def is_checkpoint_due(self, log: OpenLog) -> bool:
         return log.position >= self._checkpoint_position
 
-    def passed_twice(self, log: OpenLog, now_ms: int) -> str | None:
+    def passed_twice(self, log: OpenLog, now_ms: int) -> RolloverReason | None:
         """The threshold that the segment has exceeded by a factor of two, if any."""
         if log.end_offset >= self.offset:
-            return "entries"
+            return RolloverReason.ENTRIES
         if log.position >= self._full_position:
-            return "bytes"
-        return "age" if now_ms >= self.ms else None
+            return RolloverReason.BYTES
+        return RolloverReason.AGE if now_ms >= self.ms else None
 
-    def due(self, log: OpenLog, now_ms: int) -> str | None:
+    def due(self, log: OpenLog, now_ms: int) -> RolloverReason | None:
         """The threshold that the segment has reached, if any. An empty segment has reached none."""
         config = self._config
         entries = log.end_offset - self._first_offset
         if not entries:
             return None
         if entries >= min(config.max_segment_entries, MAX_ENTRIES):
-            return "entries"
+            return RolloverReason.ENTRIES
         if log.position >= config.segment_bytes:
-            return "bytes"
+            return RolloverReason.BYTES
         if log.started_ms > now_ms:  # the clock has gone back, so the age counts from now
             log.started_ms = now_ms
-        return "age" if now_ms - log.started_ms >= config.segment_ms else None
+        return RolloverReason.AGE if now_ms - log.started_ms >= config.segment_ms else None

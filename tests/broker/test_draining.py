@@ -15,6 +15,7 @@ from support.waiting import until
 
 from walrusmq.broker.assembly import draining
 from walrusmq.runtime import disk_space
+from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = pytest.mark.slow
 
@@ -95,7 +96,7 @@ async def test_a_node_keeps_draining_after_a_pause(tmp_path: Path, monkeypatch, 
             fruitless = Mock(return_value=asyncio.create_task(asyncio.sleep(0)))
             patch.setattr(nodes[3].partitions.rollovers, "begin", fruitless)
             drain = asyncio.create_task(nodes[3].drain())
-            await until(lambda: any("drain" in call.args for call in fruitless.call_args_list))
+            await until(lambda: any(RolloverReason.DRAIN in call.args for call in fruitless.call_args_list))
             pause(2 * draining.MOVE_PATIENCE_S)
         await drain
         assert "no other node has taken over" not in caplog.text

@@ -31,6 +31,7 @@ from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.sync.sync_rounds import LogSync
 
 NEVER = LogConfig(durability=Durability.NEVER)
@@ -162,7 +163,7 @@ async def test_a_failed_sync_ends_the_segment_where_the_last_one_succeeded(tmp_p
     image = Image()
     partition = a_partition(store, image)
     told = await break_a_sync(disk, partition)
-    assert told == [(partition, "recovery")]
+    assert told == [(partition, RolloverReason.RECOVERY)]
     assert not partition.is_open
     assert (partition.log_end_offset, partition.high_watermark) == (2, 2)
     with pytest.raises(SegmentStopped):

@@ -10,10 +10,11 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterable
 
-from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RolloverSegment
 from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced, PartitionImage
 from walrusmq.protocol.errors import CoordinatorLoadInProgress
 from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.segments.rollover_reason import RolloverReason
 
 MAX_WAIT_S = 0.8
 """The longest wait. It counts from the last change in any node's state, so a lasting outage delays no responses."""

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 
-from walrusmq.broker.metadata.commands import RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.commands import RolloverSegment
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
+from walrusmq.segments.rollover_reason import RolloverReason
 
 LISTED_S = 2.0
 """How long a lost leader stays among the brokers. librdkafka looks for new leaders once a second, and loses another

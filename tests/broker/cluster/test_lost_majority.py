@@ -21,6 +21,7 @@ from walrusmq.broker.cluster.lost_majority import NotRecoverable, StoppedMember
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
 from walrusmq.broker.node import Node
 from walrusmq.protocol.records.batch import decode_batches
+from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = pytest.mark.slow
 
@@ -51,7 +52,7 @@ async def run_five(folder: Path) -> dict[int, str]:
             async with await Wire.to(node) as wire:
                 await put(wire, value, topic="of-1")
             if value is not TRAVELLED[-1]:
-                await node.rollovers.begin(node.led.get("of-1", 0), "manual")
+                await node.rollovers.begin(node.led.get("of-1", 0), RolloverReason.MANUAL)
         return {node.me.node_id: "{}:{}".format(*(node.internal_address or ())) for node in nodes}
 
 
@@ -101,7 +102,7 @@ async def test_the_survivor_keeps_its_replicas(tmp_path: Path, members: tuple[in
         await nodes.create(*members, retention_ms="-1")
         await nodes.put(b"sealed")
         leader = nodes.leader
-        await leader.rollovers.begin(leader.led.get("t", 0), "manual", leader.node_id)
+        await leader.rollovers.begin(leader.led.get("t", 0), RolloverReason.MANUAL, leader.node_id)
         await until(lambda: all(node.image.topics_by_name["t"].partitions[0].sealed for node in nodes.values()))
         await nodes.put(b"open")
         await nodes.kill(1, 2, 3)

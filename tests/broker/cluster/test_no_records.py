@@ -13,6 +13,7 @@ from support.waiting import until
 from walrusmq.broker.cluster import heartbeats
 from walrusmq.broker.monitoring import readiness
 from walrusmq.broker.node import Node
+from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = pytest.mark.slow
 
@@ -31,7 +32,7 @@ async def test_doctor_finds_a_partition_that_cannot_open_its_next_segment(tmp_pa
             await record(*arguments)
 
         monkeypatch.setattr(leader.rollovers, "_record", record_later)
-        rollover = leader.rollovers.begin(leader.led.get("t", 0), "manual")
+        rollover = leader.rollovers.begin(leader.led.get("t", 0), RolloverReason.MANUAL)
         await until(lambda: leader.rollovers.count_older(readiness.STUCK_S))
         stuck = "node 2: 1 of its partitions can't open their next segment, and take no records"
         assert stuck in [each.what for each in await doctors_problems(nodes[1])]

@@ -15,6 +15,7 @@ from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal import RELAY_KEY, Purpose
 from walrusmq.protocol.messages.internal.relay import RelayRequest
+from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = pytest.mark.slow
 
@@ -38,7 +39,7 @@ async def test_a_node_that_cannot_reach_the_controller_directly_keeps_working(tm
             cut(controller, node)
             session = node.cluster.registration.session
             valid_before_s = session.valid_until_s
-            await node.rollovers.begin(partition, "recovery")
+            await node.rollovers.begin(partition, RolloverReason.RECOVERY)
             assert len(partition.chain) == 1
             await create_topic(wire, "u")
             await until(lambda: session.valid_until_s > valid_before_s + 0.3)

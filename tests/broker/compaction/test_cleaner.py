@@ -31,6 +31,7 @@ from walrusmq.protocol.errors import RequestTimedOut
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.protocol.records.compression import Codec
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.sealed.compacted_files import CompactedFiles
 from walrusmq.segments.segment import SealedSegment
 
@@ -67,7 +68,7 @@ async def put_keyed(wire: Wire, *entries: Entry, topic: str = "t", **how: Any) -
 async def seal(node: Node, topic: str = "t") -> None:
     """Seal the open segment, however full it is."""
     (partition,) = node.led.by_name[topic].values()
-    await node.rollovers.begin(partition, "manual")
+    await node.rollovers.begin(partition, RolloverReason.MANUAL)
 
 
 async def compacted(node: Node, rounds: int = 1) -> None:

@@ -36,6 +36,7 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError, NotEnoughReplicas, ReplicaNotAvailable
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
 from walrusmq.segments.log.partition_folder import GAPS
+from walrusmq.segments.rollover_reason import RolloverReason
 
 BY_HAND = {**SETTINGS, **PATIENT, "log_cleaner_backoff_ms": 600_000}
 UNSCRUBBED = {**BY_HAND, "scrub_bytes_per_second": 0}
@@ -282,7 +283,7 @@ async def test_a_segment_that_is_lost_does_not_stop_the_compaction_of_the_others
         for key, repeats in ((b"a", 1), (b"b", 5)):
             for _ in range(repeats):
                 await nodes.put(b"value", key=key)
-            await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), "manual")
+            await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), RolloverReason.MANUAL)
         nodes.log_path(1).unlink() if is_removed else flip(nodes.log_path(1), 66)
         async with asyncio.timeout(PATIENCE_S):
             while not nodes.partition().sealed[-1].generation:
@@ -299,7 +300,7 @@ async def write_segment(nodes, *pairs, timestamp=1000):
         for key, value in pairs:
             batch = encode_batch([Record(0, timestamp, key, value)])
             await put_batch(wire, batch)
-    await nodes.leader.rollovers.begin(nodes.leader.led.get("t", 0), "manual")
+    await nodes.leader.rollovers.begin(nodes.leader.led.get("t", 0), RolloverReason.MANUAL)
 
 
 async def test_a_lost_segment_that_is_put_back_revives_no_deleted_key(tmp_path):

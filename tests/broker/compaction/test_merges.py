@@ -21,6 +21,7 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch, offset_for_timestamp
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.sealed import merging
 from walrusmq.segments.sealed.compacted_files import salvage
 
@@ -40,7 +41,7 @@ async def seal_each(nodes, keys, new_epochs=(), **how):
             batch = encode_batch([Record(0, 1000 + key, bytes([key]), bytes([key]))], **how)
             await put_batch(wire, batch)
             await nodes.leader.rollovers.begin(
-                nodes.leader.led.get("t", 0), "recovery" if key in new_epochs else "manual"
+                nodes.leader.led.get("t", 0), RolloverReason.RECOVERY if key in new_epochs else RolloverReason.MANUAL
             )
 
 

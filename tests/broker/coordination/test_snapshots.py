@@ -15,6 +15,7 @@ from walrusmq.broker.coordination import snapshots
 from walrusmq.broker.coordination.snapshots import Snapshots
 from walrusmq.broker.coordination.state_log import StateLog
 from walrusmq.protocol.errors import NotCoordinator
+from walrusmq.segments.rollover_reason import RolloverReason
 
 ROUNDS = 150
 
@@ -140,7 +141,7 @@ async def test_a_sealed_tail_gets_a_new_snapshot_but_an_idle_partition_stays_idl
         assert await commit(wire, "busy", 1) == 0
         for grows in (True, False):
             end_offset = partition.log_end_offset
-            await node.rollovers.begin(partition, "manual")
+            await node.rollovers.begin(partition, RolloverReason.MANUAL)
             await until(lambda end_offset=end_offset: partition.log.segment.first_offset == end_offset)
             for _ in range(10):
                 await asyncio.sleep(0)

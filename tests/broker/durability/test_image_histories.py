@@ -21,12 +21,12 @@ from walrusmq.broker.metadata.commands import (
     NamedValue,
     NewPartition,
     ResourceType,
-    RolloverReason,
     SetConfigs,
     UnregisterNode,
 )
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.segments.rollover_reason import RolloverReason
 
 NODES = st.integers(1, 4)
 NODE_SETS = st.lists(NODES, min_size=1, max_size=4).map(tuple)

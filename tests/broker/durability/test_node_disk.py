@@ -23,6 +23,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.segments.rollover_reason import RolloverReason
 
 FULL = 10_000
 MAX_BATCHES = 200
@@ -234,7 +235,7 @@ async def test_a_failed_sync_while_a_full_segment_is_sealed_raises_the_epoch(tmp
             assert await try_put(wire, b"%d" % number) == (0, number)
         assert len(await read_all(wire, "t")) == 3
         disk.fail("fdatasync", errno.EIO, path=".log")
-        await node.rollovers.begin(node.led.by_name["t"][0], "entries")
+        await node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.ENTRIES)
         image = node.image.topics_by_name["t"].partitions[0]
         assert (image.sealed[0].end_offset, image.open.leader_epoch) == (0, 1)
         assert await try_put(wire, b"again") == (0, 0)

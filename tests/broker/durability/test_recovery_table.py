@@ -24,6 +24,7 @@ from walrusmq.segments.leader import thresholds
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
 from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.rollover_reason import RolloverReason
 
 VALUES = [b"value %d " % number * 5 for number in range(5)]
 ALL = dict(enumerate(VALUES))
@@ -169,7 +170,7 @@ async def test_the_segment_after_a_log_that_is_gone_since_a_clean_stop_works(tmp
         await nodes.pop(1).stop()
         nodes.log_path(1).unlink()
         await nodes.start(1)
-        await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), "manual")
+        await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), RolloverReason.MANUAL)
         assert await nodes.put(b"lost", producer=Producer(7, 0, 0)) == 0
         assert await nodes.put(b"new") == 1
         assert nodes.log_path(1, 2).stat().st_size == len(batch_of(b"new"))

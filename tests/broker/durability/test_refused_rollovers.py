@@ -18,6 +18,7 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rollovers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.segments.rollover_reason import RolloverReason
 
 METADATA = "/metadata/"
 FAILURES = 5
@@ -63,7 +64,7 @@ async def test_batches_waiting_for_a_failed_rollover_get_a_storage_error(tmp_pat
         for number in range(3):
             wire.send(produce("t", batch_of(b"%d" % number, producer=Producer(1, 0, number))), 9)
         await until(lambda: node.store.appends.waiting_bytes)
-        node.rollovers.begin(partition, "manual")
+        node.rollovers.begin(partition, RolloverReason.MANUAL)
         for _ in range(3):
             part = only_partition(await wire.receive(produce("t", None), 9))
             assert (part.error_code, part.base_offset) == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
@@ -84,7 +85,7 @@ async def test_acks_0_during_a_refused_rollover_closes_the_connection(tmp_path: 
         await create_topic(wire, "t")
         assert await try_put(wire, b"0") == (0, 0)
         disk.fail("pwrite", errno.ENOSPC, path=METADATA, times=MUCH)
-        node.rollovers.begin(node.led.by_name["t"][0], "manual")
+        node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.MANUAL)
         wire.send(produce("t", batch_of(b"1"), acks=0), 9)
         assert await wire.is_closed_by_peer()
 
@@ -122,7 +123,7 @@ async def test_a_bug_in_a_rollover_is_logged_and_fails_only_its_partition(
         assert await try_put(wire, b"0") == (0, 0)
         monkeypatch.setattr(rollovers, "rollover_command", lambda *_: 1 / 0)
         with pytest.raises(ZeroDivisionError):
-            await node.rollovers.begin(node.led.by_name["t"][0], "manual")
+            await node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.MANUAL)
         assert await try_put(wire, b"1") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
         assert await read_all(wire, "t") == [(0, b"0")]
         await put(wire, b"x", topic="other")

@@ -24,6 +24,7 @@ from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.clock import SystemClock
+from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
@@ -138,7 +139,7 @@ async def test_a_backup_that_is_restored_twice_reuses_nothing(tmp_path: Path, re
                     assert given.offset > last[topic].offset
                     assert given.epoch > last[topic].epoch
                     assert await values_from(node, topic, last[topic].offset + 1) == [b"new"]
-                await node.rollovers.begin(node.led.by_name[topic][0], "recovery")
+                await node.rollovers.begin(node.led.by_name[topic][0], RolloverReason.RECOVERY)
                 last[topic] = await put_as_new_producer(node, topic, b"later")
             assert (await values_from(node, "used", 0, SALVAGE_WAIT_MS))[0] == b"saved"
             check_image(node.image)
@@ -205,7 +206,7 @@ async def test_a_restore_during_an_upgrade_gets_its_epochs_once_the_feature_leve
             incarnation = await node.proposer.propose(RegisterNode(node_id=9, highest_feature_level=1))
             shutil.copytree(data, backup, dirs_exist_ok=True)
             for _ in range(5):
-                await node.rollovers.begin(node.led.by_name["used"][0], "recovery")
+                await node.rollovers.begin(node.led.by_name["used"][0], RolloverReason.RECOVERY)
             lost = await put_as_new_producer(node, "used", b"lost")
     async with running_node(backup) as node:
         given = await put_as_new_producer(node, "used", b"new")

@@ -41,6 +41,7 @@ from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.protocol.records.batch import NO_PRODUCER, Producer
+from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -107,7 +108,7 @@ async def move(nodes: Nodes, topic: str, to: int) -> None:
         return len({node.image.topics_by_name[topic].partitions[0].open.id for node in nodes}) == 1
 
     while (leader := leading(nodes, topic)).node_id != to:
-        await leader.rollovers.begin(leader.led.find(topic, 0, -1), "manual", to)
+        await leader.rollovers.begin(leader.led.find(topic, 0, -1), RolloverReason.MANUAL, to)
         await until(agree)
 
 

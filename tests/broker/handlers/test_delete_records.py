@@ -25,6 +25,7 @@ from walrusmq.protocol.messages.delete_records import (
     DeleteRecordsTopic,
 )
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from walrusmq.segments.rollover_reason import RolloverReason
 
 RECORDS = 10
 #: In ListOffsets: the first record with the largest timestamp (KIP-734).
@@ -88,7 +89,7 @@ async def test_timestamp_lookups_find_nothing_after_all_records_are_deleted(tmp_
     async with with_records(tmp_path) as (node, wire):
         await delete(wire, wish("t", (0, -1)))
         if is_sealed:
-            await node.rollovers.begin(node.led.by_name["t"][0], "manual")
+            await node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.MANUAL)
         for timestamp in (0, MAX_TIMESTAMP):
             assert await offset_at(wire, timestamp) == (ErrorCode.NONE, -1)
         await put_zeros(wire, 1, size=1)
@@ -133,7 +134,7 @@ async def test_any_timeout_is_enough_without_followers(tmp_path: Path, timeout_m
 async def test_segments_entirely_below_the_log_start_are_deleted(tmp_path: Path) -> None:
     async with with_records(tmp_path) as (node, wire):
         partition = node.led.by_name["t"][0]
-        await node.rollovers.begin(partition, "manual")
+        await node.rollovers.begin(partition, RolloverReason.MANUAL)
         await put_zeros(wire, 2, size=1)
         assert len(partition.chain) == 1
         assert await delete(wire, wish("t", (0, RECORDS + 1))) == [("t", 0, RECORDS + 1, 0)]

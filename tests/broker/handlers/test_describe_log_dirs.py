@@ -18,6 +18,7 @@ from walrusmq.protocol.messages.describe_log_dirs import (
     DescribeLogDirsResult,
 )
 from walrusmq.runtime.files import OsFiles
+from walrusmq.segments.rollover_reason import RolloverReason
 
 BATCH = batch_of(b"x" * 100, b"y")
 
@@ -45,7 +46,7 @@ async def make_two_topics(node: Node, wire: Wire) -> None:
     await create_topic(wire, "b", 1)
     for count in range(3):
         if count == 2:
-            await node.rollovers.begin(node.led.by_name["a"][1], "manual")
+            await node.rollovers.begin(node.led.by_name["a"][1], RolloverReason.MANUAL)
         await wire.ask(produce("a", BATCH, partition=1), 9)
 
 

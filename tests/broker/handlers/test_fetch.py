@@ -20,6 +20,7 @@ from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ReplicaState
+from walrusmq.segments.rollover_reason import RolloverReason
 
 BATCH = len(batch_of(bytes(1000)))
 SLACK_BYTES = 4096 + BATCH
@@ -195,7 +196,7 @@ async def test_read_committed_sees_the_same_while_there_are_no_transactions(tmp_
 async def test_older_and_newer_leader_epochs_are_rejected(tmp_path: Path) -> None:
     async with on_a_node(tmp_path) as (node, wire):
         await put_zeros(wire, 1)
-        await node.rollovers.begin(node.led.by_name["t"][0], "recovery")
+        await node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.RECOVERY)
         for epoch, error in (
             (0, ErrorCode.FENCED_LEADER_EPOCH),
             (1, ErrorCode.NONE),

@@ -19,6 +19,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.log import producers
+from walrusmq.segments.rollover_reason import RolloverReason
 
 REMEMBERED = 5
 MAX_SEQUENCE = 2**31 - 1
@@ -41,7 +42,7 @@ async def put_sequence(
 
 async def roll(node: Node) -> None:
     before = len(sealed_of(node, "t"))
-    await node.rollovers.begin(node.led.by_name["t"][0], "manual")
+    await node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.MANUAL)
     assert len(sealed_of(node, "t")) == before + 1
 
 

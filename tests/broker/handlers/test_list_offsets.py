@@ -8,9 +8,10 @@ import pytest
 from support.metadata.handler_fakes import FakeNode, FakePartition, answer
 
 from walrusmq.broker.handlers.list_offsets import list_offsets
-from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RolloverSegment
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from walrusmq.segments.rollover_reason import RolloverReason
 
 T0 = 1_700_000_000_000
 ALL_VERSIONS = range(1, 12)

@@ -10,11 +10,12 @@ from support.metadata.handler_fakes import FakeConnection, FakeContext, FakeNode
 
 from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES
 from walrusmq.broker.handlers.metadata import MIN_PARTITIONS_TO_KEEP, metadata
-from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RolloverSegment
 from walrusmq.broker.server.handling import EncodedResponse
 from walrusmq.protocol.errors import ErrorCode, KafkaStorageError, TopicAlreadyExists
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from walrusmq.protocol.primitives import ZERO_UUID
+from walrusmq.segments.rollover_reason import RolloverReason
 
 ALL_VERSIONS = range(14)
 NOBODY = bytes(15) + b"\7"

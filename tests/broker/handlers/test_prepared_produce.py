@@ -26,6 +26,7 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import CODEC_AT
 from walrusmq.segments.leader import append_queue
+from walrusmq.segments.rollover_reason import RolloverReason
 
 NOW_MS = 1_700_000_000_000
 VERSION = 12
@@ -193,7 +194,7 @@ async def test_a_batch_goes_to_the_next_segment_after_a_rollover_during_recompre
         await until(lambda: node.store.appends.waiting_batches)
         partition.stop()
         gate.set()
-        await node.rollovers.begin(partition, "manual")
+        await node.rollovers.begin(partition, RolloverReason.MANUAL)
         assert only_partition(await wire.receive(produce("t", None), VERSION)).base_offset == 0
         assert partition.log.segment.id == 2
         assert (await response_to(wire, "t", keyed(b"b"))).base_offset == 1

@@ -17,6 +17,7 @@ from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from walrusmq.segments.rollover_reason import RolloverReason
 
 FOREVER_MS = 200_000
 BATCH = len(batch_of(bytes(1000)))
@@ -85,7 +86,7 @@ async def test_reaching_a_size_limit_satisfies_min_bytes(tmp_path: Path) -> None
 async def test_a_fetch_does_not_wait_at_the_end_of_a_sealed_segment(tmp_path: Path) -> None:
     async with a_node(tmp_path) as (node, writer, reader):
         await put_zeros(writer)
-        await node.rollovers.begin(node.led.by_name["t"][0], "manual")
+        await node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.MANUAL)
         await put_zeros(writer)
         request = fetch("t", 0, max_wait_ms=FOREVER_MS, min_bytes=MIB)
         assert [offset for offset, _ in found_in(only_partition(await reader.ask(request, 12)))] == [0]

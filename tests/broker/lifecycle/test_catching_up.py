@@ -20,7 +20,6 @@ from walrusmq.broker.metadata.commands import (
     NewPartition,
     RegisterNode,
     ResourceType,
-    RolloverReason,
     RolloverSegment,
     SetConfigs,
 )
@@ -36,6 +35,7 @@ from walrusmq.protocol.messages.offset_commit import (
 )
 from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest
 from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.segments.rollover_reason import RolloverReason
 
 NEW_TOPIC_ID = bytes(range(16))
 
@@ -110,7 +110,7 @@ async def test_a_snapshot_completes_a_rollover_with_an_unknown_outcome(tmp_path:
 
         node.proposer.propose, propose = lost, node.proposer.propose  # type: ignore[method-assign]
         partition = node.led.by_name["t"][0]
-        rollover = node.rollovers.begin(partition, "manual")
+        rollover = node.rollovers.begin(partition, RolloverReason.MANUAL)
         await until(lambda: bool(there.image.partition(topic_id, 0).sealed))
         node.proposer.propose = propose  # type: ignore[method-assign]
         there.deliver()
@@ -141,7 +141,7 @@ async def test_a_partition_continues_after_the_records_of_interim_leaders(tmp_pa
             raise ProposalUncertain("lost")
 
         node.proposer.propose = lost  # type: ignore[method-assign]
-        rollover = node.rollovers.begin(node.led.by_name["t"][0], "manual")
+        rollover = node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.MANUAL)
         await until(lambda: bool(there.image.partition(topic_id, 0).sealed))
         there.apply(
             RolloverSegment(

@@ -25,6 +25,7 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import controlled_shutdown
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.sync import journal
 
 pytestmark = pytest.mark.slow
@@ -61,7 +62,7 @@ async def test_a_stop_does_not_wait_for_a_lost_majority(tmp_path: Path) -> None:
             await create_topic(wire, "t", 3)
             led = next(each for each in (node.led.get("t", index) for index in range(3)) if each is not None)
             cut_off(node)
-            rollover = node.rollovers.begin(led, "recovery")
+            rollover = node.rollovers.begin(led, RolloverReason.RECOVERY)
             await until(lambda: bool(node.log._forwarding.tasks))
             await node.stop()
             assert rollover.done()

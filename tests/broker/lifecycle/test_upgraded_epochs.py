@@ -18,6 +18,7 @@ from walrusmq.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
+from walrusmq.segments.rollover_reason import RolloverReason
 
 SEGMENTS = 12
 """Enough for the epochs of the two releases to overlap."""
@@ -44,7 +45,7 @@ async def write_at_level_1(folder: Path, *, has_zero_epochs: bool) -> list[int]:
             await create_topic(wire, "t")
             for number in range(SEGMENTS):
                 if number:
-                    await node.rollovers.begin(node.led.by_name["t"][0], "recovery")
+                    await node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.RECOVERY)
                 await wire.ask(produce("t", batch_of(b"x")), 9)
                 epochs.append(epoch_of(node))
     for name in ("metadata", "topics"):

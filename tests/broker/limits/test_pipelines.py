@@ -15,6 +15,7 @@ from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.protocol.messages.produce import ProduceRequest
 from walrusmq.runtime.clock import SystemClock
 from walrusmq.runtime.time_slicer import SLICE_S
+from walrusmq.segments.rollover_reason import RolloverReason
 
 REQUESTS = 300
 
@@ -74,7 +75,7 @@ async def test_an_acks_0_producer_gets_backpressure_during_a_rollover(tmp_path: 
         appends = node.store.appends
         await until(lambda: appends.waiting_batches == 20 and bool(node.listener.memory.kept_bytes))
         wire.send(produce("t", batch_of(b"last")), 9)
-        node.rollovers.begin(partition, "entries")
+        node.rollovers.begin(partition, RolloverReason.ENTRIES)
         answer = await wire.receive(ProduceRequest(), 9)
         assert answer.responses[0].partition_responses[0].base_offset == REQUESTS
         assert appends.waiting_batches == appends.waiting_bytes == node.listener.memory.kept_bytes == 0

@@ -25,12 +25,12 @@ from walrusmq.broker.metadata.commands import (
     NamedValue,
     NewPartition,
     RegisterNode,
-    RolloverReason,
     RolloverSegment,
     SetConfigs,
 )
 from walrusmq.protocol.errors import UnsupportedVersion
 from walrusmq.protocol.primitives import ZERO_UUID
+from walrusmq.segments.rollover_reason import RolloverReason
 
 TOPIC_ID = bytes(range(16))
 

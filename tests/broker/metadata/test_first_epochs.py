@@ -11,12 +11,13 @@ from support.nodes.embedded import Wire, create_topic, running_node
 from walrusmq.broker.metadata import first_epochs
 from walrusmq.broker.metadata.commands import DeleteTopic, SetFeatureLevel
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.segments.rollover_reason import RolloverReason
 
 
 async def test_only_a_name_that_was_in_use_begins_above_epoch_0(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         deleted = await create_topic(wire, "again")
-        await node.rollovers.begin(node.led.get("again", 0), "recovery")
+        await node.rollovers.begin(node.led.get("again", 0), RolloverReason.RECOVERY)
         await node.proposer.propose(DeleteTopic(topic_id=deleted))
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         for name, epoch in (("again", 2), ("other", 0)):

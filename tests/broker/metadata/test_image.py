@@ -22,7 +22,6 @@ from walrusmq.broker.metadata.commands import (
     NewerFeatureLevel,
     NewPartition,
     ResourceType,
-    RolloverReason,
     SetConfigs,
     SetFeatureLevel,
     UnregisterNode,
@@ -50,6 +49,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicId,
     UnknownTopicOrPartition,
 )
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 

@@ -16,7 +16,6 @@ from walrusmq.broker.metadata.commands import (
     MarkLeaving,
     NamedValue,
     ResourceType,
-    RolloverReason,
     RolloverSegment,
     SetConfigs,
     SetFeatureLevel,
@@ -26,6 +25,7 @@ from walrusmq.broker.metadata.image import ClusterImage, StaleIncarnation, Stale
 from walrusmq.broker.metadata.members import confirmations, min_insync, wanted_members
 from walrusmq.protocol.errors import InvalidRequest
 from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.rollover_reason import RolloverReason
 
 
 def cluster(*racks: str | None) -> Applied:

@@ -22,6 +22,7 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.overview import lag, own_activity
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.metrics.kafka_names import KAFKA_CATALOGUE
+from walrusmq.segments.rollover_reason import RolloverReason
 
 LAG_SECONDS = "walrus_consumergroup_lag_seconds"
 Samples = dict[tuple[str, ...], float]
@@ -91,7 +92,7 @@ async def test_lag_in_seconds_is_the_age_of_the_oldest_unread_record(tmp_path: P
             assert expected_s <= age_s < expected_s + (100 if expected_s else 1)
         partition = node.led.get("orders", 0)
         assert partition is not None
-        await node.rollovers.begin(partition, "manual")
+        await node.rollovers.begin(partition, RolloverReason.MANUAL)
         await admin.reset_group("billing", {TopicPartition("orders", 0): 1})
         _, samples = await scrape(node)
         assert 2000 <= samples[LAG_SECONDS, "billing", "orders"] < 2100

@@ -14,13 +14,14 @@ from support.wire.reading import read_compacted
 
 from walrusmq.broker.node import Node
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
+from walrusmq.segments.rollover_reason import RolloverReason
 
 COMPACTING = {"log_cleaner_backoff_ms": 5, "log_cleaner_min_cleanable_ratio": 0}
 
 
 async def roll(node: Node) -> None:
     (partition,) = node.led
-    await node.rollovers.begin(partition, "manual")
+    await node.rollovers.begin(partition, RolloverReason.MANUAL)
 
 
 @pytest.mark.parametrize("is_clean", [True, False])

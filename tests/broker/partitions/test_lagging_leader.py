@@ -18,6 +18,7 @@ from walrusmq.broker.partitions import rollovers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from walrusmq.segments.rollover_reason import RolloverReason
 
 
 async def listed(wire: Wire, timestamp: int) -> tuple[int, int]:
@@ -55,7 +56,7 @@ async def test_a_leader_names_no_end_once_it_has_proposed_another_leader(
         leader = leading(nodes, "t")
         following = next(node for node in nodes if node is not leader) if moves else leader
         monkeypatch.setattr(Proposer, "propose_batched", slowly)
-        rollover = leader.rollovers.begin(leader.led.find("t", 0, -1), "manual", following.node_id)
+        rollover = leader.rollovers.begin(leader.led.find("t", 0, -1), RolloverReason.MANUAL, following.node_id)
         await until(is_proposed.is_set)
         async with await Wire.to(leader) as wire:
             ends = [await listed(wire, timestamp) for timestamp in (LATEST, MAX_TIMESTAMP, EARLIEST)]

@@ -25,6 +25,7 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import monitor
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, encode_batch
+from walrusmq.segments.rollover_reason import RolloverReason
 
 DAY_MS = 86_400_000
 RECORDS_MS = 1_700_000_000_000
@@ -152,7 +153,7 @@ async def test_an_open_segment_with_only_deleted_records_is_removed_once_sealed(
         await put_zeros(wire, 3, size=1)
         await node.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=3))
         folder = tmp_path / "topics" / f"{topic_id.hex()}-0"
-        await node.rollovers.begin(node.led.by_id[topic_id][0], "manual")
+        await node.rollovers.begin(node.led.by_id[topic_id][0], RolloverReason.MANUAL)
         await put_zeros(wire, size=1)
         await until(lambda: [path.name for path in folder.glob("*.log")] == ["0000000002.log"])
         assert (log_start(node), sealed_of(node, "t")) == (3, [])

@@ -19,6 +19,7 @@ from support.wire.reading import Found, found_in, only_partition, read_all
 from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from walrusmq.segments.rollover_reason import RolloverReason
 
 PRODUCERS = 32
 REQUESTS_EACH = 100
@@ -154,7 +155,7 @@ async def test_a_waiting_fetch_gets_the_first_record_after_a_rollover(tmp_path: 
         await put(wire, b"0")
         reader.send(fetch("t", 1, max_wait_ms=100_000), 12)
         await until(lambda: node.services.waiting_fetches)
-        await node.rollovers.begin(node.led.by_name["t"][0], "manual")
+        await node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.MANUAL)
         assert len(sealed_of(node, "t")) == 1
         assert node.services.waiting_fetches
         await put(wire, b"1")
@@ -166,7 +167,10 @@ async def test_a_rollover_proposed_twice_seals_once(tmp_path: Path) -> None:
         await create_topic(wire, "t")
         await put(wire, b"0")
         partition = node.led.by_name["t"][0]
-        first, second = node.rollovers.begin(partition, "entries"), node.rollovers.begin(partition, "age")
+        first, second = (
+            node.rollovers.begin(partition, RolloverReason.ENTRIES),
+            node.rollovers.begin(partition, RolloverReason.AGE),
+        )
         await asyncio.gather(first, second)
         assert node.metrics.rollovers == {"entries": 1}
         assert await put(wire, b"1") == 1
@@ -181,7 +185,7 @@ async def test_a_batch_that_times_out_during_a_rollover_is_not_written(tmp_path:
         partition.stop()  # as a rollover does first
         part = only_partition(await wire.ask(produce("t", batch_of(b"late"), timeout_ms=50), 9))
         assert (part.error_code, part.base_offset) == (ErrorCode.REQUEST_TIMED_OUT, -1)
-        await node.rollovers.begin(partition, "manual")
+        await node.rollovers.begin(partition, RolloverReason.MANUAL)
         assert await put(wire, b"1") == 1
         assert await read_all(wire, "t") == [(0, b"0"), (1, b"1")]
 
@@ -196,7 +200,7 @@ async def test_a_waiting_batch_is_stored_even_if_its_client_disconnects(tmp_path
             leaver.send(produce("t", batch_of(b"1")), 9)
             await until(lambda: node.store.appends.waiting_bytes)
         await until(lambda: len(node.listener.connections) == 1)
-        await node.rollovers.begin(partition, "manual")
+        await node.rollovers.begin(partition, RolloverReason.MANUAL)
         assert await put(wire, b"2") == 2
         assert await read_all(wire, "t") == [(0, b"0"), (1, b"1"), (2, b"2")]
 
@@ -212,7 +216,7 @@ async def test_deleting_a_topic_during_a_rollover_answers_waiting_producers(tmp_
         deleted = asyncio.create_task(
             wire.ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="t")], timeout_ms=10_000), 6)
         )
-        rollover = node.rollovers.begin(partition, "entries")
+        rollover = node.rollovers.begin(partition, RolloverReason.ENTRIES)
         part = only_partition(await producer.receive(produce("t", None), 9))
         assert part.error_code in (0, 3)
         assert (await deleted).responses[0].error_code == 0

@@ -19,6 +19,7 @@ from walrusmq.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 from walrusmq.runtime.files import OsFiles
+from walrusmq.segments.rollover_reason import RolloverReason
 
 
 async def epoch_end(node: Node, epoch: int) -> tuple[int, int]:
@@ -69,7 +70,7 @@ async def test_a_node_with_a_full_disk_is_skipped(tmp_path: Path, monkeypatch: p
         monkeypatch.setattr(full.store, "files", FullDisk())
         partition = leader.led.get("t", 0)
         assert partition is not None
-        await leader.rollovers.begin(partition, "entries")
+        await leader.rollovers.begin(partition, RolloverReason.ENTRIES)
         assert leader.image.topics_by_name["t"].partitions[0].open.leader == full.node_id % 3 + 1
 
 

@@ -12,6 +12,7 @@ from support.wire.reading import only_partition
 
 from walrusmq.broker.partitions import rollovers
 from walrusmq.broker.partitions.rollovers import CLOSES_AT_ONCE, SPREAD_AT_ONCE
+from walrusmq.segments.rollover_reason import RolloverReason
 
 
 async def test_partitions_that_come_of_age_together_take_records_until_their_turn(tmp_path):
@@ -21,10 +22,10 @@ async def test_partitions_that_come_of_age_together_take_records_until_their_tur
         node, led = nodes[1], [nodes[1].led.get("t", index) for index in range(count)]
         with nodes.disks[1].held("fdatasync"):
             for partition in led:
-                node.rollovers.begin(partition, "age")
+                node.rollovers.begin(partition, RolloverReason.AGE)
             await until(lambda: nodes.disks[1].held_calls)
             assert [each.is_open for each in led] == [False] * SPREAD_AT_ONCE + [True] * (count - SPREAD_AT_ONCE)
-            node.rollovers.begin(led[-1], "manual")
+            node.rollovers.begin(led[-1], RolloverReason.MANUAL)
             assert not led[-1].is_open
         await until(lambda: node.metrics.rollovers == {"age": count - 1, "manual": 1})
 

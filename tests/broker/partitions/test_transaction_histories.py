@@ -26,6 +26,7 @@ from walrusmq.segments.leader import partition_reads, thresholds
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log import indexes
 from walrusmq.segments.log.transactions import Aborts, Transactions
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.sealed import compaction, merging
 
 pytestmark = pytest.mark.slow
@@ -110,7 +111,9 @@ class History:
         self.check_stable_offset(partition)
 
     async def roll(self, partition: Partition) -> None:
-        await self.nodes.leader.rollovers.begin(partition, "manual", self.chance.choice(sorted(self.nodes)))
+        await self.nodes.leader.rollovers.begin(
+            partition, RolloverReason.MANUAL, self.chance.choice(sorted(self.nodes))
+        )
 
     async def trim(self, partition: Partition) -> None:
         offset = self.chance.randint(

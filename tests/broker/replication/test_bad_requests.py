@@ -23,6 +23,7 @@ from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
+from walrusmq.segments.rollover_reason import RolloverReason
 
 LEADER, FOLLOWER, THIRD = 2, 3, 1
 MAX_32, MAX_64 = 2**31 - 1, 2**63 - 1
@@ -158,7 +159,7 @@ async def test_a_follower_cannot_be_made_to_hold_more_than_the_leader_has(tmp_pa
 
 async def test_nonsense_about_a_sealed_replica_gets_no_data_and_no_confirmation(tmp_path: Path) -> None:
     async with one_record(tmp_path) as (nodes, name):
-        await nodes.leader.rollovers.begin(nodes.leader.led.get("t", 0), "manual", LEADER)
+        await nodes.leader.rollovers.begin(nodes.leader.led.get("t", 0), RolloverReason.MANUAL, LEADER)
         (sealed,) = nodes.partition().sealed
         generations = [{"generation": each} for each in (-1, MAX_32)]
         read = ReadCopyRequest(**name, file=LOG)

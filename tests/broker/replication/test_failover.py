@@ -23,6 +23,7 @@ from walrusmq.protocol.errors import ErrorCode, NotCoordinator
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.segments.rollover_reason import RolloverReason
 
 
 def wipe_topics(nodes: Nodes, node_id: int) -> None:
@@ -54,7 +55,7 @@ async def test_the_longest_replica_counts_and_a_retried_batch_is_stored_once(tmp
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first", producer=Producer(7, 0, 0))
-        await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), "manual", 2)
+        await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), RolloverReason.MANUAL, 2)
         await nodes.put(b"other", producer=Producer(8, 0, 0))
         nodes.deafen(behind)
         sending = asyncio.create_task(nodes.send(b"unanswered", producer=Producer(8, 0, 1)))
@@ -328,7 +329,7 @@ async def test_members_that_have_lost_their_producer_state_get_it_from_another(t
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first", producer=Producer(7, 0, 0))
-        await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), "manual", 2)
+        await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), RolloverReason.MANUAL, 2)
         await nodes.put(b"second")
         await nodes.kill(1, 2, 3)
         (tmp_path / "2" / "topics" / "run").unlink()  # so that it doesn't close the segment
@@ -347,7 +348,7 @@ async def test_a_node_that_returns_with_an_older_folder_drops_what_was_compacted
 
         async def seal(value: bytes, key: bytes = b"key") -> None:
             await nodes.put(value, key=key)
-            await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), "manual", 2)
+            await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), RolloverReason.MANUAL, 2)
 
         await seal(b"stays", b"other key")
         await seal(b"old")

@@ -29,7 +29,6 @@ from support.wire.wire_sharer import (
 from support.wire.wire_transactions import Route, WireProducer
 
 from walrusmq.broker.coordination.state_log import state_partition
-from walrusmq.broker.metadata.commands import RolloverReason
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import ErrorCode, PolicyViolation
@@ -40,6 +39,7 @@ from walrusmq.protocol.messages.create_topics import (
     CreateTopicsRequest,
 )
 from walrusmq.protocol.records.batch import decode_batches
+from walrusmq.segments.rollover_reason import RolloverReason
 
 OK = ErrorCode.NONE
 Nodes = Sequence[Node]
@@ -76,7 +76,7 @@ async def test_a_partition_with_sessions_stays_until_it_is_told_to_move(
     await put(nodes, "t", b"0", b"1")
     async with await Sharer.at(one) as a:
         await a.take(2)
-        await one.rollovers.begin(one.led.get("t", 0), "entries")
+        await one.rollovers.begin(one.led.get("t", 0), RolloverReason.ENTRIES)
         with pytest.raises(PolicyViolation):
             await one.services.requested_rollovers.roll_over(
                 one.led.get("t", 0).topic_id, 0, 2, RolloverReason.REBALANCE

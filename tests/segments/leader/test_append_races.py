@@ -21,6 +21,7 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.sealing import SegmentGone, seal
 from walrusmq.segments.lease import ENDLESS
 from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
+from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = pytest.mark.slow
 
@@ -89,7 +90,7 @@ class _History:
             case "lease":
                 store.resources.lease.valid_until_s = chance.choice([0.0, ENDLESS, ENDLESS, ENDLESS])
             case "roll":
-                self._begin_rollover(partition, "manual")
+                self._begin_rollover(partition, RolloverReason.MANUAL)
             case "config":
                 partition.config = replace(USUAL, **chance.choice(self.changes))
             case "timeout" if queued := [each for each in self.model.attempts if each.waiting and not each.outcomes]:

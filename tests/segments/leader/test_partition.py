@@ -36,6 +36,7 @@ from walrusmq.segments.leader.partition import Partition, SegmentStopped
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp, offset_of_max_timestamp
 from walrusmq.segments.leader.sealing import SegmentGone, seal
 from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
+from walrusmq.segments.rollover_reason import RolloverReason
 
 NEVER = LogConfig(durability=Durability.NEVER)
 HOUR_MS = 3_600_000
@@ -217,8 +218,8 @@ async def test_a_rollover_is_due_at_the_threshold_and_urgent_at_twice_the_thresh
     store = a_store(tmp_path)
     size = len(batch("x"))
     for reason, config, steps in [
-        ("entries", LogConfig(max_segment_entries=3, durability=Durability.NEVER), 3),
-        ("bytes", LogConfig(segment_bytes=3 * size, durability=Durability.NEVER), 3),
+        (RolloverReason.ENTRIES, LogConfig(max_segment_entries=3, durability=Durability.NEVER), 3),
+        (RolloverReason.BYTES, LogConfig(segment_bytes=3 * size, durability=Durability.NEVER), 3),
     ]:
         partition = a_partition(store, config=config, index=len(store))
         urgent: list[tuple[Partition, str]] = []
@@ -238,11 +239,11 @@ async def test_age_counts_from_the_first_entry(tmp_path: Path) -> None:
     assert partition.rollover_due(NOW_MS + 10**9) is None
     append(partition, "x", now_ms=NOW_MS)
     assert partition.rollover_due(NOW_MS + 999) is None
-    assert partition.rollover_due(NOW_MS + 1000) == "age"
+    assert partition.rollover_due(NOW_MS + 1000) == RolloverReason.AGE
     append(partition, "x", now_ms=NOW_MS + 1999)
     assert not urgent
     append(partition, "x", now_ms=NOW_MS + 2000)
-    assert urgent == ["age"]
+    assert urgent == [RolloverReason.AGE]
     await store.stop()
 
 

@@ -12,6 +12,7 @@ from walrusmq.segments.leader import partition as partition_module
 from walrusmq.segments.leader import thresholds
 from walrusmq.segments.leader.partition import SegmentStopped
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig
+from walrusmq.segments.rollover_reason import RolloverReason
 
 UNLIMITED = LogConfig(max_segment_entries=FOREVER, segment_bytes=FOREVER, segment_ms=FOREVER)
 
@@ -29,8 +30,8 @@ async def test_a_segment_stops_by_itself_before_its_index_overflows(
     append(partition, *"abcdefghi")
     assert partition.rollover_due(NOW_MS + 10**12) is None
     append(partition, *"jkl")
-    assert partition.rollover_due(NOW_MS) == "entries"
-    assert told == ["entries"]
+    assert partition.rollover_due(NOW_MS) == RolloverReason.ENTRIES
+    assert told == [RolloverReason.ENTRIES]
     with pytest.raises(SegmentStopped):
         append(partition, "m")
     assert (await roll(partition, image)).end_offset == 12
@@ -46,9 +47,9 @@ async def test_new_settings_apply_to_the_open_segment(tmp_path: Path) -> None:
     for _ in range(5):
         append(partition, "x")
     partition.config = LogConfig(max_segment_entries=3, durability=Durability.NEVER)
-    assert partition.rollover_due(NOW_MS) == "entries"
+    assert partition.rollover_due(NOW_MS) == RolloverReason.ENTRIES
     append(partition, "x")
-    assert told == ["entries"]
+    assert told == [RolloverReason.ENTRIES]
     await store.stop()
 
 

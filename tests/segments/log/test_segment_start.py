@@ -24,6 +24,7 @@ from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.resources import NodeCallbacks
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import OpenSegment
 
 SHARING = NodeCallbacks(journals_starts=lambda: True)
@@ -200,5 +201,5 @@ async def test_the_journal_takes_first_files_only_from_their_feature_level_on(tm
     async with replicated_topic(tmp_path, 1, feature_level_max=level) as nodes:
         await nodes.create()
         await nodes.put(b"x", producer=Producer(7, 0, 0))
-        await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), "manual")
+        await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), RolloverReason.MANUAL)
         assert nodes[1].store.resources.commit.journal.has_starts == is_journaled

@@ -31,6 +31,7 @@ from walrusmq.segments.log import scanner, verification
 from walrusmq.segments.log.verification import BATCH_COST_BYTES, FRESH_S
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.resources import NodeCallbacks
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import OpenSegment
 
@@ -135,7 +136,7 @@ async def test_records_of_the_open_log_are_verified_once_they_arent_fresh(tmp_pa
     clock.ms += int(FRESH_S * 1000)
     with pytest.raises(KafkaStorageError, match=log.name):
         read_bytes(partition, 1)
-    assert rollovers == ["recovery"]
+    assert rollovers == [RolloverReason.RECOVERY]
     await store.stop()
 
 

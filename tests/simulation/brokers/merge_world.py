@@ -29,6 +29,7 @@ from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, Fetch
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
+from walrusmq.segments.rollover_reason import RolloverReason
 
 KEYS_KEPT = "no key is lost or revived"
 ONCE = "no offset is doubled, or changes its record"
@@ -104,7 +105,7 @@ class _TableUser(User):
 
 
 async def _begin_epoch(machine: Machine) -> None:
-    await machine.node.rollovers.begin(machine.node.led.get(TOPIC, 0), "recovery")
+    await machine.node.rollovers.begin(machine.node.led.get(TOPIC, 0), RolloverReason.RECOVERY)
 
 
 class MergeWorld(StoreWorld):

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any
 from simulation.events import US_PER_MS, US_PER_S
 from simulation.violations import Violation
 
-from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RolloverSegment
+from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld

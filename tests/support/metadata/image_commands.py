@@ -12,10 +12,10 @@ from walrusmq.broker.metadata.commands import (
     NamedValue,
     NewPartition,
     RegisterNode,
-    RolloverReason,
     RolloverSegment,
 )
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.segments.rollover_reason import RolloverReason
 
 
 def topic_id(number: int) -> bytes:

@@ -17,6 +17,7 @@ from support.wire.producing import put_batch
 from walrusmq.broker.cluster.multi_node import MultiNode
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rollovers
+from walrusmq.segments.rollover_reason import RolloverReason
 
 
 def others(node: Node) -> MultiNode:
@@ -96,7 +97,7 @@ async def roll(nodes: Sequence[Node], topic: str, to: int, partition: int = 0) -
     opened = leader.led.get(topic, partition)
     assert opened is not None
     with patch.object(rollovers, "OFFER_TIMEOUT_MS", PATIENCE_S * 1000):  # a busy disk must not decide who leads
-        await leader.rollovers.begin(opened, "manual", to)
+        await leader.rollovers.begin(opened, RolloverReason.MANUAL, to)
     index = leader.image.applied_index
     await until(lambda: all(node.image.applied_index >= index for node in nodes))
     assert leading(nodes, topic, partition).node_id == to

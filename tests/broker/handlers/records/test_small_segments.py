@@ -9,6 +9,7 @@ from support.waiting import until
 from support.wire.reading import found_in, only_partition
 
 from walrusmq.segments.leader import partition_reads
+from walrusmq.segments.rollover_reason import RolloverReason
 
 SEGMENTS = 12
 EVERYTHING = [(offset, b"%02d" % offset) for offset in range(SEGMENTS)]
@@ -18,7 +19,7 @@ async def seal_each_value(nodes):
     await nodes.create(1, walrus_rotation="off")
     for _, value in EVERYTHING:
         await nodes.put(value)
-        await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), "manual")
+        await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), RolloverReason.MANUAL)
 
 
 async def fetched(nodes, offset, **how):

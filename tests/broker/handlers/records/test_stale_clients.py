@@ -30,6 +30,7 @@ from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchPartition
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import NO_PRODUCER, Producer
+from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -268,7 +269,7 @@ async def test_an_old_epoch_is_good_until_a_rollover_may_have_cut_the_log(nodes:
     for node_id in (2, 3, 1, 2):
         await roll(nodes, topic, node_id)
         assert await codes(await put(nodes, topic, b"next")) == {0}
-    await nodes[1].rollovers.begin(nodes[1].led.find(topic, 0, -1), "recovery")
+    await nodes[1].rollovers.begin(nodes[1].led.find(topic, 0, -1), RolloverReason.RECOVERY)
     await until(lambda: nodes[0].image.applied_index >= nodes[1].image.applied_index)
     assert await codes(0) == {NOT_LEADER}
     await roll(nodes, topic, 1)
@@ -329,7 +330,7 @@ async def test_a_librdkafka_that_would_stall_is_forwarded_and_sees_a_truncation_
         part = only_partition(await wire.ask(fetch_with_epoch(nodes, topic, offset, old), 11))
         assert found_in(part) == ([(offset, b"next")] if is_forwarded else [])
         assert only_partition(await wire.ask(ask_end, 4)).end_offset == (offset + 1 if is_forwarded else 1)
-    await nodes[0].rollovers.begin(nodes[0].led.find(topic, 0, -1), "recovery")
+    await nodes[0].rollovers.begin(nodes[0].led.find(topic, 0, -1), RolloverReason.RECOVERY)
     assert only_partition(await wire.ask(ask_end, 4)).end_offset == 1
 
 

@@ -34,6 +34,7 @@ from walrusmq.protocol.packed import PackedArray
 from walrusmq.runtime import time_slicer
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.lease import Lease
+from walrusmq.segments.rollover_reason import RolloverReason
 
 FOREVER_MS = 200_000
 MIB = 1 << 20
@@ -98,7 +99,7 @@ class Scenario:
                 self.denials.append(Acl.deny(rights.GUEST, "read", topic=partition.topic))
                 await add_acls(node.proposer, self.denials)
             case 1:
-                await node.rollovers.begin(partition, "manual")
+                await node.rollovers.begin(partition, RolloverReason.MANUAL)
             case 2:
                 place = {"topic_id": partition.topic_id, "partition": partition.index}
                 await node.proposer.propose(MoveLogStart(**place, log_start_offset=partition.last_stable_offset))
