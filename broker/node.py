@@ -21,7 +21,7 @@ import copy
 import logging
 import os
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.assembly import entrances, logins
 from walrusmq.broker.assembly.client_ports import ClientPorts, buffered_bytes
@@ -37,7 +37,8 @@ from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
 from walrusmq.broker.handlers.context import Context, OnDemand, Services
 from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.commands import ALL_NODES, RemoveNode, ResourceType, SetConfigs
+from walrusmq.broker.metadata.changes import MetadataChange
+from walrusmq.broker.metadata.commands import ALL_NODES, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.quotas import SetQuotas
@@ -496,14 +497,19 @@ class Node:
             self.settings, {**self.addresses, **others}, needs_secret=self.cluster.secrecy.is_required
         )
 
-    def _follow_settings(self, index: int, command: Any, result: Any) -> None:
-        is_for_nodes = isinstance(command, SetConfigs) and command.resource_type == ResourceType.BROKER
-        is_for_me = is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id))
-        if is_for_me or isinstance(command, ImageReplaced | RemoveNode):
+    def _follow_settings(self, change: MetadataChange) -> None:
+        command = change.command
+        is_for_me = (
+            isinstance(command, SetConfigs)
+            and command.resource_type == ResourceType.BROKER
+            and command.name in (ALL_NODES, str(self.me.node_id))
+        )
+        if is_for_me or change.affects_everything:
             self.apply_changed_settings()
 
-    def _follow_access(self, index: int, command: Any, result: Any) -> None:
+    def _follow_access(self, change: MetadataChange) -> None:
         """Apply the ACLs, quotas and users that a command or a snapshot has changed."""
+        command = change.command
         if isinstance(command, ImageReplaced):
             if self.services.logins is not None:
                 self.services.logins.revoke_removed()

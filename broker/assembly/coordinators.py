@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import CreateTopic
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
@@ -50,8 +51,8 @@ class Coordinators:
         if any(each.log.transactions.open for each in self._services.led):
             self.transaction_peers()
 
-    def _follow(self, index: int, command: object, result: object) -> None:
-        if isinstance(command, CreateTopic | ImageReplaced):
+    def _follow(self, change: MetadataChange) -> None:
+        if isinstance(change.command, CreateTopic | ImageReplaced):
             self._start_transactions()
 
     def _start_transactions(self) -> None:

@@ -11,10 +11,10 @@ import asyncio
 import itertools
 import logging
 from collections.abc import Set
-from typing import Any
 
 from walrusmq.broker.cluster.leaving import counted
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.members import DRAINING, is_draining, possible_replicas
@@ -87,7 +87,7 @@ class Drain:
         """Return when the node can stop, when waiting has become pointless, or after ``drain.on.stop.ms``."""
         limit_s = self._parts.settings.drain_on_stop_ms / 1000
         if not is_draining(self._image, self._node_id):
-            self._follow(0, None, None)
+            self._note_draining_nodes()
         self._image.subscribe(self._follow)
         tasks = [asyncio.create_task(self._drain(limit_s)), asyncio.create_task(self._wait_until_pointless())]
         try:
@@ -104,7 +104,10 @@ class Drain:
                 task.cancel()
             await asyncio.wait(tasks)
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
+    def _follow(self, change: MetadataChange) -> None:
+        self._note_draining_nodes()
+
+    def _note_draining_nodes(self) -> None:
         draining = {each for each in self._image.nodes if is_draining(self._image, each)}
         self._ahead = self._ahead & draining if self._node_id in draining else draining
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import Any
 
 from walrusmq.broker.cluster.liveness import Dead, Refusal, SessionWatch
 from walrusmq.broker.cluster.sick_nodes import SickNodes
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.image import ImageReplaced, StaleIncarnation
 from walrusmq.broker.node_parts import NodeParts
@@ -153,10 +153,11 @@ class Controller:
             if error.code == ErrorCode.NOT_CONTROLLER:
                 self._watch.not_ended(dead)
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
+    def _follow(self, change: MetadataChange) -> None:
+        command = change.command
         match command:
             case RegisterNode():
-                self._watch.registered(command.node_id, result, self._awake.monotonic())
+                self._watch.registered(command.node_id, change.index, self._awake.monotonic())
             case EndSession():
                 self._watch.ended(command.node_id, command.incarnation)
             case UnregisterNode() | RemoveNode():

@@ -25,6 +25,7 @@ from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.cluster.secrecy import Secrecy
 from walrusmq.broker.cluster.stepping_aside import SteppingAside
 from walrusmq.broker.cluster.voters import next_change
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand
 from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.features import Feature
@@ -164,8 +165,8 @@ class MultiNode:
         if self._is_started:
             self._crashes.probe_disconnected()
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
-        if isinstance(command, UnregisterNode | RemoveNode | ImageReplaced):
+    def _follow(self, change: MetadataChange) -> None:
+        if isinstance(change.command, UnregisterNode | RemoveNode | ImageReplaced):
             self.membership.withdraw_if_removed()
 
     async def wait_for_promotion(self) -> None:

@@ -10,13 +10,13 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable
-from typing import Any
 
 import walrusmq
 from walrusmq.broker.cluster.errors import FeatureLevelTooLow
 from walrusmq.broker.cluster.liveness import NodeSession
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     CommandListener,
     EndSession,
@@ -198,8 +198,9 @@ class Registration:
         if self._known_at is not None and self._known_at != self._addresses():
             self.renew()
 
-    def follow(self, index: int, command: Any, result: Any) -> None:
+    def follow(self, change: MetadataChange) -> None:
         """Notice when the cluster declares this node dead."""
+        command = change.command
         if self._lifecycle.is_stopping or not isinstance(command, EndSession) or command.node_id != self._me.node_id:
             return
         if self.session.ended(command.incarnation):

@@ -13,12 +13,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Set
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, NoMajorityLeft, RemovedFromCluster
 from walrusmq.broker.cluster.leaving import LeavingMarks, counted, held_by, lost_with
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.feature_levels import raise_level_past_dead_nodes
 from walrusmq.broker.metadata.features import Feature
@@ -206,8 +207,9 @@ class Removal:
             await self._propose(node_id, incarnation, loses_records=bool(lost))
         return RemoveNodeResponse()
 
-    def _log_removal(self, index: int, command: Any, result: Any) -> None:
+    def _log_removal(self, change: MetadataChange) -> None:
         """Log a removal when it is applied, because a proposal can take effect even after it has timed out."""
+        command = change.command
         if not isinstance(command, UnregisterNode | RemoveNode) or command.node_id not in self._proposed:
             return
         node_id, lost = command.node_id, self._proposed.pop(command.node_id)

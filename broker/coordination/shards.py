@@ -17,16 +17,15 @@ from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Alarm, Effect, 
 from walrusmq.broker.coordination.records import UnknownRecord
 from walrusmq.broker.coordination.snapshots import Snapshots
 from walrusmq.broker.coordination.state_log import StateLog, UnknownOutcome
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     CreateTopic,
     DeleteTopic,
     EndSession,
     RegisterNode,
-    RemoveNode,
     RolloverSegment,
 )
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAvailable, KafkaError, NotCoordinator
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
@@ -226,8 +225,9 @@ class Shards(Generic[S]):
         finally:
             tenure.is_acting = False
 
-    def follow(self, command: Any) -> None:
+    def follow(self, change: MetadataChange) -> None:
         """Load or drop shards as needed after a change of the cluster's metadata."""
+        command = change.command
         if isinstance(command, CreateTopic):
             if command.name == self.log.name:
                 self.start()
@@ -235,7 +235,7 @@ class Shards(Generic[S]):
             isinstance(command, RolloverSegment | DeleteTopic) and command.topic_id == self._topic_id
         ):
             self._follow_leadership(_keeps_writes)
-        elif isinstance(command, ImageReplaced | RemoveNode):  # the topic may have been created or deleted
+        elif change.affects_everything:  # the topic may have been created or deleted
             # Reload after any change of segment: the old segment may have been sealed with unacknowledged writes.
             self._follow_leadership(lambda old, new: old == new)
 

@@ -11,6 +11,7 @@ import asyncio
 from walrusmq.broker.cluster.registration import listener_keys, network_key
 from walrusmq.broker.gateway.link import Link, Upstream
 from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import EndSession
 from walrusmq.broker.metadata.image import PartitionImage, TopicKey
 from walrusmq.broker.security.gateway_tokens import Client
@@ -82,7 +83,8 @@ class Upstreams:
             for upstream in self.by_id.values():
                 upstream.close_links("the gateway is stopping")
 
-    def _follow(self, index: int, command: object, result: object) -> None:
+    def _follow(self, change: MetadataChange) -> None:
+        command = change.command
         if isinstance(command, EndSession) and command.node_id in self.by_id:
             self._check(self.by_id[command.node_id])
 

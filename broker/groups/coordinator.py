@@ -27,9 +27,10 @@ from walrusmq.broker.groups.shard import GroupShard
 from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.groups.share_groups import ShareGroups, TellLeaders
 from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, RemoveNode
+from walrusmq.broker.metadata.changes import MetadataChange
+from walrusmq.broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.metadata.image import ImageReplaced
+from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
@@ -305,16 +306,17 @@ class GroupCoordinator:
     def _rebalanced(self) -> None:
         self.rebalances += 1
 
-    def _follow(self, _: int, command: Any, result: Any) -> None:
+    def _follow(self, change: MetadataChange) -> None:
+        command = change.command
         if isinstance(command, CreateTopic | CreatePartitions | DeleteTopic):
-            self.rules.topics.add(result.name)
-        elif isinstance(command, ImageReplaced | RemoveNode | ChangeAcls):  # patterns may find other topics now
+            self.rules.topics.add(change.result_as(TopicImage).name)
+        elif change.affects_everything or isinstance(command, ChangeAcls):  # patterns may find other topics now
             self.rules.topics.add_unknown()
-        self.shards.follow(command)
+        self.shards.follow(change)
         if isinstance(command, CreateTopic):
             for shard in self.shards.loaded:
                 for group in map(shard.groups.get, shard.silent.with_members):
                     if isinstance(group, ShareGroup):
-                        group.topic_created(result.name, result.id)
-        if isinstance(command, DeleteTopic | ImageReplaced | RemoveNode):
+                        group.topic_created(command.name, command.topic_id)
+        if change.affects_everything or isinstance(command, DeleteTopic):
             self._sweep(self.shards.loaded)

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import Any
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     FEATURE_LEVEL,
     CommandListener,
@@ -78,8 +78,8 @@ class FeatureLevels:
         level = min(self._image.common_feature_level, FEATURE_LEVEL)
         return level if level > self._image.feature_level else None
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
-        if isinstance(command, RegisterNode | UnregisterNode | RemoveNode):
+    def _follow(self, change: MetadataChange) -> None:
+        if isinstance(change.command, RegisterNode | UnregisterNode | RemoveNode):
             self._raise_soon()
 
     def _raise_soon(self) -> None:

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable
 from types import GeneratorType
 from typing import Any
 
 from walrusmq.broker.metadata.appliers import APPLIERS
+from walrusmq.broker.metadata.changes import ImageReplaced, MetadataChange, Subscriber
 from walrusmq.broker.metadata.command_encoding import (
     UnreadableCommand,
     decode_command,
@@ -46,18 +46,24 @@ from walrusmq.protocol.errors import (
 from walrusmq.runtime.time_slicer import Steps, run_to_end
 
 __all__ = [
-    "ClusterImage", "FeatureLevelRefused", "ImageReplaced", "NodeImage", "NodeInUse", "NodeNotRegistered",
-    "NodeRemoved", "PartitionImage", "RolledOver", "StaleCompaction", "StaleIncarnation", "StaleMove", "StaleRollover",
-    "TopicImage", "TopicKey",
-]  # fmt: skip
+    "ClusterImage",
+    "FeatureLevelRefused",
+    "ImageReplaced",
+    "NodeImage",
+    "NodeInUse",
+    "NodeNotRegistered",
+    "NodeRemoved",
+    "PartitionImage",
+    "RolledOver",
+    "StaleCompaction",
+    "StaleIncarnation",
+    "StaleMove",
+    "StaleRollover",
+    "TopicImage",
+    "TopicKey",
+]
 
 logger = logging.getLogger("walrusmq.metadata")
-
-Subscriber = Callable[[int, Any, Any], None]
-
-
-class ImageReplaced:
-    """What subscribers get in place of a command when a snapshot was loaded: any commands may have been skipped."""
 
 
 class ClusterImage(ImageState):
@@ -68,11 +74,7 @@ class ClusterImage(ImageState):
         self._subscribers: list[Subscriber] = []
 
     def subscribe(self, callback: Subscriber) -> None:
-        """Call back with index, command and result after each command that was applied and not refused.
-
-        After a snapshot is loaded, the command is an `ImageReplaced`, and any partition may have changed. The same is
-        true after RemoveNode. Subscribers are called in the order in which they subscribed.
-        """
+        """Call back after each command that takes effect, and after a snapshot. ``changes`` gives the order."""
         self._subscribers.append(callback)
 
     def unsubscribe(self, callback: Subscriber) -> None:
@@ -154,10 +156,11 @@ class ClusterImage(ImageState):
                 self._notify(index, command, outcomes[-1])
         return outcomes
 
-    def _notify(self, index: int, command: Command, result: Any) -> None:
+    def _notify(self, index: int, command: Command, result: object) -> None:
+        change = MetadataChange(index, command, result)
         for callback in tuple(self._subscribers):
             try:
-                callback(index, command, result)
+                callback(change)
             except Exception:
                 # the command has taken effect on all nodes, even if a subscriber fails here
                 logger.exception("applying command %d (%s) failed on this node", index, type(command).__name__)
@@ -216,4 +219,4 @@ class ClusterImage(ImageState):
         self.led_counts = led_counts
         # Errors aren't caught here: a node that can't handle a snapshot must stop.
         for callback in tuple(self._subscribers):
-            callback(self.applied_index, ImageReplaced(), None)
+            callback(MetadataChange(self.applied_index, ImageReplaced()))

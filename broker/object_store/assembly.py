@@ -7,20 +7,19 @@ import logging
 import os
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.acls import ChangeAcls
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     EndSession,
     RecordTails,
     RegisterNode,
-    RemoveNode,
     ResourceType,
     RolloverSegment,
     SetConfigs,
     SetHolders,
 )
-from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.store_claim import ClaimStore
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.broker.object_store.backlog import Backlog
@@ -155,7 +154,8 @@ class ObjectStore:
         wanted_s = self._parts.settings.log_retention_check_interval_ms / 1000
         return min(max(wanted_s, SHORTEST_CHECK_S), RETENTION_CHECK_S)
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
+    def _follow(self, change: MetadataChange) -> None:
+        command = change.command
         self._uploads.follow(command)
         self.backlog.follow(command)
         match command:
@@ -164,9 +164,9 @@ class ObjectStore:
             case RecordTails():
                 for each in command.tails:
                     self.claim.record_created(each.tail.stored_key)
-                if result:  # the newest snapshot names a tail that is lost
+                if change.result:  # the newest snapshot names a tail that is lost
                     self.snapshots.store_soon()
-            case ImageReplaced() | RemoveNode() | RegisterNode() | EndSession():
+            case _ if change.affects_everything or isinstance(command, RegisterNode | EndSession):
                 self._scans.schedule()
             case SetConfigs() if any(STORE_CONFIGS in each.name for each in command.configs):
                 self._scans.schedule(command.name if command.resource_type == ResourceType.TOPIC else None)

@@ -17,6 +17,7 @@ from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, ReplicaCounts, count_replicas
 from walrusmq.broker.metadata.acls import ChangeAcls
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     AssignPartition,
     CompactSegment,
@@ -360,8 +361,9 @@ class LivePicture:
         topic = self._image.topics.get(topic_id) if topic_id in self._shown else None
         return topic if topic is not None and self._sees(topic.name) else None
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
+    def _follow(self, change: MetadataChange) -> None:
         """Mark the parts of the picture that a change of the metadata has outdated."""
+        command = change.command
         match command:
             case (
                 RolloverSegment() | MoveLogStart() | CompactSegment() | MoveSegment() | SetHolders() | AssignPartition()

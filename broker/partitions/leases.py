@@ -7,10 +7,10 @@ another node takes over.
 from __future__ import annotations
 
 import logging
-from typing import Any
 
 from walrusmq.broker.cluster.liveness import NEVER_S
 from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.metrics import Metrics
 from walrusmq.runtime.lifecycle import Lifecycle
@@ -57,7 +57,7 @@ class Leases:
                 "records until a controller answers"
             )
 
-    def follow(self, index: int, command: Any, result: Any) -> None:
+    def follow(self, change: MetadataChange) -> None:
         """Count the leases that this node gains and loses."""
         led = self._image.led_counts[self._me.node_id]
         if led != self._led and self._was_valid:

@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple, TypeVar
 
 from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     ALL_NODES,
     CompactSegment,
@@ -23,15 +24,14 @@ from walrusmq.broker.metadata.commands import (
     MoveLogStart,
     MoveSegment,
     RegisterNode,
-    RemoveNode,
     ResourceType,
     RolloverSegment,
     SetConfigs,
     SetHolders,
     UnregisterNode,
 )
-from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced, TopicKey
-from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, TopicImage
+from walrusmq.broker.metadata.image import ClusterImage, TopicKey
+from walrusmq.broker.metadata.image_parts import HoldersChanged, PartitionImage, RolledOver, TopicImage
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC, configs_in_effect, is_internal
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
@@ -292,25 +292,27 @@ class LedPartitions:
         for segment in partition.chain.sealed[::-1]:  # a merged segment comes before its other pieces
             self._replace_sealed(partition, segment, known.get(segment.id))
 
-    def follow(self, index: int, command: Any, result: Any) -> None:
+    def follow(self, change: MetadataChange) -> None:
         """Update this node's files for an applied command."""
+        command = change.command
         match command:
             case RolloverSegment():
-                self._rolled_over(command, result)
+                self._rolled_over(command, change.result_as(RolledOver))
             case CreateTopic():
-                self._log_topic("created", result)
+                self._log_topic("created", change.result_as(TopicImage))
             case DeleteTopic():
-                self._log_topic("deleted", result)
-                self._delete_topic(result)
+                self._log_topic("deleted", change.result_as(TopicImage))
+                self._delete_topic(change.result_as(TopicImage))
             case MoveLogStart() if (partition := self._named_by(command)) is not None:
                 move_log_start(partition, command.log_start_offset)
             case CompactSegment() if (partition := self._named_by(command)) is not None:
-                switch_generation(partition, command.segment_id, result)
+                switch_generation(partition, command.segment_id, change.optional_result_as(SealedSegment))
                 self._follow_heir(partition, command.segment_id)
             case MoveSegment() if (partition := self._named_by(command)) is not None:
-                switch_holders(partition, result)
+                switch_holders(partition, change.result_as(SealedSegment))
             case SetHolders() if (partition := self._named_by(command)) is not None:
-                self._replace_sealed(partition, result.old, result.new)
+                changed = change.result_as(HoldersChanged)
+                self._replace_sealed(partition, changed.old, changed.new)
                 self._follow_heir(partition, command.segment_id)
             case RegisterNode() | EndSession() | UnregisterNode() if command.node_id == self._me.node_id:
                 self.moves.fenced()
@@ -319,7 +321,7 @@ class LedPartitions:
                         self._step_down(partition)
             case SetConfigs():
                 self._configure(command)
-            case ImageReplaced() | RemoveNode():
+            case _ if change.affects_everything:
                 self._catch_up()
 
     def _log_topic(self, did: str, topic: TopicImage) -> None:

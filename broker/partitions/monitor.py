@@ -6,8 +6,8 @@ import asyncio
 import contextlib
 import logging
 import math
-from typing import Any
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import MoveLogStart, SetConfigs, SetFeatureLevel
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import USUAL_REPLICAS
@@ -57,8 +57,8 @@ class Monitor:
         self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, self._check_segments, "a segment check")
         self._tasks.every(self._retention_pause_s, self._check_retention, "a retention check")
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
-        if isinstance(command, SetConfigs | MoveLogStart):
+    def _follow(self, change: MetadataChange) -> None:
+        if isinstance(change.command, SetConfigs | MoveLogStart):
             self._urgent_until_s = self._clock.monotonic() + URGENT_FOR_S
 
     def _retention_pause_s(self) -> float:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.coordination.state_log import StateLog, StateTopic, UnknownOutcome
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import EPOCH_STEP
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
@@ -226,8 +227,8 @@ class Registry:
         floor = self._image.first_epochs.floor
         return floor if floor >= EPOCH_STEP else 0
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
-        self.shards.follow(command)
+    def _follow(self, change: MetadataChange) -> None:
+        self.shards.follow(change)
         if self._forwarded and (topic := self.shards.log.topic) is not None:
             for patience, asked in self._forwarded.items():
                 if asked != topic.partitions[0].open.leader and patience.when() is None:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import RemoveNode
-from walrusmq.broker.metadata.image import ImageReplaced
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.repair.before_replication import BeforeReplication
 from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.broker.repair.inventory import Inventory
@@ -67,8 +66,8 @@ class RepairServices:
         for part in (self.reconciler, self.inventory, self.transfers):
             await part.stop()
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
-        if isinstance(command, ImageReplaced | RemoveNode):
+    def _follow(self, change: MetadataChange) -> None:
+        if change.affects_everything:
             self.check_all()
-        self.inventory.follow(index, command, result)
-        self.reconciler.follow(index, command, result)
+        self.inventory.follow(change)
+        self.reconciler.follow(change)

@@ -16,6 +16,7 @@ from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     CompactSegment,
     DeleteTopic,
@@ -26,6 +27,7 @@ from walrusmq.broker.metadata.commands import (
 )
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import shortage
+from walrusmq.broker.metadata.image_parts import HoldersChanged, RolledOver
 from walrusmq.broker.repair.mending import Mending
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
@@ -34,7 +36,7 @@ from walrusmq.runtime.work_queue import Pauses, WorkQueue
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.sealed.replica_files import cut, first_offsets_in, is_of_another_segment
-from walrusmq.segments.segment import merged_over, place_of
+from walrusmq.segments.segment import SealedSegment, merged_over, place_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -127,17 +129,19 @@ class Inventory:
         me = self._image.nodes.get(self._parts.me.node_id)
         return me is None or me.is_leaving
 
-    def follow(self, index: int, command: Any, result: Any) -> None:
+    def follow(self, change: MetadataChange) -> None:
         """Look at the segments that an applied command concerns."""
+        command = change.command
         match command:
             case RolloverSegment():  # even the leader's own file may be missing, or have bytes of a failed write
-                self._sealed(command, result.sealed)
+                self._sealed(command, change.result_as(RolledOver).sealed)
             case SetHolders():
-                self._changed(command, [*result.merged, result.old])
+                changed = change.result_as(HoldersChanged)
+                self._changed(command, [*changed.merged, changed.old])
             case MoveSegment():
-                self._changed(command, [result])
+                self._changed(command, [change.result_as(SealedSegment)])
             case MoveLogStart() if self._store.get(command.topic_id, command.partition) is None:
-                self._tasks.run(self._dropped(command, result), "removing old segments")
+                self._tasks.run(self._dropped(command, change.result_as(tuple)), "removing old segments")
             case CompactSegment() if self._store.get(command.topic_id, command.partition) is None:
                 self._tasks.run(self._list((command.topic_id, command.partition)), "listing a partition's files")
             case DeleteTopic() | MoveLogStart():

@@ -10,8 +10,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     AssignPartition,
     Confirmation,
@@ -97,11 +98,12 @@ class Reconciler:
         self._nodes = None
         self._follow_nodes()
 
-    def follow(self, index: int, command: Any, result: Any) -> None:
+    def follow(self, change: MetadataChange) -> None:
         """Check the segments that an applied metadata command may affect."""
+        command = change.command
         match command:
-            case RolloverSegment() if result.sealed.leader != result.open.leader:
-                if result.open.leader == self._parts.me.node_id:
+            case RolloverSegment() if command.leader != command.next_leader:
+                if command.next_leader == self._parts.me.node_id:
                     self._scans.add((command.topic_id, command.partition))
             case RolloverSegment() if command.next_assigned:
                 self._scans.add((command.topic_id, command.partition))

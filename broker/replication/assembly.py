@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import Any
 
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.peer_handlers import PeerHandler
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     AssignPartition,
     CreatePartitions,
@@ -19,13 +19,11 @@ from walrusmq.broker.metadata.commands import (
     Loss,
     MarkLeaving,
     RegisterNode,
-    RemoveNode,
     RolloverSegment,
     SetConfigs,
     SetFeatureLevel,
     UnregisterNode,
 )
-from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
@@ -103,13 +101,14 @@ class ReplicationServices:
         await self._tasks.end()
         await self._warming_up.end()
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
+    def _follow(self, change: MetadataChange) -> None:
+        command = change.command
         match command:
             case RolloverSegment():
                 self._rolled_over(command)
             case RegisterNode() | EndSession() | UnregisterNode():
                 self._node_changed(command)
-            case SetConfigs() | ImageReplaced() | RemoveNode():
+            case _ if change.affects_everything or isinstance(command, SetConfigs):
                 self._followers.catch_up()
                 self.failover.check_soon()
                 self._member_changes.check_soon()

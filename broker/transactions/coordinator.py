@@ -11,10 +11,11 @@ import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.broker.coordination.shards import SendMarker, Shards
 from walrusmq.broker.coordination.state_log import StateLog, StateTopic
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
@@ -431,8 +432,8 @@ class TransactionCoordinator:
         max_record_bytes = self._settings.message_max_bytes
         return TransactionShard(index, self.memory, max_record_bytes, self.counts, self.shards.now_ms())
 
-    def _follow(self, _: int, command: Any, result: Any) -> None:
-        self.shards.follow(command)
+    def _follow(self, change: MetadataChange) -> None:
+        self.shards.follow(change)
 
 
 def _check_id(transactional_id: str) -> None:

@@ -12,8 +12,9 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import DeleteTopic, RolloverSegment
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.consensus.transport.errors import TransportError
@@ -249,8 +250,9 @@ class Markers:
         sending.failed.clear()
         self._slicer.schedule(partial(self._send_due, sending))
 
-    def _follow(self, index: int, command: Any, result: Any) -> None:
+    def _follow(self, change: MetadataChange) -> None:
         """Resend waiting markers at once when their partition gets a new segment or leader, or a topic is deleted."""
+        command = change.command
         if not self._paused or not isinstance(command, RolloverSegment | DeleteTopic):
             return
         key = (

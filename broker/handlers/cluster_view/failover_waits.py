@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterable
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RolloverSegment
 from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced, PartitionImage
 from walrusmq.protocol.errors import CoordinatorLoadInProgress
@@ -104,7 +105,8 @@ class FailoverWaits:
         if any(image.is_fenced(each) and self._needs_leader(each) for each in topic.partitions):
             raise CoordinatorLoadInProgress(f"a partition of {topic_name} is about to get a new leader")
 
-    def _follow(self, index: int, command: object, result: object) -> None:
+    def _follow(self, change: MetadataChange) -> None:
+        command = change.command
         if isinstance(command, RegisterNode | EndSession | ImageReplaced):
             self._sessions_changed_s = self._monotonic()
         elif isinstance(command, RolloverSegment) and command.reason == RolloverReason.LEADER_LOST:

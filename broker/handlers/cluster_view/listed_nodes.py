@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import RolloverSegment
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
@@ -70,7 +71,8 @@ class ListedNodes:
                 self._dead_since[node.id] = node.incarnation, since_s if incarnation == node.incarnation else now_s
         return [each for each, (_, since_s) in self._dead_since.items() if now_s < since_s + LISTED_WITH_TRANSACTIONS_S]
 
-    def _follow(self, index: int, command: object, result: object) -> None:
+    def _follow(self, change: MetadataChange) -> None:
+        command = change.command
         if not isinstance(command, RolloverSegment) or command.reason != RolloverReason.LEADER_LOST:
             return
         now_s = asyncio.get_running_loop().time()

@@ -13,6 +13,7 @@ from support.nodes.embedded_clusters import again, put, roll, three_nodes
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import EndSession, Loss
 from walrusmq.broker.node import Node
 from walrusmq.runtime.files import OsFiles
@@ -132,9 +133,9 @@ async def test_a_loss_during_a_registration_gets_a_registration_of_its_own(tmp_p
     async with three_nodes(tmp_path) as (one, two, _):
         incarnations: list[int] = []
 
-        def note(index: int, command: object, result: object) -> None:
-            if index == one.image.nodes[2].incarnation:
-                incarnations.append(index)
+        def note(change: MetadataChange) -> None:
+            if change.index == one.image.nodes[2].incarnation:
+                incarnations.append(change.index)
 
         one.image.subscribe(note)
         first = asyncio.create_task(two.cluster.report_loss())

@@ -114,7 +114,7 @@ async def test_a_thousand_topics_proposed_at_once_take_less_than_a_second_of_cpu
 async def test_the_recorded_history_gives_the_same_image_on_every_replay(tmp_path: Path) -> None:
     metadata = await started(tmp_path / "metadata")
     history: list[Any] = []
-    metadata.image.subscribe(lambda index, command, result: history.append((index, command)))
+    metadata.image.subscribe(lambda change: history.append((change.index, change.command)))
     await metadata.propose_all([register(), create(1, 3), create(2)])
     for partition in (0, 1, 2, 0):
         await metadata.propose_all([roll(metadata.image, partition=partition)])

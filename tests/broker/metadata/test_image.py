@@ -10,6 +10,7 @@ import pytest
 from support.metadata.image_check import check_image
 from support.metadata.image_commands import Applied, compact, create, move, register, roll, topic_id
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.command_encoding import encode_command
 from walrusmq.broker.metadata.commands import (
     NEVER_REGISTERED,
@@ -58,8 +59,8 @@ def refused(applied: Applied, command: Any, error: type[KafkaError], match: str 
     image = applied.image
     told: list[int] = []
 
-    def callback(index: int, command: Any, result: Any) -> None:
-        told.append(index)
+    def callback(change: MetadataChange) -> None:
+        told.append(change.index)
 
     image.subscribe(callback)
     before = ClusterImage.restore(image.snapshot())
@@ -485,9 +486,9 @@ def test_subscribers_get_the_index_command_and_result_after_the_change() -> None
     applied = Applied(register(1))
     told: list[tuple[int, Any, Any]] = []
 
-    def callback(index: int, command: Any, result: Any) -> None:
+    def callback(change: MetadataChange) -> None:
         assert "topic-1" in applied.image.topics_by_name
-        told.append((index, command, result))
+        told.append((change.index, change.command, change.result))
 
     applied.image.subscribe(callback)
     command = create(1)
@@ -502,11 +503,11 @@ def test_a_failing_subscriber_is_logged_and_the_command_still_applies(caplog: py
     applied = Applied(register(1))
     told: list[int] = []
 
-    def failing(index: int, command: Any, result: Any) -> None:
+    def failing(change: MetadataChange) -> None:
         raise OSError("no space")
 
     applied.image.subscribe(failing)
-    applied.image.subscribe(lambda index, command, result: told.append(index))
+    applied.image.subscribe(lambda change: told.append(change.index))
     with caplog.at_level(logging.ERROR):
         topic = applied.apply(create(1))
     assert applied.image.topics[topic_id(1)] is topic
@@ -531,8 +532,8 @@ def test_subscribers_learn_of_a_snapshot_in_their_order_and_stay() -> None:
     applied = Applied(register(1), create(1))
     other = ClusterImage()
     told = []
-    other.subscribe(lambda index, command, result: told.append((index, type(command))))
-    other.subscribe(lambda index, command, result: told.append(len(other.topics)))
+    other.subscribe(lambda change: told.append((change.index, type(change.command))))
+    other.subscribe(lambda change: told.append(len(other.topics)))
     other.load(applied.image.snapshot())
     other.apply(3, create(2))
     assert told == [(2, ImageReplaced), 1, (3, type(create(2))), 2]
@@ -541,7 +542,7 @@ def test_subscribers_learn_of_a_snapshot_in_their_order_and_stay() -> None:
 
 def test_a_subscriber_that_cannot_follow_a_snapshot_fails_the_load() -> None:
     image = ClusterImage()
-    image.subscribe(lambda index, command, result: 1 / 0)
+    image.subscribe(lambda change: 1 / 0)
     with pytest.raises(ZeroDivisionError):
         image.load(Applied(register(1)).image.snapshot())
 

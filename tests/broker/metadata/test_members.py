@@ -116,7 +116,7 @@ def test_a_loss_ends_a_witness_for_good(is_synced: bool, loss: Loss, is_witness:
 
 def test_each_command_of_a_batch_is_applied_or_refused_by_itself() -> None:
     applied, seen = shared(), []
-    applied.image.subscribe(lambda index, command, result: seen.append(type(command)))
+    applied.image.subscribe(lambda change: seen.append(type(change.command)))
     commands = [seal(applied.image, 1, 2), seal(applied.image, 1, 3), register(4)]
     outcomes = applied.apply(
         CommandBatch(commands=[encode_command(each, Feature.REPLICATION.level) for each in commands])

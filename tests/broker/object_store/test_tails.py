@@ -399,7 +399,7 @@ async def test_no_merge_comes_between_a_shutdowns_last_upload_and_its_snapshot(t
 async def test_many_partitions_share_a_command(tmp_path, bucket):
     async with tailing(tmp_path, bucket, 20, remote_storage_upload_ms=10**6) as node:
         commands = []
-        node.image.subscribe(lambda index, command, result: commands.append(type(command)))
+        node.image.subscribe(lambda change: commands.append(type(change.command)))
         for index in range(20):
             await put([node], "t", b"a", partition=index)
         await node.object_store.backlog.store_all()

@@ -11,6 +11,7 @@ from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 from support.wire.group_members import commit, committed, loaded, make_coordinator, stable_member
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.partitions import controlled_shutdown, rollovers
@@ -62,6 +63,6 @@ async def test_a_coordinator_reloads_offsets_if_a_snapshot_hides_that_they_left_
             assert await commit(to_second, "g", 8) == 0
             await roll(nodes, OFFSETS_TOPIC, first.node_id)
             first.image.subscribe(first.coordinator._follow)
-            first.coordinator._follow(first.image.applied_index, ImageReplaced(), None)
+            first.coordinator._follow(MetadataChange(first.image.applied_index, ImageReplaced()))
             await loaded(first)
             assert await committed(to_first, "g") == (8, "")

@@ -43,7 +43,7 @@ class Stage:
         self.has_leader, self.is_failing_over = True, False
         topic = SimpleNamespace(partitions=[SimpleNamespace(open=self.segment)] * 3)
         image: Any = SimpleNamespace(topics={TOPIC_ID: topic}, applied_index=1, has_leader=lambda _: self.has_leader)
-        image.feature_level = feature_level
+        image.supports = lambda feature: feature.level <= feature_level
         awake = AwakeClock(asyncio.get_running_loop().time, MAX_STEP_S)
         self.lanes = hand_overs.HandOvers(image, self._ask, Mock(), lambda _: self.is_failing_over, awake)
 

@@ -37,7 +37,7 @@ async def test_after_a_followers_death_a_waiting_producer_goes_first_and_then_a_
         node, rolled = nodes[1], []
         sending = await others.enter_async_context(await Wire.to(node))
         assert only_partition(await sending.ask(produce("t", batch_of(b"x"), partition=4), 9)).error_code == 0
-        node.image.subscribe(lambda index, command, result: rolled.append(getattr(command, "partition", None)))
+        node.image.subscribe(lambda change: rolled.append(getattr(change.command, "partition", None)))
         for _ in range(CLOSES_AT_ONCE - 1):
             await others.enter_async_context(node.rollovers.slots.hold(0))
         async with node.rollovers.slots.hold(0):

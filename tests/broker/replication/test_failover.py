@@ -235,7 +235,7 @@ async def test_a_follower_stops_as_it_applies_the_fence_before_anybody_asks_it(t
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
         replica, seen = nodes[3].store.followed.get((nodes[3].image.topics_by_name["t"].id, 0)), []
-        nodes[3].image.subscribe(lambda index, command, result: seen.append((type(command), replica.is_stopped)))
+        nodes[3].image.subscribe(lambda change: seen.append((type(change.command), replica.is_stopped)))
         await nodes[1].proposer.propose(EndSession(node_id=2, incarnation=nodes[2].me.incarnation))
         await until(lambda: EndSession in dict(seen))
         assert dict(seen)[EndSession]

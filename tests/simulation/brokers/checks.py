@@ -23,6 +23,7 @@ from simulation.brokers.records import Promised, Records, Sent, Where
 from simulation.violations import Violation
 
 from walrusmq.broker.metadata.chain_summary import summarize
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced, PartitionImage, TopicImage
 from walrusmq.protocol.errors import KafkaError
@@ -396,7 +397,9 @@ class Checks:
 
         node.image.load_in_steps = load_snapshot
 
-    def _applied(self, machine: Machine, node: Node, index: int, command: Any, _: object) -> None:
+    def _applied(self, machine: Machine, node: Node, change: MetadataChange) -> None:
+        index = change.index
+        command = change.command
         if machine.node is not node or isinstance(command, ImageReplaced):
             return
         machine.node_id = node.node_id

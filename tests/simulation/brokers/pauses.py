@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from simulation.events import US_PER_MS, US_PER_S
 from simulation.violations import Violation
 
+from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RolloverSegment
 from walrusmq.segments.rollover_reason import RolloverReason
 
@@ -32,7 +33,8 @@ def pause_together(world: BrokerWorld, count: int) -> None:
     """Pause all machines ``count`` times. The cluster must be healthy, so that only a pause can explain a failover."""
     chance, image, verdicts = world.random("pauses"), world.machines[0].node.image, []
 
-    def collect(index: int, command: Any, result: Any) -> None:
+    def collect(change: MetadataChange) -> None:
+        command = change.command
         is_lost = isinstance(command, RolloverSegment) and command.reason in VERDICTS
         if is_lost or isinstance(command, EndSession | RegisterNode):
             verdicts.append(command)
