@@ -17,18 +17,22 @@ from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
-RELEASE, LEVEL = "74f3713b", 5
 KEYS = 40
 """Enough small segments for compaction to merge, if the feature level allowed that."""
 
 
-def test_a_cluster_at_level_5_goes_back_node_by_node_under_load(tmp_path: Path) -> None:
-    if subprocess.run(["git", "cat-file", "-e", RELEASE], check=False, capture_output=True).returncode:
+@pytest.mark.parametrize(
+    ("release", "held_level"), [("ddd61ee9", 6), pytest.param("74f3713b", 5, marks=pytest.mark.soak)]
+)
+def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
+    tmp_path: Path, release: str, held_level: int
+) -> None:
+    if subprocess.run(["git", "cat-file", "-e", release], check=False, capture_output=True).returncode:
         pytest.skip("this clone doesn't have the release's commit")
-    old = [str(install(RELEASE, tmp_path, "store").with_name("walrusmq"))]
+    old = [str(install(release, tmp_path, "store").with_name("walrusmq"))]
     (tmp_path / "store").mkdir()
     given = {
-        "feature.level.max": LEVEL,
+        "feature.level.max": held_level,
         "offsets.topic.num.partitions": 3,
         "transaction.state.log.num.partitions": 1,
         "log.cleaner.backoff.ms": 200,
@@ -78,14 +82,14 @@ def test_a_cluster_at_level_5_goes_back_node_by_node_under_load(tmp_path: Path) 
                 change_the_table(2)
             traffic.goes_on()
         assert read_the_table() == table
-        assert level() == LEVEL
+        assert level() == held_level
 
         for node in nodes.nodes.values():
             assert node.stop() == 0
             del node.settings["feature.level.max"]
             node.upgrade()
             node.start()
-        eventually(lambda: level() > LEVEL)
+        eventually(lambda: level() > held_level)
         assert read_the_table() == table
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
         assert node.stop() == 0

@@ -27,6 +27,7 @@ SETTINGS = {
     "group.consumer.session.timeout.ms": 600_000,
     "group.consumer.max.session.timeout.ms": 600_000,
     "monitor.check.ms": 100,
+    "log.cleaner.backoff.ms": 200,
     "log.retention.check.interval.ms": 500,
 }
 TOPICS = {
@@ -36,6 +37,9 @@ TOPICS = {
     "tiered": {"local.retention.ms": "1"},
 }
 RECORDS = 5
+TABLE = "table"
+"""Only the recordings of 0.6.0 and later have this topic."""
+TABLE_KEYS = 40
 PATIENCE_S = 60
 COMMITS_FOR_A_SNAPSHOT = 280
 """With `LONG_GROUP`, this many commits exceed the 64 kB after which a coordinator writes a snapshot."""
@@ -52,6 +56,7 @@ def fill(servers: str) -> list[object]:
             admin.create_topic(topic, configs={"walrus.segment.entries": "3", **configs})
             for number in range(RECORDS):
                 producer.send(topic, f"{topic} {number}")
+        _merge_a_table(admin, producer)
         _answer_some_jobs(servers)
         clients = _make_payments(servers)
         for number in range(COMMITS_FOR_A_SNAPSHOT):
@@ -61,6 +66,21 @@ def fill(servers: str) -> list[object]:
             assert time.monotonic() < deadline, "the first segment should be only in the object store"
             time.sleep(0.1)
     return clients
+
+
+def _merge_a_table(admin: Admin, producer: Producer) -> None:
+    """Fill a protected, compacted topic with small segments, and wait until compaction has merged some."""
+    configs = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "walrus.deletion.protection": "true"}
+    admin.create_topic(TABLE, configs={"walrus.segment.entries": "4", **configs})
+    for number in range(TABLE_KEYS):
+        for key in (f"key {number}", "hot", "hot", "hot"):
+            producer.send(TABLE, str(number), key=key)
+        time.sleep(0.15)
+
+    deadline = time.monotonic() + PATIENCE_S
+    while len(admin.describe_segments(TABLE)) > TABLE_KEYS * 3 // 4:
+        assert time.monotonic() < deadline, "the table's segments should be merged"
+        time.sleep(0.1)
 
 
 def _answer_some_jobs(servers: str) -> None:
@@ -133,6 +153,10 @@ def served(servers: str, registry_url: str | None) -> dict[str, Any]:
             "share group": [each.start_offset for each in admin.share_group_offsets("workers").values()],
             "group config": admin.describe_group_configs("workers")["share.auto.offset.reset"].value,
         }
+        if TABLE in admin.list_topics():
+            with Consumer(servers, TABLE, **LOGIN) as consumer:
+                records = list(consumer.read(until="end"))
+            found["table"] = {record.key.decode(): [record.offset, record.value.decode()] for record in records}
     if registry_url is not None:
         for path in ("schemas?deleted=true", "subjects/json/versions", "config/order", "mode/money"):
             found[f"registry {path}"] = ask_registry(registry_url, "GET", path)

@@ -76,6 +76,7 @@ def cluster_settings(folder: Path, node_id: int, internal_address: str, *, has_r
         "listeners": f"SASL_PLAINTEXT://{address}",
         "internal.listen": internal_address,
         "remote.storage.url": (folder / "store").as_uri(),
+        "remote.storage.upload.ms": 1_000,
         **({"schema.registry.listen": free_address()} if has_registry else {}),
     }
 
