@@ -47,6 +47,8 @@ MAX_REQUESTS_BEFORE_LOGIN = 8
 SMALL_FRAME_BYTES = MIN_BUFFER_BYTES - 4
 #: The longest session, even if its token is valid for longer. Clients overflow on very large lifetimes.
 MAX_SESSION_MS = 30 * 86_400_000
+#: If the login timeout fires this late, the node is busy, and has delayed each step of the login as well.
+BUSY_LAG_S = 0.02
 #: The metrics label for all mechanisms that aren't enabled, and for clients that chose none.
 NO_MECHANISM = "none"
 
@@ -76,6 +78,7 @@ class Login:
     __slots__ = (
         "_checking",
         "_connection",
+        "_has_advanced",
         "_logins",
         "_mechanism",
         "_requests_left",
@@ -106,6 +109,8 @@ class Login:
         self._scram: ScramExchange | None = None
         self._checking: asyncio.Task[Any] | None = None
         self._requests_left = MAX_REQUESTS_BEFORE_LOGIN
+        #: Whether the login has taken a step since its timer was set.
+        self._has_advanced = False
         self._timer: asyncio.TimerHandle | None = None
         connection.max_frame_bytes = min(connection.max_frame_bytes, logins.rules.max_frame_bytes, SMALL_FRAME_BYTES)
 
@@ -129,6 +134,7 @@ class Login:
     def lets_through(self, api_key: int) -> bool:
         """Whether a request may be served without a valid session. If not, the connection is closed."""
         self._requests_left -= 1
+        self._has_advanced = True
         if api_key in BEFORE_LOGIN and self._requests_left >= 0:
             return True
         if api_key in BEFORE_LOGIN:
@@ -224,9 +230,18 @@ class Login:
         if self.has_logged_in:
             self.is_valid = False
             connection.context = connection.repeated = None
+        elif self._is_delayed_by_node():
+            self._has_advanced = False
+            self._set_timer(self._logins.rules.timeout_ms)
         elif not connection.is_closing:
             self._logins.metrics.count_refusal("login.timeout.ms")
             self.cut_off(f"it didn't log in within {self._logins.rules.timeout_ms} ms (login.timeout.ms)")
+
+    def _is_delayed_by_node(self) -> bool:
+        """Whether the login waits for its check, or advances on a busy node. Ending it would only repeat the work."""
+        assert self._timer is not None
+        lag_s = asyncio.get_running_loop().time() - self._timer.when()
+        return self._checking is not None or (self._has_advanced and lag_s >= BUSY_LAG_S)
 
     def cut_off(self, why: str) -> None:
         """Close the connection at once, and log ``why``."""

@@ -81,14 +81,19 @@ class Port:
         """Start to accept connections. ``refused`` gets the address and the reason if a TLS handshake fails."""
         assert self._sockets, "bind() must be called first"
         if self._credentials is not None:
-            from walrusmq.runtime.tls.handshakes import MAX_HANDSHAKES, Plaintext, TlsAcceptor
+            from walrusmq.runtime.tls.handshakes import MAX_HANDSHAKES, MAX_PENDING, Plaintext, TlsAcceptor
 
             plaintext = Plaintext(f"it doesn't speak TLS, but {self.name} does: use security.protocol={self.protocol}")
-            most = MAX_HANDSHAKES if max_files is None else max(ACCEPTS_PER_ITERATION, max_files // FILES_PER_HANDSHAKE)
+            most = MAX_PENDING if max_files is None else max(ACCEPTS_PER_ITERATION, max_files // FILES_PER_HANDSHAKE)
             self._tls = TlsAcceptor(
-                self._credentials, new_connection, refused, plaintext,
-                schedule=schedule, max_handshakes=min(most, MAX_HANDSHAKES),
-            )  # fmt: skip
+                self._credentials,
+                new_connection,
+                refused,
+                plaintext,
+                schedule=schedule,
+                max_handshakes=min(most, MAX_HANDSHAKES),
+                max_pending=min(most, MAX_PENDING),
+            )
             new_connection = self._tls.connection
         for listening in self._sockets:
             # start serving separately: otherwise a caller that is cancelled here could never close the server

@@ -14,6 +14,7 @@ from support.wire.reading import found_in, only_partition
 from walrusmq.certificates import make_certificates
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.runtime.tls import handshakes
+from walrusmq.runtime.tls.connection import TlsConnection
 
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
 VERSIONS = [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]
@@ -116,6 +117,33 @@ async def test_handshakes_are_limited_in_time_and_number_and_end_with_the_node(t
     for wire in silent:
         async with wire, asyncio.timeout(handshakes.HANDSHAKE_TIMEOUT_S / 2):
             assert await wire.is_closed_by_peer()
+
+
+async def test_a_crowd_gets_in_although_its_handshakes_take_longer_than_the_timeout(tmp_path, made, monkeypatch):
+    """Each reply to a ClientHello moves the clock, as a signature does on a node with little CPU."""
+    loop = asyncio.get_running_loop()
+    real_time = loop.time
+    shake_hands = TlsConnection._shake_hands
+    signing_s = 0.0
+
+    def shake_slowly(connection):
+        nonlocal signing_s
+        if not connection.has_replied:
+            signing_s += handshakes.HANDSHAKE_TIMEOUT_S / 40
+        shake_hands(connection)
+
+    monkeypatch.setattr(TlsConnection, "_shake_hands", shake_slowly)
+    monkeypatch.setattr(handshakes, "perf_counter", lambda: signing_s)
+    monkeypatch.setattr(loop, "time", lambda: real_time() + signing_s)
+    context = trusting(made)
+
+    async with node_with_tls(tmp_path, made) as node:
+        wires = await asyncio.gather(*(tls_wire(node.addresses["SSL"], context) for _ in range(80)))
+        for wire in wires:
+            async with wire:
+                assert (await wire.ask(HELLO, 3)).error_code == 0
+
+        assert not node.metrics.connections_refused
 
 
 async def test_small_records_are_read_although_most_of_their_request_is_missing(tmp_path, made):

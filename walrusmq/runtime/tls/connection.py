@@ -54,7 +54,7 @@ class Owner(Protocol):
 
     receive_view: memoryview
 
-    def schedule(self, step: Callable[[], None]) -> None:
+    def schedule(self, connection: TlsConnection, step: Callable[[], None]) -> None:
         """Run a step of a handshake, now or later. It may take a few milliseconds."""
 
     def began(self, connection: TlsConnection) -> None:
@@ -82,6 +82,8 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         self.session = context.wrap_bio(self._incoming, self._outgoing, server_side=own_certificate is not None)
         self.handshake_bytes = 0
         """How much the peer has sent during the handshake."""
+        self.has_replied = False
+        """Whether this end has sent anything. At the accepting end, the costly part of the handshake is then done."""
         self.has_failed = False
         self.expected_bytes = 0
         """How much the protocol needs before it can continue. If less arrives, the read may be delayed."""
@@ -159,7 +161,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         elif not self.has_failed:
             self._incoming.write(received)
             self._socket.pause_reading()
-            self._owner.schedule(self._shake_hands)
+            self._owner.schedule(self, self._shake_hands)
 
     def _shake_hands(self) -> None:
         if self._socket.is_closing():
@@ -277,6 +279,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
     def _flush(self) -> None:
         data = self._outgoing.read()
         if data and not self._has_said_goodbye and not self._socket.is_closing():
+            self.has_replied = True
             self._socket.write(data)
 
     def _break(self, error: ssl.SSLError) -> None:

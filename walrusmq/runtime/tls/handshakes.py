@@ -6,20 +6,30 @@ import asyncio
 import ssl
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple
 
 from walrusmq.runtime.address import address_text
+from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.dialing import dial
+from walrusmq.runtime.sockets import has_hung_up
 from walrusmq.runtime.tls.certificate import read_certificate
 from walrusmq.runtime.tls.connection import RECEIVE_BYTES, NotTls, TlsConnection
 from walrusmq.runtime.tls.credentials import Credentials
 
-#: The time for a whole handshake.
+#: The peer's time for a whole handshake. The time in this node's queues doesn't count.
 HANDSHAKE_TIMEOUT_S = 5.0
 #: The most handshakes in progress on one port. Each takes a file descriptor and about 50 KB.
 MAX_HANDSHAKES = 1024
 #: At that limit, only a handshake this old is evicted for a new one. Evicting younger ones could starve them all.
 SLOW_HANDSHAKE_S = 1.0
+#: The most connections without a finished handshake on a port for clients, including those that wait for their turn.
+MAX_PENDING = 4096
+#: Limits the memory of those that wait. A usual ClientHello has under 2 KB, and a larger one counts as in progress.
+MAX_WAITING_BYTES = 4096
+#: How long one iteration of the event loop keeps beginning handshakes.
+BEGIN_FOR_S = 0.002
 #: The alert "unexpected message". Kafka clients recognise it, and tell their user to turn TLS on.
 PLAINTEXT_ALERT = b"\x15\x03\x03\x00\x02\x02\x0a"
 
@@ -58,15 +68,55 @@ class Plaintext(NamedTuple):
     answer: bytes = PLAINTEXT_ALERT
 
 
-class _Handshake(NamedTuple):
+@dataclass(slots=True)
+class _Handshake:
     host: str
     peer: str
-    began_s: float
-    timer: asyncio.TimerHandle
+    since_s: float
+    """When it last became the peer's turn, or this node's."""
+    left_s: float
+    """How much of its time the peer had left at ``since_s``."""
+    timer: asyncio.TimerHandle | None = None
+    """Runs while it is the peer's turn."""
+    step: Callable[[], None] | None = None
+    """Set while it is this node's turn."""
+
+
+class _ByHost:
+    """Connections by their peer's host, oldest first."""
+
+    def __init__(self) -> None:
+        self._hosts: dict[str, dict[TlsConnection, None]] = {}
+        self.count = 0
+
+    def add(self, host: str, connection: TlsConnection) -> None:
+        self._hosts.setdefault(host, {})[connection] = None
+        self.count += 1
+
+    def discard(self, host: str, connection: TlsConnection) -> None:
+        connections = self._hosts.get(host, {})
+        if connection in connections:
+            del connections[connection]
+            self.count -= 1
+            if not connections:
+                del self._hosts[host]
+
+    def of_busiest_host(self) -> dict[TlsConnection, None]:
+        return max(self._hosts.values(), key=len, default={})
+
+    def of_next_host(self) -> dict[TlsConnection, None]:
+        """The hosts take turns."""
+        host = next(iter(self._hosts))
+        self._hosts[host] = self._hosts.pop(host)
+        return self._hosts[host]
 
 
 class TlsAcceptor:
-    """Does the handshakes of one port. ``connection`` is the protocol factory for its server."""
+    """Does the handshakes of one port. ``connection`` is the protocol factory for its server.
+
+    The reply to a ClientHello needs a signature, and the later steps are cheap. So new handshakes wait in a queue of
+    their own, and never hold up those in progress. A silent peer takes no turn from anybody.
+    """
 
     def __init__(
         self,
@@ -77,8 +127,12 @@ class TlsAcceptor:
         *,
         schedule: Callable[[Callable[[], None]], None] | None = None,
         max_handshakes: int = MAX_HANDSHAKES,
+        max_pending: int = 0,
     ) -> None:
-        """``refused`` gets the peer's address and the reason. ``schedule`` spreads handshakes over time."""
+        """``refused`` gets the peer's address and the reason. ``schedule`` spreads handshakes over time.
+
+        ``max_pending`` also counts the handshakes that wait to begin. It is at least ``max_handshakes``.
+        """
         self.receive_view = memoryview(bytearray(RECEIVE_BYTES))
         self._credentials = credentials
         self._new_protocol = new_protocol
@@ -88,8 +142,10 @@ class TlsAcceptor:
         self._schedule = schedule or self._loop.call_soon
         self._max_handshakes = max_handshakes
         self._handshakes: dict[TlsConnection, _Handshake] = {}
-        #: Oldest first.
-        self._by_host: dict[str, list[TlsConnection]] = {}
+        self._max_pending = max(max_pending, max_handshakes)
+        self._in_progress = _ByHost()
+        self._waiting = _ByHost()
+        self._is_begin_due = False
         self._is_stopped = False
 
     def connection(self) -> TlsConnection:
@@ -103,22 +159,106 @@ class TlsAcceptor:
         for connection in list(self._handshakes):
             self._end(connection, None)
 
-    def schedule(self, step: Callable[[], None]) -> None:
-        self._schedule(step)
-
     def began(self, connection: TlsConnection) -> None:
         if self._is_stopped:
             connection.abort()
             return
+
         host, port, *_ = connection.get_extra_info("peername") or ("?", 0)
+        self._handshakes[connection] = _Handshake(
+            host=host, peer=address_text(host, port), since_s=self._loop.time(), left_s=HANDSHAKE_TIMEOUT_S
+        )
+        self._in_progress.add(host, connection)
+        self._wait_for_peer(connection)
+        self._keep_limits()
+
+    def _wait_for_peer(self, connection: TlsConnection) -> None:
+        handshake = self._handshakes[connection]
         too_slow = f"there was no TLS handshake within {HANDSHAKE_TIMEOUT_S:g} s"
-        timer = self._loop.call_later(HANDSHAKE_TIMEOUT_S, self._end, connection, too_slow)
-        self._handshakes[connection] = _Handshake(host, address_text(host, port), self._loop.time(), timer)
-        self._by_host.setdefault(host, []).append(connection)
-        if len(self._handshakes) > self._max_handshakes:
-            busiest = max(self._by_host.values(), key=len)
-            is_slow = self._loop.time() - self._handshakes[busiest[0]].began_s >= SLOW_HANDSHAKE_S
-            self._end(busiest[0 if is_slow else -1], f"more than {self._max_handshakes} TLS handshakes are in progress")
+        handshake.since_s = self._loop.time()
+        handshake.timer = self._loop.call_later(handshake.left_s, self._end, connection, too_slow)
+
+    def _keep_limits(self) -> None:
+        """Over a limit, drop a slow peer of the busiest host, or else its newest connection."""
+        has_too_many_begun = self._in_progress.count > self._max_handshakes
+        if not has_too_many_begun and len(self._handshakes) <= self._max_pending:
+            return
+
+        busiest = self._in_progress.of_busiest_host()
+        dropped = next(iter(busiest))
+        if not self._is_slow(self._handshakes[dropped]):
+            if not has_too_many_begun:
+                busiest = max(busiest, self._waiting.of_busiest_host(), key=len)
+            dropped = next(reversed(busiest))
+
+        limit = self._max_handshakes if has_too_many_begun else self._max_pending
+        self._end(dropped, f"more than {limit} TLS handshakes are in progress")
+
+    def _is_slow(self, handshake: _Handshake) -> bool:
+        used_s = HANDSHAKE_TIMEOUT_S - handshake.left_s
+        if handshake.step is None:
+            used_s += self._loop.time() - handshake.since_s
+        return used_s >= SLOW_HANDSHAKE_S
+
+    def schedule(self, connection: TlsConnection, step: Callable[[], None]) -> None:
+        handshake = self._handshakes.get(connection)
+        if handshake is None or handshake.timer is None:
+            return
+
+        now_s = self._loop.time()
+        handshake.timer.cancel()
+        handshake.timer = None
+        handshake.left_s -= now_s - handshake.since_s
+        handshake.since_s = now_s
+        handshake.step = step
+
+        if connection.has_replied or connection.handshake_bytes > MAX_WAITING_BYTES:
+            self._schedule(partial(self._take_step, connection))
+        else:
+            self._in_progress.discard(handshake.host, connection)
+            self._waiting.add(handshake.host, connection)
+            self._begin_soon()
+
+    def _take_step(self, connection: TlsConnection) -> None:
+        handshake = self._handshakes.get(connection)
+        if handshake is None or (step := handshake.step) is None:
+            return
+
+        handshake.step = None
+        self._wait_for_peer(connection)
+        step()
+
+    def _begin_soon(self) -> None:
+        if self._waiting.count and not self._is_begin_due:
+            self._is_begin_due = True
+            self._schedule(self._begin_some)
+
+    def _begin_some(self) -> None:
+        ends_s = perf_counter() + BEGIN_FOR_S
+        try:
+            while self._waiting.count and perf_counter() < ends_s:
+                self._begin(self._next_waiting())
+        finally:
+            self._is_begin_due = False
+            self._begin_soon()
+
+    def _next_waiting(self) -> TlsConnection:
+        """A host's oldest connection, or its newest if the queue is long: the oldest may be about to give up."""
+        connections = self._waiting.of_next_host()
+        oldest = next(iter(connections))
+        waited_s = self._loop.time() - self._handshakes[oldest].since_s
+        return oldest if waited_s < HANDSHAKE_TIMEOUT_S else next(reversed(connections))
+
+    def _begin(self, connection: TlsConnection) -> None:
+        if connection.is_closing() or has_hung_up(connection.get_extra_info("socket")):
+            self._end(connection, "it has left before this node could begin the TLS handshake")
+            return
+
+        host = self._handshakes[connection].host
+        self._waiting.discard(host, connection)
+        self._in_progress.add(host, connection)
+        self._keep_limits()
+        self._take_step(connection)
 
     def established(self, connection: TlsConnection) -> asyncio.BaseProtocol | None:
         handshake = self._forget(connection)
@@ -154,11 +294,13 @@ class TlsAcceptor:
 
     def _forget(self, connection: TlsConnection) -> _Handshake | None:
         handshake = self._handshakes.pop(connection, None)
-        if handshake is not None:
+        if handshake is None:
+            return None
+
+        if handshake.timer is not None:
             handshake.timer.cancel()
-            self._by_host[handshake.host].remove(connection)
-            if not self._by_host[handshake.host]:
-                del self._by_host[handshake.host]
+        self._in_progress.discard(handshake.host, connection)
+        self._waiting.discard(handshake.host, connection)
         return handshake
 
 
@@ -194,7 +336,7 @@ class TlsDialer:
         finally:
             del self._waiting[connection]
 
-    def schedule(self, step: Callable[[], None]) -> None:
+    def schedule(self, connection: TlsConnection, step: Callable[[], None]) -> None:
         asyncio.get_running_loop().call_soon(step)
 
     def began(self, connection: TlsConnection) -> None:
