@@ -14,9 +14,7 @@ import json
 import logging
 import os
 import socket
-import threading
 from collections.abc import Callable, Iterable, Mapping
-from typing import TypeVar
 
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.settings.sources import IMAGE_VARIABLE
@@ -25,6 +23,7 @@ from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.consensus.transport.transport import Transport
 from walrusmq.runtime.address import MAX_HOST_LENGTH, Address, is_loopback
 from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.resolver import is_dns_outage, look_up, resolve
 from walrusmq.runtime.saved_text import read_text
 from walrusmq.runtime.tasks import SharedWork, Tasks
 from walrusmq.runtime.whole_files import write_durably
@@ -35,7 +34,8 @@ FILE_NAME = "peer-names.json"
 CHECK_EVERY_S = 1.0
 RELEARN_EVERY_S = 10.0
 """How often a connected peer without a name is looked up again. Kubernetes publishes a pod's name with a delay."""
-LOOKUP_TIMEOUT_S = 2.0
+LOOKUP_WAIT_S = 2.0
+"""How long a lookup is waited for. It then continues in the background."""
 SESSIONS_TO_FORGET = 2
 """A name is dropped if its peer is live but unreachable under that name for this many session timeouts."""
 FIRST_START_S = 30.0
@@ -43,8 +43,6 @@ FIRST_START_S = 30.0
 
 For this long, the node dials a stored address only if a name in ``join`` resolves to it.
 """
-
-T = TypeVar("T")
 
 
 class PeerNames:
@@ -67,6 +65,8 @@ class PeerNames:
         self._started_s = 0.0
         self._relearn_at_s: dict[int, float] = {}
         self._missed_since_s: dict[int, float] = {}
+        self._last_hosts: dict[int, str] = {}
+        """Where this process last reached each peer, or last found its name. It stands in during a DNS outage."""
         self._lookups = SharedWork()
         self._saving = asyncio.Lock()
         self._tasks = Tasks(logger)
@@ -102,14 +102,33 @@ class PeerNames:
             if any(stored.host in hosts for hosts in await asyncio.gather(*map(self._hosts_or_none, self._seeds))):
                 return stored
             raise PeerUnreachable("no name in join leads to this address any more")
+
         try:
-            hosts = await self._hosts(name)
+            async with asyncio.timeout(LOOKUP_WAIT_S):
+                host = await self._lookups.outcome(node_id, lambda: self._find_host(node_id, name, stored))
+            return Address(host, stored.port)
         except OSError as error:
-            is_unknown = isinstance(error, socket.gaierror) and error.errno != socket.EAI_AGAIN
-            if is_unknown or self._is_in_image:
+            if not is_dns_outage(error):
                 raise PeerUnreachable(f"its name {name} doesn't resolve") from None
-            return stored  # Outside containers, addresses rarely change, and a DNS outage mustn't stop the cluster.
-        return Address(min(_like(stored.host, hosts) or hosts), stored.port)
+
+        # A DNS outage mustn't stop the cluster. The hello checks who has the address now.
+        if node_id in self._last_hosts:
+            return Address(self._last_hosts[node_id], stored.port)
+        if self._is_in_image:  # containers swap addresses when they are recreated
+            raise PeerUnreachable(f"its name {name} doesn't resolve")
+        return stored
+
+    async def _find_host(self, node_id: int, name: str, stored: Address) -> str:
+        """Resolve a peer's name, and keep the answer: if it is too late for this attempt, the next one uses it."""
+        try:
+            hosts = await resolve(name)
+        except OSError as error:
+            if not is_dns_outage(error):
+                self._last_hosts.pop(node_id, None)
+            raise
+
+        self._last_hosts[node_id] = min(_like(stored.host, hosts) or hosts)
+        return self._last_hosts[node_id]
 
     def adopt(self, names: Mapping[int, str]) -> None:
         """While joining, use the names that another member knows, until this node has checked them itself."""
@@ -125,16 +144,19 @@ class PeerNames:
         address = self._transport().connected_at(node_id)
         if address is None:
             return
-        known = [self.names[node_id]] if node_id in self.names else []
-        name = await self._name_of(address.host, known) or await self._name_of(address.host, self._seeds)
+        self._last_hosts[node_id] = address.host
+
+        name = await self._confirmed_name(node_id, address.host) or await self._name_of(address.host, self._seeds)
         if name is None and self._is_in_image and not is_loopback(address.host):
             with contextlib.suppress(OSError):  # the address has no reverse name
-                name = await self._name_of(address.host, [await self._look_up(_reverse, address.host)])
+                name = await self._name_of(address.host, [await look_up(_reverse, address.host)])
+
         if self._transport().connected_at(node_id) != address:  # the peer is gone, so a failed lookup proves nothing
             return
         member = self._parts.proposer.log.core.configuration.member(node_id)
         if name is None and member is not None and member.host != address.host:
             return  # a lookup may only have been slow, and the address in the log is still the old one
+
         # Stop distrusting the peer only now. Otherwise a connection that broke during the lookups would be redialed at
         # the stored address.
         self._doubted.discard(node_id)
@@ -144,6 +166,18 @@ class PeerNames:
             logger.info("node %d is dialed by its name, %s", node_id, name)
             self.names[node_id] = name
         await self._save()
+
+    async def _confirmed_name(self, node_id: int, host: str) -> str | None:
+        """The peer's known name, unless the name server says that it no longer stands for this host alone."""
+        name = self.names.get(node_id)
+        if name is None:
+            return None
+
+        try:
+            hosts = await self._hosts(name)
+        except OSError as error:
+            return name if is_dns_outage(error) else None
+        return name if _like(host, hosts) == {host} else None
 
     async def _name_of(self, host: str, candidates: list[str]) -> str | None:
         """The first candidate that resolves to this host and to no other host."""
@@ -187,18 +221,14 @@ class PeerNames:
                     logger.warning("can't store the names of peers in %s: %s", self._path, error)
 
     async def _hosts(self, name: str) -> set[str]:
-        return await self._look_up(_forward, name)
+        async with asyncio.timeout(LOOKUP_WAIT_S):
+            return set(await resolve(name))
 
     async def _hosts_or_none(self, name: str) -> set[str]:
         try:
             return await self._hosts(name)
         except OSError:
             return set()
-
-    async def _look_up(self, ask: Callable[[str], T], what: str) -> T:
-        """Run a DNS lookup with a timeout. Identical concurrent lookups share one thread. Raises OSError."""
-        async with asyncio.timeout(LOOKUP_TIMEOUT_S):
-            return await self._lookups.outcome((ask, what), lambda: _on_own_thread(ask, what))
 
 
 def is_name(host: str) -> bool:
@@ -224,29 +254,5 @@ def _like(host: str, hosts: Iterable[str]) -> set[str]:
     return {each for each in hosts if (":" in each) == (":" in host)}
 
 
-def _forward(name: str) -> set[str]:
-    try:
-        return {str(each[4][0]) for each in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)}
-    except UnicodeError:
-        raise socket.gaierror(socket.EAI_NONAME, "not a name") from None
-
-
 def _reverse(host: str) -> str:
     return socket.getnameinfo((host, 0), socket.NI_NAMEREQD)[0]
-
-
-async def _on_own_thread(ask: Callable[[str], T], what: str) -> T:
-    """Run a lookup on a daemon thread, so that a hanging resolver blocks neither the executor nor the exit."""
-    from concurrent.futures import Future
-
-    answer = Future[T]()
-    answer.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            answer.set_result(ask(what))
-        except OSError as error:
-            answer.set_exception(error)
-
-    threading.Thread(target=run, name="lookup", daemon=True).start()
-    return await asyncio.wrap_future(answer)

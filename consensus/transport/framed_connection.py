@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
-import socket
 from collections.abc import Iterator
 from typing import cast
 
@@ -13,12 +11,13 @@ from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.framing import FrameReader
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.runtime.address import address_text
+from walrusmq.runtime.sockets import KEEPALIVE_PROBES, keep_alive
 
 logger = logging.getLogger("walrusmq.transport")
 
 KEEPALIVE_IDLE_S = 5
 KEEPALIVE_INTERVAL_S = 2
-KEEPALIVE_PROBES = 3
+SEND_TIMEOUT_S = KEEPALIVE_IDLE_S + KEEPALIVE_INTERVAL_S * KEEPALIVE_PROBES
 
 
 class FramedConnection(asyncio.BufferedProtocol):
@@ -58,7 +57,12 @@ class FramedConnection(asyncio.BufferedProtocol):
         self.is_connected = True
         host, port, *_ = transport.get_extra_info("peername") or ("?", 0)
         self.peer_address = address_text(host, port)
-        _keep_alive(transport.get_extra_info("socket"))
+        keep_alive(
+            transport.get_extra_info("socket"),
+            idle_s=KEEPALIVE_IDLE_S,
+            interval_s=KEEPALIVE_INTERVAL_S,
+            send_timeout_s=SEND_TIMEOUT_S,
+        )
 
     def connection_lost(self, error: Exception | None) -> None:
         self.is_closing = True
@@ -144,18 +148,3 @@ class FramedConnection(asyncio.BufferedProtocol):
         self.is_closing = True
         if self._transport is not None:
             self._transport.abort()
-
-
-def _keep_alive(of: socket.socket) -> None:
-    """Turn on keep-alive, so that the kernel notices a dead machine even on an idle connection."""
-    # some address families and systems lack some of these options
-    with contextlib.suppress(OSError):
-        of.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for name, value in (
-            ("TCP_KEEPIDLE", KEEPALIVE_IDLE_S),
-            ("TCP_KEEPINTVL", KEEPALIVE_INTERVAL_S),
-            ("TCP_KEEPCNT", KEEPALIVE_PROBES),
-            ("TCP_USER_TIMEOUT", 1000 * (KEEPALIVE_IDLE_S + KEEPALIVE_INTERVAL_S * KEEPALIVE_PROBES)),
-        ):
-            if hasattr(socket, name):
-                of.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

@@ -41,6 +41,7 @@ from walrusmq.runtime.awake_clock import AwakeClock
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.dialing import dial
+from walrusmq.runtime.resolver import resolve
 from walrusmq.runtime.system import native
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.tls.credentials import Credentials
@@ -302,8 +303,9 @@ class Transport:
         connect_s = (connect_ms or self._times.connect_ms) / 1000
         try:
             if self._tls is None:
+                addresses = await resolve(address.host)
                 async with self._awake.timeout(connect_s):
-                    await dial(connection, address.host, address.port)
+                    await dial(connection, address.host, address.port, addresses=addresses)
             else:
                 await self._tls.connect(connection, *address, connect_s)
             async with self._awake.timeout(self._times.handshake_ms / 1000):

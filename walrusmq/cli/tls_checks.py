@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from walrusmq.client.login import SecuredServers
 from walrusmq.runtime.dialing import dial
+from walrusmq.runtime.resolver import resolve
 from walrusmq.runtime.tls.certificate import Certificate, host_names, read_certificate
 from walrusmq.runtime.tls.credentials import day_of
 
@@ -68,8 +69,9 @@ def _context_of(bootstrap: str) -> ssl.SSLContext | None:
 
 async def _probe(host: str, port: int, context: ssl.SSLContext) -> Served | None:
     try:
+        addresses = await resolve(host)
         async with asyncio.timeout(PROBE_TIMEOUT_S):
-            transport = await dial(asyncio.Protocol(), host, port, context)
+            transport = await dial(asyncio.Protocol(), host, port, context, addresses=addresses)
     except OSError:
         return None
     try:

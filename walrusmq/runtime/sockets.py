@@ -25,6 +25,8 @@ MAX_PORT_PICKS = 32
 """How often the system may pick a port that turns out to be taken on ::1. Even twice is rare."""
 ACCEPT_ITERATIONS = 5
 """How many event loop iterations to allow for asyncio to set up an accepted socket. It needs two or three."""
+KEEPALIVE_PROBES = 3
+"""The kernel closes an idle connection after this many unanswered probes."""
 MAX_COMMAND_CHARACTERS = 120
 """How much of another process's command line an error shows. More would bury the advice."""
 
@@ -35,6 +37,26 @@ def is_on_this_machine(host: str) -> bool:
     In a container, "this machine" is the host. Its connections to a mapped port come from the default gateway.
     """
     return is_loopback(host) or host.removeprefix("::ffff:") == system.default_gateway()
+
+
+def keep_alive(connection: socket.socket, *, idle_s: int, interval_s: int, send_timeout_s: int = 0) -> None:
+    """Have the kernel probe an idle connection, so that it notices a dead peer, and a NAT keeps its entry.
+
+    With ``send_timeout_s``, Linux also closes the connection if the peer takes no data for that long.
+    """
+    options = {
+        "TCP_KEEPIDLE": idle_s,
+        "TCP_KEEPALIVE": idle_s,  # macOS's name for it
+        "TCP_KEEPINTVL": interval_s,
+        "TCP_KEEPCNT": KEEPALIVE_PROBES,
+        "TCP_USER_TIMEOUT": 1000 * send_timeout_s,
+    }
+
+    with contextlib.suppress(OSError):  # some address families and systems lack some of these options
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for name, value in options.items():
+            if hasattr(socket, name):
+                connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 def set_low_water(connection: socket.socket, size_bytes: int) -> None:

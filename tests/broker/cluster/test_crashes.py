@@ -49,9 +49,9 @@ async def test_each_crash_of_a_follower_ends_its_session(tmp_path: Path) -> None
 async def test_a_crash_is_noticed_where_a_closed_port_is_slow_to_refuse(tmp_path: Path) -> None:
     dial = transport.dial
 
-    async def dial_like_windows(*arguments):
+    async def dial_like_windows(*arguments, **options):
         try:
-            return await dial(*arguments)
+            return await dial(*arguments, **options)
         except ConnectionRefusedError:
             await asyncio.sleep(1.2 * TransportTimes().connect_ms / 1000)
             raise

@@ -111,8 +111,27 @@ def test_a_damaged_file_of_names_is_not_believed(text: str) -> None:
         peer_names._parse(text)
 
 
-async def test_a_forward_and_a_reverse_lookup_of_one_host_get_their_own_answers(tmp_path: Path) -> None:
-    """Both happen if a peer is connected through a name in ``join``."""
-    async with running_node(tmp_path) as node:
-        names = (await node.cluster._ensure_multi_node()).peers._names
-        assert await asyncio.gather(names._look_up(str.upper, "Aa"), names._look_up(str.lower, "Aa")) == ["AA", "aa"]
+async def test_peers_reconnect_during_a_dns_outage_and_keep_their_names(
+    tmp_path: Path, dns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def no_answer(*_, **__):
+        raise socket.gaierror(socket.EAI_AGAIN, "no answer")
+
+    port = free_port()
+    async with (
+        running_node(tmp_path / "1", internal_listen=f"{OLD}:{port}"),
+        running_node(tmp_path / "2", internal_listen=f"127.0.0.1:{free_port()}", join=f"first.test:{port}") as node,
+    ):
+        peers = (await node.cluster._ensure_multi_node()).peers
+        names = peers._names
+        await until(lambda: 1 in names.names and peers.transport.stream_to(1))
+        monkeypatch.setattr(names, "_is_in_image", True)
+        monkeypatch.setattr(socket, "getaddrinfo", no_answer)
+
+        assert await names.locate(1, Address(NEW, port)) == Address(OLD, port)
+        broken = peers.transport.stream_to(1)
+        broken.abort()
+        await until(lambda: peers.transport.stream_to(1) not in (None, broken))
+
+        await names._learn(1)
+        assert names.names[1] == "first.test"

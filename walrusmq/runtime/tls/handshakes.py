@@ -13,6 +13,7 @@ from typing import NamedTuple
 from walrusmq.runtime.address import address_text
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.dialing import dial
+from walrusmq.runtime.resolver import resolve
 from walrusmq.runtime.sockets import has_hung_up
 from walrusmq.runtime.tls.certificate import read_certificate
 from walrusmq.runtime.tls.connection import RECEIVE_BYTES, NotTls, TlsConnection
@@ -315,15 +316,16 @@ class TlsDialer:
     async def connect(
         self, protocol: asyncio.BaseProtocol, host: str, port: int, connect_s: float | None = None
     ) -> None:
-        """Connect the protocol. ``connect_s`` limits the time before the handshake. Raises OSError."""
+        """Connect the protocol. ``connect_s`` covers neither the DNS lookup nor the handshake. Raises OSError."""
         loop = asyncio.get_running_loop()
         connection = TlsConnection(self, self._credentials.loaded.dialing, None)
         done: asyncio.Future[None] = loop.create_future()
         self._waiting[connection] = protocol, done
         transport = None
         try:
+            addresses = await resolve(host)
             async with asyncio.timeout(connect_s):
-                transport = await dial(connection, host, port)
+                transport = await dial(connection, host, port, addresses=addresses)
             if not (await asyncio.wait([done], timeout=HANDSHAKE_TIMEOUT_S))[0]:
                 raise OSError(f"there was no TLS handshake within {HANDSHAKE_TIMEOUT_S:g} s")
             done.result()
