@@ -58,6 +58,9 @@ MS_PER_MINUTE = 60_000
 #: How often the deadlines of members with overdue heartbeats are stored (see ``silent_members.py``).
 SILENCE_CHECK_S = 1.0
 
+LAGS_PER_ANSWER = 8
+"""About how many iterations of the event loop it takes to read a heartbeat, store its change, and answer it."""
+
 
 class GroupCoordinator:
     """Coordinates the groups whose partition of ``__consumer_offsets`` this node leads. Used on the event loop."""
@@ -79,7 +82,12 @@ class GroupCoordinator:
             memory=GroupsMemory(settings.max_groups_bytes),
             report=self.history.record,
         )
-        self.rules = ConsumerRules(parts.image, settings, may_see)
+        self.rules = ConsumerRules(
+            parts.image,
+            settings,
+            may_see,
+            delay_s=lambda: LAGS_PER_ANSWER * parts.awake.usual_lag_s + parts.disk.usual_sync_s,
+        )
         topic = StateTopic(
             OFFSETS_TOPIC,
             GROUP_RECORDS,

@@ -9,6 +9,7 @@ that lease expire during the pause.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from math import inf
@@ -22,6 +23,10 @@ MAX_STEP_S = 0.3
 
 This plus Raft's heartbeat interval is below the election timeout.
 """
+RECENT_PULSES = 8
+"""How many pulses `AwakeClock.usual_lag_s` looks back."""
+MAX_EXTENSION_S = 60.0
+"""The most that progress extends a timeout. Otherwise other work's progress could hide that this work hangs."""
 TIMER_GRAIN_S = 0.002
 """The event loop may run a timer this much too early."""
 
@@ -35,7 +40,7 @@ class AwakeClock:
             regularly. Otherwise the clock shows real time until `start` is called.
     """
 
-    __slots__ = ("_max_step_s", "_monotonic", "_paused_s", "_pulse", "_read_s")
+    __slots__ = ("_lags_s", "_max_step_s", "_monotonic", "_paused_s", "_pulse", "_read_s")
 
     def __init__(self, monotonic: Callable[[], float], max_step_s: float = inf) -> None:
         self._monotonic = monotonic
@@ -43,12 +48,23 @@ class AwakeClock:
         self._read_s = monotonic()
         self._paused_s = 0.0
         self._pulse: asyncio.TimerHandle | None = None
+        self._lags_s = deque([0.0] * RECENT_PULSES, maxlen=RECENT_PULSES)
 
     def start(self) -> None:
         """Read the clock every `PULSE_S`, so that a longer gap between two readings proves a pause."""
         self.monotonic()
         self._max_step_s = MAX_STEP_S
-        self._pulse = asyncio.get_running_loop().call_later(in_step(PULSE_S), self.start)
+        self._pulse = asyncio.get_running_loop().call_later(in_step(PULSE_S), self._beat)
+
+    def _beat(self) -> None:
+        assert self._pulse is not None
+        self._lags_s.append(asyncio.get_running_loop().time() - self._pulse.when())
+        self.start()
+
+    @property
+    def usual_lag_s(self) -> float:
+        """How late the event loop has often been in the last seconds. One or two stalls don't count."""
+        return sorted(self._lags_s)[-3]
 
     def stop(self) -> None:
         """Stop detecting pauses, so that the clock advances with real time."""
@@ -69,16 +85,25 @@ class AwakeClock:
         return self._paused_s
 
     @asynccontextmanager
-    async def timeout(self, delay_s: float) -> AsyncIterator[None]:
-        """Like ``asyncio.timeout``, but a pause extends the limit by its length."""
-        loop, paused_s = asyncio.get_running_loop(), self.paused_s()
-        until_s = self.monotonic() + delay_s
+    async def timeout(self, delay_s: float, progress_s: Callable[[], float] = lambda: -inf) -> AsyncIterator[None]:
+        """Like ``asyncio.timeout``, but a pause extends the limit by its length.
+
+        ``progress_s`` returns when the work last advanced, on this clock. The delay counts from then.
+        """
+        loop = asyncio.get_running_loop()
+        paused_s = self.paused_s()
+        began_s = since_s = self.monotonic()
         timer: asyncio.TimerHandle
 
         def expire() -> None:
-            nonlocal timer, paused_s
-            before_s, paused_s = paused_s, self.paused_s()
-            if paused_s > before_s and (left_s := until_s - self.monotonic()) > TIMER_GRAIN_S:
+            nonlocal timer, paused_s, since_s
+            advanced_s = min(progress_s(), began_s + MAX_EXTENSION_S)
+            is_extended = self.paused_s() > paused_s or advanced_s > since_s
+            paused_s = self.paused_s()
+            since_s = max(since_s, advanced_s)
+
+            left_s = since_s + delay_s - self.monotonic()
+            if is_extended and left_s > TIMER_GRAIN_S:
                 timer = loop.call_later(left_s, expire)
             else:
                 limit.reschedule(loop.time())

@@ -38,8 +38,11 @@ from walrusmq.runtime.time_slicer import Steps
 
 #: The heartbeat interval after a change. In a stable group, the interval keeps doubling up to the configured value.
 QUICK_INTERVAL_MS = 100
-#: In a large group the quick interval is longer, so that the group sends at most 500 heartbeats a second.
-INTERVAL_MS_PER_MEMBER = 2
+#: In a larger group than this, the quick interval grows with the square of the size: more members change at once, and
+#: more are affected. At 50 members, it reaches Kafka's 5 s.
+SMALL_GROUP_MEMBERS = 7
+#: librdkafka uses the interval as the heartbeat's timeout. So it is at least this many times the node's present delay.
+DELAYS_PER_INTERVAL = 4
 #: A round spends this many steps on a new target, well under 100 ms. Any further computation runs in the background,
 #: while the group uses its old target.
 STEPS_PER_ROUND = 30_000
@@ -259,10 +262,15 @@ class AssignedGroup(ABC):
     def heartbeat_interval_ms(self) -> int:
         """The time until a member's next heartbeat. It equals the time since the last rebalance, within bounds."""
         if self.generation != self._calm_epoch or not self._is_calm:
-            self._calm_epoch, self._calm_since_ms = self.generation, self.now_ms
-        quick_ms = max(QUICK_INTERVAL_MS, INTERVAL_MS_PER_MEMBER * len(self.members))
+            self._calm_epoch = self.generation
+            self._calm_since_ms = self.now_ms
+
+        calm_ms = self.now_ms - self._calm_since_ms
+        for_size_ms = QUICK_INTERVAL_MS * max(1, len(self.members) / SMALL_GROUP_MEMBERS) ** 2
+        for_load_ms = DELAYS_PER_INTERVAL * self.rules.delay_s() * 1000
+
         configured_ms = self.rules.timing(self.group_id).heartbeat_interval_ms
-        return min(max(quick_ms, self.now_ms - self._calm_since_ms), configured_ms)
+        return min(round(max(calm_ms, for_size_ms, for_load_ms)), configured_ms)
 
     @property
     def has_room(self) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from walrusmq.broker.groups.assigned.assignors import ASSIGNORS, SHARE_ASSIGNORS, Assignor
@@ -26,8 +26,15 @@ class GroupRules:
     """The limits, timeouts and assignors that apply to all of a node's groups of one type."""
 
     def __init__(
-        self, group_type: str, topics: TopicChanges, settings: Settings, assignors: Mapping[str, Assignor]
+        self,
+        group_type: str,
+        topics: TopicChanges,
+        settings: Settings,
+        assignors: Mapping[str, Assignor],
+        delay_s: Callable[[], float],
     ) -> None:
+        self.delay_s = delay_s
+        """Returns about how long this node takes to answer a heartbeat now."""
         self.image = topics.image
         self.topics = topics
         self.max_size: int = settings.value(f"group.{group_type}.max.size")
@@ -50,13 +57,15 @@ class GroupRules:
 class ConsumerRules(GroupRules):
     """The rules of consumer groups. ``of_share_groups`` has those of share groups, with the same `TopicChanges`."""
 
-    def __init__(self, image: ImageState, settings: Settings, may_see: MaySee) -> None:
+    def __init__(
+        self, image: ImageState, settings: Settings, may_see: MaySee, delay_s: Callable[[], float] = lambda: 0.0
+    ) -> None:
         # Kafka's setting also accepts the names of Java classes
         names = settings.group_consumer_assignors.lower().split(",")
         short_names = (name.strip().rpartition(".")[2].removesuffix("assignor") for name in names)
         assignors = {name: ASSIGNORS[name] for name in short_names if name in ASSIGNORS} or ASSIGNORS
-        super().__init__("consumer", TopicChanges(image, may_see), settings, assignors)
-        self.of_share_groups = GroupRules("share", self.topics, settings, SHARE_ASSIGNORS)
+        super().__init__("consumer", TopicChanges(image, may_see), settings, assignors, delay_s)
+        self.of_share_groups = GroupRules("share", self.topics, settings, SHARE_ASSIGNORS, delay_s)
         policy = settings.group_consumer_migration_policy.strip().lower()
         self.may_upgrade = policy in ("bidirectional", "upgrade")
         self.may_downgrade = policy in ("bidirectional", "downgrade")

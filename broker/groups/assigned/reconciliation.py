@@ -58,12 +58,22 @@ def gone_away(member: ConsumerMember) -> ConsumerMember:
     return replace(member, epoch=AWAY_EPOCH, progress=MemberProgress.STABLE, assigned=assigned, revoking={})
 
 
-def check_heartbeat_epoch(member: ConsumerMember, epoch: int, owned: Owned) -> None:
-    """Raise FencedMemberEpoch, unless the epoch is current or the member has only missed the last response."""
+def check_heartbeat_epoch(member: ConsumerMember, epoch: int, owned: Owned, *, has_reconnected: bool) -> None:
+    """Raise FencedMemberEpoch, unless the epoch is current or the member has only missed the last response.
+
+    After a timeout, librdkafka reconnects, and may not repeat its partitions. Kafka fences it then. But it can't own
+    another member's partitions, since its epoch rises only after it has revoked those.
+    """
     if epoch == member.epoch:
         return
+
     is_previous = epoch == member.previous_epoch and epoch < member.epoch
-    if not is_previous or owned is None or not member.assigned.keys() >= owned:
+    if has_reconnected:
+        has_only_its_own = owned is None or owned <= member.assigned.keys() | member.revoking.keys()
+    else:
+        has_only_its_own = owned is not None and owned <= member.assigned.keys()
+
+    if not (is_previous and has_only_its_own):
         raise FencedMemberEpoch(
             f"the member's epoch is {member.epoch}, not {epoch}: it must give up its partitions and join again"
         )

@@ -121,7 +121,8 @@ def _stay(
         before = group.admit(joining)
     else:
         old = _sender(group, request)
-        check_heartbeat_epoch(old, request.member_epoch, owned)
+        has_reconnected = group.connections.get(old.member_id) is not client.connection
+        check_heartbeat_epoch(old, request.member_epoch, owned, has_reconnected=has_reconnected)
         before = yield from _updated(old, request, client.viewer)
         if before is not old:
             group.change(old, before)

@@ -14,8 +14,10 @@ from support.coordinators.consumer_world import (
 
 from walrusmq.broker.groups.assigned import assigned_group
 from walrusmq.broker.groups.assigned.subscriptions import Viewer
+from walrusmq.broker.groups.consumer.consumer_requests import Client
 from walrusmq.broker.groups.members import GroupLimits, GroupsMemory
 from walrusmq.protocol.errors import ErrorCode, MessageTooLarge, NotCoordinator, StaleMemberEpoch, UnknownMemberId
+from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.runtime.patterns import Pattern
 
 TOPIC = ["topic-1"]
@@ -55,6 +57,40 @@ def test_the_interval_is_short_after_a_change_and_doubles_to_the_configured_one(
     assert intervals == [100, 100, 200, 400, 800, 1600, 3200, 5000, 5000]
     assert Consumer(world, TOPIC).beat().heartbeat_interval_ms == 100
     assert world.rebalances == 1
+
+
+def test_the_interval_is_longer_in_a_large_group():
+    world = World(4)
+    intervals = [Consumer(world, TOPIC).beat().heartbeat_interval_ms for _ in range(50)]
+    assert (intervals[6], intervals[20], intervals[49]) == (100, 900, 5000)
+
+
+def test_the_interval_is_longer_on_a_busy_node():
+    world = World(4)
+    world.rules.delay_s = lambda: 0.3
+    assert Consumer(world, TOPIC).beat().heartbeat_interval_ms == 1200
+
+
+@pytest.mark.parametrize(
+    ("connection", "code"), [(None, ErrorCode.FENCED_MEMBER_EPOCH), (object(), ErrorCode.NONE)], ids=["same", "new"]
+)
+def test_a_member_that_reconnects_after_a_timed_out_heartbeat_keeps_its_partitions(connection, code):
+    world = World(1)
+    joined = Consumer(world, TOPIC).beat()
+    Consumer(world, ["another topic"]).beat()
+    request = ConsumerGroupHeartbeatRequest(
+        group_id=GROUP, member_id=joined.member_id, member_epoch=joined.member_epoch, topic_partitions=None
+    )
+
+    responses = []
+    for used in (None, connection):
+        world.heartbeat(request, responses.append, Client("c", HOST, None, used))
+        world.finish()
+
+    missed, repeated = responses
+    assert missed.member_epoch > joined.member_epoch
+    assert repeated.error_code == code
+    assert repeated.assignment == (None if code else joined.assignment)
 
 
 def test_a_groups_configs_set_its_times():
