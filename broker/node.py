@@ -213,6 +213,7 @@ class Node:
             # A cycle: monitoring watches the handlers, and one of them reports what monitoring has seen.
             own_problems=lambda: self.monitoring.readiness.for_doctor(partitions),
             describe_clients=lambda request: self.monitoring.describe_clients(request),
+            diagnose=lambda user, examined: self.monitoring.diagnose(user, examined),
             count_set_aside=lambda: self.monitoring.readiness.count_set_aside(),
         )
         self.cluster.register_handlers(coordinators.peer_handlers)

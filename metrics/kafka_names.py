@@ -87,7 +87,14 @@ GROUP_LAG_SUM = Metric(
 GROUP_LAG_SECONDS = Metric(
     "walrus_consumergroup_lag_seconds",
     Kind.GAUGE,
-    "The age of the oldest record in a topic that a group hasn't read. 0 if there is none.",
+    "The age of the oldest record in a topic that a group hasn't read. 0 if there is none. "
+    "Missing if it is unknown, or if the group's members no longer subscribe to the topic.",
+    _GROUP_TOPIC,
+)
+GROUP_LAG_UNKNOWN = Metric(
+    "walrus_consumergroup_unknown_lag_partitions",
+    Kind.GAUGE,
+    "Partitions with records that a running group subscribes to, but has committed no offset in.",
     _GROUP_TOPIC,
 )
 GROUP_MEMBERS = Metric("kafka_consumergroup_members", Kind.GAUGE, "Members of a group.", ("consumergroup",))

@@ -21,7 +21,7 @@ from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access, Authorizer
-from walrusmq.broker.security.gateway_tokens import GatewayTokens
+from walrusmq.broker.security.gateway_tokens import Client, GatewayTokens
 from walrusmq.broker.security.meters import Meters
 from walrusmq.broker.server.client_activity import ClientActivity
 from walrusmq.broker.settings import Settings
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.shares.deliveries import Deliveries
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.broker.transactions.traffic import TransactionPeers
-    from walrusmq.protocol.messages.describe_cluster import Entrance
+    from walrusmq.protocol.messages.describe_cluster import Entrance, ReportedWarning
     from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
     from walrusmq.protocol.messages.metadata import MetadataResponseTopic
     from walrusmq.runtime.disk_health import DiskHealth
@@ -181,6 +181,8 @@ class Services:
     """Returns a description of each port, and of the authentication that it requires."""
     describe_clients: Callable[[Any], Awaitable[Any]] | None = None
     """Answers a DescribeClients request for this node."""
+    diagnose: Callable[[Client, list[int]], Awaitable[list[ReportedWarning]]] | None = None
+    """Returns the findings that ``walrusmq doctor`` can't make itself, given its user and the nodes it has examined."""
     ask_registry: Callable[[str, str, str], Awaitable[tuple[int, Any]]] | None = None
     """Serves a GET of the schema registry as a given principal and host, and returns the status and the JSON body.
 

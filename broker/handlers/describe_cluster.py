@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from walrusmq.broker.handlers.cluster_view.addresses import address_of, controller_for_clients, node_addresses
 from walrusmq.broker.handlers.cluster_view.replica_counts import count_replicas
+from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import (
     CLUSTER,
     DESCRIBE,
     NOT_ASKED_FOR,
-    TOPIC,
     cluster_operations,
     in_handler,
 )
 from walrusmq.broker.metadata.features import Feature
+from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.broker.server.handling import Outcome, handles
 from walrusmq.protocol.errors import (
-    BrokerNotAvailable,
     ErrorCode,
     KafkaError,
     MismatchedEndpointType,
@@ -34,10 +32,6 @@ from walrusmq.protocol.messages.describe_cluster import (
 
 BROKERS = 1
 CONTROLLERS = 2
-CLIENTS_TIMEOUT_MS = 5000
-"""How long another node may take to list a page of its clients."""
-MAX_NAMED_TOPICS = 5
-"""The limit on topics in each list of `ReplicaDetails`."""
 
 
 @handles(DescribeClusterRequest, needs=in_handler("DESCRIBE on the cluster, for its details and authorized operations"))
@@ -50,6 +44,8 @@ def describe_cluster(request: DescribeClusterRequest, context: Context) -> Outco
     response = _described(request, context)
     if request.clients.node_id != NO_NODE and not response.error_code:
         return _with_clients(request.clients, response, context)
+    if request.diagnoses and not response.error_code:
+        return _with_warnings(request, response, context)
     if request.include_details and not response.error_code:
         return _with_details(request, response, context)
     return response
@@ -58,23 +54,33 @@ def describe_cluster(request: DescribeClusterRequest, context: Context) -> Outco
 async def _with_clients(
     query: ClientQuery, response: DescribeClusterResponse, context: Context
 ) -> DescribeClusterResponse:
+    from walrusmq.broker.handlers.cluster_view.client_reports import can_report, client_report
     from walrusmq.consensus.transport.errors import TransportError
-    from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest
 
-    node, connection = context.node, context.connection
-    request = DescribeClientsRequest(query=query, principal=connection.principal, host=connection.client_host)
     try:
-        if query.node_id != node.me.node_id:
-            if not node.image.is_live(query.node_id):
-                raise BrokerNotAvailable(f"node {query.node_id} isn't live")
+        if not can_report(context.node, query.node_id):
             context.require_feature(Feature.CLIENT_LISTS)
-        response.clients = (
-            await node.cluster.call(query.node_id, request, CLIENTS_TIMEOUT_MS, node.describe_clients)
-        ).report
+        response.clients = await client_report(context.node, query, _user(context))
     except (KafkaError, TransportError) as error:
         response.error_code = error.code if isinstance(error, KafkaError) else ErrorCode.BROKER_NOT_AVAILABLE
         response.error_message = str(error)
     return response
+
+
+async def _with_warnings(
+    request: DescribeClusterRequest, response: DescribeClusterResponse, context: Context
+) -> DescribeClusterResponse:
+    # A gateway's client has examined this node, whatever id the gateway has given it.
+    examined = [context.node.me.node_id] if context.only_broker() else request.examined_nodes
+
+    if context.node.diagnose is not None:
+        response.warnings = await context.node.diagnose(_user(context), examined)
+        response.is_diagnosed = True
+    return response
+
+
+def _user(context: Context) -> Client:
+    return Client(context.connection.principal, context.connection.client_host)
 
 
 async def _with_details(
@@ -101,38 +107,13 @@ async def _add_replicas(response: DescribeClusterResponse, context: Context) -> 
     counts = await node.shared_work.outcome(
         ReplicaDetails, lambda: node.slicer.run(count_replicas(node.image, node.led.log_config))
     )
-    for details in response.details:
-        details.copies = counts.held_segments[details.node_id]
-    response.copies = ReplicaDetails(
-        feature_level=node.image.feature_level,
-        partitions_without_leader=counts.partitions_without_leader,
-        partitions_under_min_insync=counts.partitions_under_min_insync,
-        unwritable_partitions=counts.unwritable_partitions,
-        under_replicated_partitions=counts.under_replicated_partitions,
-        unreadable_segments=counts.unreadable_segments,
-        under_replicated_segments=counts.under_replicated_segments,
-        repair_bytes=counts.repair_bytes,
-        segments_in_one_rack=counts.segments_in_one_rack,
-        awaited_nodes=sorted(counts.awaited_nodes),
-        lacking_topics=await _some_of(counts.lacking_topics, context),
-        lacking_topic_count=len(counts.lacking_topics),
-        unavailable_topics=await _some_of(counts.unavailable_topics, context),
-        unavailable_topic_count=len(counts.unavailable_topics),
-        single_copy_topics=await _some_of(counts.single_copy_topics, context),
-        single_copy_topic_count=len(counts.single_copy_topics),
-    )
-
-
-async def _some_of(topics: Iterable[str], context: Context) -> list[str]:
-    """The first few of these topics that the client may describe."""
-    names = [name async for name in context.slicer.each(topics) if context.access.allows(DESCRIBE, TOPIC, name)]
-    return names[:MAX_NAMED_TOPICS]
+    await add_replicas(response, counts, node, context.access)
 
 
 def _described(request: DescribeClusterRequest, context: Context) -> DescribeClusterResponse:
     try:
         _check_endpoint_type(request.endpoint_type)
-        if request.include_details or request.clients.node_id != NO_NODE:
+        if request.include_details or request.diagnoses or request.clients.node_id != NO_NODE:
             context.access.require(DESCRIBE, CLUSTER)
     except KafkaError as error:
         return DescribeClusterResponse(error_code=error.code, error_message=str(error))

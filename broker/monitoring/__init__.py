@@ -4,4 +4,6 @@
 - ``readiness`` decides what /readyz says. After startup, it waits for ``catching_up``, which counts missing replicas.
 - ``node_metrics`` connects each metric to its source. ``share_metrics`` does the same for share groups.
 - ``clients`` lists the connections, and finds the producers and groups that ``walrusmq doctor`` warns of.
+  ``unmoved_offsets`` is its evidence of stuck groups.
+- ``own_findings`` has the findings for ``doctor`` and the page that only this node can compute.
 """

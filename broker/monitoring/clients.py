@@ -7,16 +7,15 @@ from collections.abc import Iterable
 from heapq import nsmallest
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.monitoring.unmoved_offsets import UNMOVED_MS, find_unmoved_offsets
 from walrusmq.broker.server.client_activity import OneRecordConnection
 from walrusmq.protocol.acls import Operation, ResourceType
-from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.clients import (
     ClientConnection,
     ClientQuery,
     ClientReport,
     OneRecordProducer,
     RestlessGroup,
-    UnmovedOffsets,
     WrittenTopic,
 )
 from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest, DescribeClientsResponse
@@ -38,11 +37,8 @@ PAGE_TOPICS = 10_000
 CLOSED_ONE_RECORD_CONNECTIONS = 10
 OPEN_ONE_RECORD_CONNECTIONS = 100
 ONE_RECORD_S = 60.0
-#: An offset counts as unmoved after this long. Clients commit every 5 seconds by default, or after each poll.
-UNMOVED_MS = 60_000
-#: The limits on a report of troubles. The worst producers and groups come first.
+#: The limit on the producers and on the groups in a report of troubles. The worst come first.
 MAX_TROUBLES = 20
-MAX_UNMOVED_OFFSETS = 20_000
 
 
 class Clients:
@@ -60,11 +56,14 @@ class Clients:
         if not request.query.troubles:
             await run(self._list(request.query, access, report))
             return DescribeClientsResponse(report=report)
-        await run(self._find_one_record_producers(access, report))
+
+        if access.sees():
+            await run(self._find_one_record_producers(access, report))
+
         if (coordinator := self._coordinator) is not None:
             await run(_find_restless_groups(coordinator, access, report))
             report.unmoved_since_ms = self._node.clock.now_ms() - UNMOVED_MS
-            await run(_find_unmoved_offsets(coordinator, access, report))
+            await run(find_unmoved_offsets(coordinator, self._node.image, access, report))
         return DescribeClientsResponse(report=report)
 
     def _connections(self) -> list[Connection]:
@@ -176,32 +175,3 @@ def _find_restless_groups(coordinator: GroupCoordinator, access: Access, report:
             )
         yield
     report.restless_groups = nsmallest(MAX_TROUBLES, found, lambda each: -each.rounds)
-
-
-def _find_unmoved_offsets(coordinator: GroupCoordinator, access: Access, report: ClientReport) -> Steps[None]:
-    """Only the groups with members are looked at."""
-    room, active_by_ms = MAX_UNMOVED_OFFSETS, coordinator.now_ms() - UNMOVED_MS
-    for shard in coordinator.shards.loaded:
-        for group_id in list(shard.silent.with_members):
-            yield
-            group, history = shard.groups.get(group_id), coordinator.history.of(group_id)
-            active_since_ms = max(shard.made_ms, 0 if history is None else history.active_since_ms)
-            if group is None or not group.members or active_since_ms > active_by_ms or not access.sees(group=group_id):
-                continue
-            if room <= 0:
-                report.groups_left_out += 1
-                continue
-            try:
-                offsets, subscribed = list(coordinator.committed.of(group_id).items()), group.subscribed_topics()
-            except KafkaError:
-                continue  # another node now coordinates it
-            for topic, partitions in offsets:
-                unmoved = UnmovedOffsets(group_id=group_id, topic=topic)
-                for index, each in list(partitions.items()) if topic in (subscribed or ()) else ():
-                    if each.moved_ms <= report.unmoved_since_ms:
-                        unmoved.indexes.append(index)
-                        unmoved.offsets.append(each.offset)
-                    yield
-                if unmoved.indexes and access.sees(topic):
-                    report.unmoved.append(unmoved)
-                    room -= len(unmoved.indexes)

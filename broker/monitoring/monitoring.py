@@ -44,11 +44,14 @@ if TYPE_CHECKING:
     from walrusmq.broker.overview.own_activity import OwnActivity
     from walrusmq.broker.overview.pages import OverviewPages
     from walrusmq.broker.partition_services import PartitionServices
+    from walrusmq.broker.security.gateway_tokens import Client
     from walrusmq.broker.server.dispatcher import Dispatcher
     from walrusmq.broker.server.encryption import Encryption
     from walrusmq.broker.server.listener import Listener
     from walrusmq.broker.server.tracing import Tracer
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
+    from walrusmq.protocol.messages.describe_cluster import ReportedWarning
+    from walrusmq.protocol.messages.internal.describe_activity import NodeHealth
     from walrusmq.runtime.lifecycle import Lifecycle
 
 #: The HTTP logins in progress are limited to ``max.open.files`` divided by this number.
@@ -81,6 +84,7 @@ class Monitoring:
         self._transactions = transactions
         self._partitions = partitions
         self._encryption = encryption
+        self._object_store = object_store
         self.catching_up = CatchingUp(
             services, lambda: partitions.loaded_sealed is not None and partitions.loaded_sealed.inventory.is_checking
         )
@@ -181,7 +185,29 @@ class Monitoring:
             warnings=self.readiness.warnings,
             is_catching_up=lambda: bool(self.catching_up.waits_for),
             sealed=lambda: self._partitions.loaded_sealed,
+            health=self._own_health,
         )
+
+    def _own_health(self) -> NodeHealth:
+        from walrusmq.broker.monitoring.own_findings import Subject, own_health
+        from walrusmq.protocol.messages.internal.describe_activity import NodeHealth
+
+        if not self._lifecycle.is_serving:  # its parts may not be ready, and `readiness` says why
+            return NodeHealth()
+
+        subject = Subject(
+            node_id=self._services.me.node_id,
+            services=self._services,
+            partitions=self._partitions,
+            encryption=self._encryption,
+            object_store=self._object_store,
+        )
+        return own_health(subject)
+
+    async def diagnose(self, user: Client, examined: list[int]) -> list[ReportedWarning]:
+        """See `Services.diagnose`."""
+        overview = await self._loaded_overview()
+        return await overview.diagnose(user, examined)
 
     async def describe_clients(self, request: Any) -> Any:
         """Answer a DescribeClients request for this node."""
@@ -212,9 +238,13 @@ class Monitoring:
         await self._services.slicer.run(self._totals.refresh())
 
     async def _overview_page(self, request: HttpRequest) -> HttpResponse:
+        overview = await self._loaded_overview()
+        return await overview.answer(request)
+
+    async def _loaded_overview(self) -> OverviewPages:
         if self._overview is None:
             await import_in_thread("walrusmq.broker.overview.pages")
             from walrusmq.broker.overview.pages import OverviewPages
 
             self._overview = self._overview or OverviewPages(self._services, self.own_activity, self._encryption)
-        return await self._overview.answer(request)
+        return self._overview

@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from copy import copy
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.broker.cluster.peer_handlers import CallPeer
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.record_times import sealed_at
 from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.findings.nodes import clock_ahead_ms
 from walrusmq.protocol.acls import Operation, ResourceType
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.describe_activity import (
@@ -27,7 +27,7 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
 )
 
 if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.overview.own_activity import OwnActivity
     from walrusmq.broker.security.authorizer import Access
@@ -56,16 +56,16 @@ class RecordPlace(NamedTuple):
 class ClusterActivity:
     """Asks all live nodes at once. Used on the event loop, by one caller at a time."""
 
-    def __init__(
-        self,
-        image: ClusterImage,
-        own: OwnActivity,
-        call_peer: CallPeer,
-    ) -> None:
-        """``own`` reports this node's activity, and ``call_peer`` sends a request to any node."""
-        self._image = image
+    def __init__(self, node: Services, own: OwnActivity, *, include_health: bool, patience_ms: int = 0) -> None:
+        """``own`` reports this node's activity. The other nodes get ``patience_ms`` on top of `TIMEOUT_MS`."""
+        self._image = node.image
+        self._clock = node.clock
+        self._call_peer = node.cluster.call
         self._own = own
-        self._call_peer = call_peer
+        self._request = DescribeActivityRequest(include_health=include_health)
+        self._patience_ms = patience_ms
+        self.clocks_ahead_ms: dict[int, float] = {}
+        """How far each node's clock is ahead of this node's, if it has reported its health."""
         self._ends: dict[bytes, dict[int, OpenEnd]] = {}
         """Each partition's end, by topic id and index. Partitions that were never used have no entry."""
         self.nodes: dict[int, DescribeActivityResponse] = {}
@@ -95,6 +95,10 @@ class ClusterActivity:
             if isinstance(response, DescribeActivityResponse):
                 self._merge(response, changed)
         return changed
+
+    def answering(self) -> set[int]:
+        """The ids of the live nodes that aren't silent."""
+        return {node.id for node in self._image.live_nodes} - self.silent.keys()
 
     def end_of(self, topic: TopicImage, index: int) -> OpenEnd:
         """A partition's end. Until its leader has reported, this is the start of its open segment."""
@@ -184,17 +188,22 @@ class ClusterActivity:
         request = DescribeRecordTimesRequest(topic_ids=topic_ids, indexes=indexes, offsets=offsets)
         try:
             response: DescribeRecordTimesResponse = await self._call_peer(
-                holder, request, TIMEOUT_MS, self._own.record_times
+                holder, request, TIMEOUT_MS + self._patience_ms, self._own.record_times
             )
         except (TransportError, KafkaError):
             return []
         return response.timestamps
 
     async def _describe(self, node_id: int) -> DescribeActivityResponse | str:
+        began_ms = self._clock.now_ms()
         try:
             response: DescribeActivityResponse = await self._call_peer(
-                node_id, DescribeActivityRequest(), TIMEOUT_MS, lambda _: self._own.describe()
+                node_id, self._request, TIMEOUT_MS + self._patience_ms, self._own.describe
             )
         except (TransportError, KafkaError) as error:
             return str(error)
+
+        if response.health.is_known:
+            ahead_ms = clock_ahead_ms(response.health.clock_ms, began_ms=began_ms, ended_ms=self._clock.now_ms())
+            self.clocks_ahead_ms[node_id] = ahead_ms
         return response

@@ -11,12 +11,13 @@ from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Repli
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.lag import Lag
-from walrusmq.broker.overview.segment_map import records_from
+from walrusmq.broker.overview.lag import Reading, partition_lag, readings
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import inherited_text, stored_type
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
+from walrusmq.client.lag import total_lag
+from walrusmq.findings.applications import Lag
 from walrusmq.metrics import kafka_names
 from walrusmq.metrics.catalogue import Metric
 from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
@@ -85,7 +86,9 @@ class KafkaMetrics:
         for lag in self._lags:
             if self._sees(lag.topic, lag.group):
                 labels = f'consumergroup="{escaped(lag.group)}",topic="{lag.topic}"'
-                self._add(kafka_names.GROUP_LAG_SECONDS, labels, lag.seconds)
+                self._add(kafka_names.GROUP_LAG_UNKNOWN, labels, lag.unknown_partitions)
+                if lag.seconds is not None:
+                    self._add(kafka_names.GROUP_LAG_SECONDS, labels, lag.seconds)
             yield
 
     def _add(self, metric: Metric, labels: str, value: object) -> None:
@@ -166,25 +169,31 @@ class KafkaMetrics:
         self._add(kafka_names.GROUP_MEMBERS, f'consumergroup="{group_id}"', len(group.members))
         self._add(kafka_names.GROUP_GENERATION, f'consumergroup="{group_id}"', group.generation)
         self._add(kafka_names.GROUP_PROTOCOL, f'consumergroup="{group_id}",protocol="{escaped(group.group_type)}"', 1)
-        for committed in group.committed:
-            topic = self._image.topics_by_name.get(committed.topic)
-            if topic is None or not self._sees(topic.name):  # it may just have been deleted
-                continue
-            name, lag_sum = escaped(topic.name), 0
-            room = self._reserve_series("group_partitions", len(committed.indexes))
-            for place, (index, offset) in enumerate(zip(committed.indexes, committed.offsets, strict=True)):
-                if index >= len(topic.partitions):
-                    continue
-                lag = records_from(offset, topic, index, self._activity)
-                lag_sum += lag
-                if place < room:
-                    labels = f'consumergroup="{group_id}",partition="{index}",topic="{name}"'
-                    self._add(kafka_names.GROUP_OFFSET, labels, offset)
-                    self._add(kafka_names.GROUP_LAG, labels, lag)
-                yield
-            labels = f'consumergroup="{group_id}",topic="{name}"'
-            self._add(kafka_names.GROUP_OFFSET_SUM, labels, sum(committed.offsets))
-            self._add(kafka_names.GROUP_LAG_SUM, labels, lag_sum)
+
+        for reading in readings(group, self._image):
+            if self._sees(reading.topic.name):
+                yield from self._add_reading(group_id, reading)
+
+    def _add_reading(self, group_id: str, reading: Reading) -> Steps[None]:
+        """Add a group's offsets and lag in one topic. What is unknown has no series."""
+        name = escaped(reading.topic.name)
+
+        lags = []
+        for index, offset in reading.offsets.items():
+            lag = partition_lag(offset, reading.topic, index, self._activity)
+            lags.append(lag)
+
+            if offset is not None and lag is not None and self._reserve_series("group_partitions", 1):
+                labels = f'consumergroup="{group_id}",partition="{index}",topic="{name}"'
+                self._add(kafka_names.GROUP_OFFSET, labels, offset)
+                self._add(kafka_names.GROUP_LAG, labels, lag)
+            yield
+
+        labels = f'consumergroup="{group_id}",topic="{name}"'
+        if committed := [offset for offset in reading.offsets.values() if offset is not None]:
+            self._add(kafka_names.GROUP_OFFSET_SUM, labels, sum(committed))
+        if (total := total_lag(lags)) is not None:
+            self._add(kafka_names.GROUP_LAG_SUM, labels, total)
 
 
 def escaped(value: str) -> str:

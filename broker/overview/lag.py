@@ -1,16 +1,24 @@
-"""Measures consumer groups' lag in seconds, and warns about it on the overview page and in the log."""
+"""Measures consumer groups' lag in records and in seconds, and logs when a group falls behind."""
 
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
+from heapq import nlargest
 from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.metadata.image_parts import PartitionImage
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
+from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.overview.cluster_activity import ClusterActivity, RecordPlace
 from walrusmq.broker.overview.record_times import sealed_at
-from walrusmq.broker.overview.segment_map import is_lost, records_from
-from walrusmq.client.gaps import BEHIND_S, Gaps
+from walrusmq.broker.overview.segment_map import is_lost
+from walrusmq.client.gaps import BEHIND_S, count_between, joined
+from walrusmq.client.lag import is_dropped, total_lag, unread_span
+from walrusmq.findings.applications import Lag, behind
+from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
+from walrusmq.runtime.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.groups")
 
@@ -27,95 +35,134 @@ MAX_TIMED_RECORDS = 10_000
 """The limit on reads for all groups together."""
 
 
-class Lag(NamedTuple):
-    """A group's lag in one topic."""
+class Reading(NamedTuple):
+    """A group's committed offsets in a topic, by partition. None stands for a subscribed partition without one."""
 
-    group: str
-    topic: str
-    members: int
-    records: int
-    seconds: float = 0.0
-    """The age of the oldest unread record."""
-    is_blocked: bool = False
-    """Whether the next record of a partition is only on nodes that are down."""
+    topic: TopicImage
+    offsets: dict[int, int | None]
 
-    def __str__(self) -> str:
-        cause = "Its consumers are too slow, or don't commit" if self.members else "None of its consumers is running"
-        if self.is_blocked:
-            cause = "Its next records are on a node that is down"
-        return f"{self.group} is {roughly(self.seconds)} behind in {self.topic}. {cause}."
+
+def readings(group: GroupActivity, image: ClusterImage) -> Iterator[Reading]:
+    """The existing topics that a group has offsets in, or subscribes to."""
+    committed = {offsets.topic: offsets for offsets in group.committed}
+    subscribed = set(group.subscribed)
+
+    for name in dict.fromkeys([*committed, *group.subscribed]):
+        topic = image.topics_by_name.get(name)
+        if topic is None:
+            continue
+
+        indexes = range(len(topic.partitions))
+        offsets: dict[int, int | None] = dict.fromkeys(indexes) if name in subscribed else {}
+        if name in committed:
+            pairs = zip(committed[name].indexes, committed[name].offsets, strict=True)
+            offsets.update((index, offset) for index, offset in pairs if index in indexes)
+
+        yield Reading(topic, offsets)
+
+
+def partition_lag(committed: int | None, topic: TopicImage, index: int, activity: ClusterActivity) -> int | None:
+    """How many records a group has yet to read in a partition, or None if that is unknown."""
+    partition = topic.partitions[index]
+    span = unread_span(committed, start=partition.log_start_offset, end=activity.high_watermark(topic, index))
+    if span is None:
+        return None
+
+    first, end = span
+    gaps = gaps_of(partition, first)
+    if hidden := activity.hidden(topic, index):
+        gaps = joined(gaps, hidden)
+    return count_between(first, end, gaps)
+
+
+def next_record(committed: int, topic: TopicImage, index: int, activity: ClusterActivity) -> RecordPlace:
+    """The first unread record. Markers and aborted records before it are skipped, since they may be much older."""
+    offset = max(committed, topic.partitions[index].log_start_offset)
+    for first, end in activity.hidden(topic, index):
+        if first <= offset < end:
+            return RecordPlace(topic.id, index, end)
+    return RecordPlace(topic.id, index, offset)
+
+
+def is_out_of_reach(partition: PartitionImage, offset: int, live: set[int]) -> bool:
+    """Whether none of these nodes can serve the record at an offset."""
+    sealed = sealed_at(partition, offset)
+    return live.isdisjoint(partition.open.members) or (sealed is not None and is_lost(sealed, live))
 
 
 class LagWatch:
-    """Measures lag for scrapes and open pages. It logs when a group falls behind, and when it has caught up."""
+    """Measures lag for scrapes, open pages and ``doctor``. It logs when a group falls behind, and has caught up."""
 
     def __init__(self, node: Services) -> None:
         self._node = node
         self._behind: set[tuple[str, str]] = set()
 
     async def measure(self, activity: ClusterActivity) -> list[Lag]:
-        """Measure each group's lag in each topic. A lag is left out if none of its records' timestamps can be read."""
-        unread = await self._unread(activity)
+        """Measure each group's lag in each topic."""
+        unread = await self._node.slicer.run(self._count_all(activity))
         times = await activity.record_times(place for places in unread.values() for place in places)
+
         now_ms = self._node.clock.now_ms()
-        self._behind &= {(lag.group, lag.topic) for lag in unread}
+        self._behind &= {(lag.group, lag.topic) for lag in unread if not lag.is_dropped}
+
         lags = []
-        async for lag, places in self._node.slicer.each(unread.items()):
+        async for counted, places in self._node.slicer.each(unread.items()):
             known = [times[place] for place in places if place in times]
-            if known or not lag.records:
-                lags.append(lag._replace(seconds=max(0, now_ms - min(known, default=now_ms)) / 1000))
-                self._log_change(lags[-1])
+            lag = counted._replace(seconds=max(0, now_ms - min(known)) / 1000) if known else counted
+            self._log_change(lag)
+            lags.append(lag)
         return lags
 
-    async def _unread(self, activity: ClusterActivity) -> dict[Lag, list[RecordPlace]]:
-        unread: dict[Lag, list[RecordPlace]] = {}
-        room, live = MAX_TIMED_RECORDS, {node.id for node in self._node.image.live_nodes} - activity.silent.keys()
-        read_topics = [(group, committed) for group in activity.groups() for committed in group.committed]
-        async for group, committed in self._node.slicer.each(read_topics):
-            topic = self._node.image.topics_by_name.get(committed.topic)
-            if topic is None:
-                continue  # it has just been deleted
-            behind = [
-                (records, index, offset)
-                async for index, offset in self._node.slicer.each(
-                    zip(committed.indexes, committed.offsets, strict=True)
-                )
-                if index < len(topic.partitions) and (records := records_from(offset, topic, index, activity))
-            ]
-            timed = sorted(behind, reverse=True)[: min(room, MAX_TIMED_PARTITIONS)]
-            room -= len(timed)
-            is_blocked = any(_is_out_of_reach(topic.partitions[index], offset, live) for _, index, offset in timed)
-            total = sum(records for records, _, _ in behind)
-            lag = Lag(group.group_id, topic.name, len(group.members), total, is_blocked=is_blocked)
-            unread[lag] = [
-                RecordPlace(topic.id, index, _past(offset, activity.hidden(topic, index))) for _, index, offset in timed
-            ]
+    def _count_all(self, activity: ClusterActivity) -> Steps[dict[Lag, list[RecordPlace]]]:
+        unread = {}
+        room = MAX_TIMED_RECORDS
+
+        for group in activity.groups():
+            for reading in readings(group, self._node.image):
+                lag, places = yield from _count(group, reading, activity)
+                unread[lag] = places[:room]
+                room -= len(unread[lag])
+            yield
+
         return unread
 
     def _log_change(self, lag: Lag) -> None:
-        key = lag.group, lag.topic
+        if lag.seconds is None:
+            return
+
+        key = (lag.group, lag.topic)
         has_room = len(self._behind) < (MAX_BEHIND if lag.members else MAX_BEHIND // 2)
+
         if key not in self._behind and lag.seconds >= BEHIND_S and has_room:
             self._behind.add(key)
-            logger.warning("group %s", str(lag), extra=lag._asdict())
+            logger.warning("%s.", behind(lag).what, extra=lag._asdict())
         elif key in self._behind and lag.seconds < CAUGHT_UP_S:
             self._behind.remove(key)
             logger.info("group %s has caught up in %s", *key)
 
 
-def _is_out_of_reach(partition: PartitionImage, offset: int, live: set[int]) -> bool:
-    sealed = sealed_at(partition, offset)
-    return live.isdisjoint(partition.open.members) or (sealed is not None and is_lost(sealed, live))
+def _count(group: GroupActivity, reading: Reading, activity: ClusterActivity) -> Steps[tuple[Lag, list[RecordPlace]]]:
+    """Count a group's unread records in a topic, and choose the records whose age tells the lag in seconds."""
+    topic = reading.topic
+    lags = []
+    lagging = []
+    for index, offset in reading.offsets.items():
+        records = partition_lag(offset, topic, index, activity)
+        lags.append(records)
+        if records and offset is not None:
+            lagging.append((records, index, offset))
+        yield
 
+    total = total_lag(lags)
+    lag = Lag(group.group_id, topic.name, len(group.members), total or 0, unknown_partitions=lags.count(None))
+    if is_dropped(topic.name, group.subscribed):
+        return lag._replace(is_dropped=True), []
+    if total == 0:
+        return lag._replace(seconds=0.0), []
 
-def _past(offset: int, hidden: Gaps) -> int:
-    """Skip the markers and aborted records at ``offset``, which may be much older than the first unread record."""
-    return next((end for first, end in hidden if first <= offset < end), offset)
+    timed = nlargest(MAX_TIMED_PARTITIONS, lagging)
+    places = [next_record(offset, topic, index, activity) for _, index, offset in timed]
 
-
-def roughly(seconds: float) -> str:
-    """Format a duration for people, such as "3 minutes"."""
-    for unit, unit_s in (("days", 86_400), ("hours", 3_600), ("minutes", 60)):
-        if seconds >= 2 * unit_s:
-            return f"{seconds // unit_s:.0f} {unit}"
-    return f"{seconds:.0f} seconds"
+    live = activity.answering()
+    is_blocked = any(is_out_of_reach(topic.partitions[place.partition], place.offset, live) for place in places)
+    return lag._replace(is_blocked=is_blocked), places

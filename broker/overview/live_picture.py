@@ -9,13 +9,12 @@ import asyncio
 import itertools
 import json
 import logging
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator
 from time import time
 from typing import Any
 
 from walrusmq.broker.cluster.registration import advertised_addresses
-from walrusmq.broker.data_folder import NodeIdentity
-from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, ReplicaCounts, count_replicas
+from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
@@ -36,27 +35,27 @@ from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.lag import Lag, LagWatch, roughly
-from walrusmq.broker.overview.problems import Health, lag_warnings, transaction_warnings, warnings
+from walrusmq.broker.overview.lag import LagWatch, readings
+from walrusmq.broker.overview.live_findings import LiveFindings, node_states
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, SegmentMap, compact_json
-from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
-from walrusmq.client.gaps import BEHIND_S
-from walrusmq.protocol.messages.internal.describe_activity import LongTransaction
+from walrusmq.broker.security.gateway_tokens import Client
+from walrusmq.client.lag import is_dropped
+from walrusmq.findings.applications import Lag
+from walrusmq.findings.finding import Finding, Verdict, problem
+from walrusmq.findings.wording import printable, roughly
+from walrusmq.protocol.messages.internal.describe_activity import GroupActivity, LongTransaction
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.tasks import end_task
-from walrusmq.runtime.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.overview")
 
 TICK_S = 1.0
 TICKS_PER_LAG = 5
 """Lag in seconds takes reads from disk, so it is measured less often."""
-COUNTING_FRACTION = 0.02
-"""Counting replicas visits every segment. It may use this fraction of the time, or more when nodes change or fail."""
 MAX_PARTITIONS = 5_000
 """The limit on partitions in a picture. Further topics are only counted."""
 MAX_GROUPS = 500
-HIDDEN_PROBLEMS = "The cluster has a problem. Its details need the right DESCRIBE on the cluster."
+OUT_OF_DATE = problem("this page is out of date", "the node's log says why")
 MAX_TRANSACTIONS = 20
 NOTHING = -2
 """The last picture number of a viewer that hasn't seen any picture.
@@ -71,27 +70,16 @@ class LivePicture:
     A viewer that misses a change gets the whole picture again.
     """
 
-    def __init__(
-        self,
-        me: NodeIdentity,
-        image: ClusterImage,
-        config_of: ConfigOf,
-        activity: ClusterActivity,
-        lag: LagWatch,
-        slicer: TimeSlicer,
-        controller: Callable[[], int],
-        access: Access = UNRESTRICTED,
-    ) -> None:
-        """``controller`` returns the id of the controller, as far as this node knows."""
-        self._access, self._sees = access, access.sees
-        self._me = me
-        self._image = image
-        self._config_of = config_of
+    def __init__(self, node: Services, activity: ClusterActivity, lag: LagWatch, user: Client) -> None:
+        self._access = node.access_of(user.principal, user.host)
+        self._sees = self._access.sees
+        self._me = node.me
+        self._image = node.image
+        self._config_of = node.led.log_config
+        self._slicer = node.slicer
         self._activity = activity
         self._lag = lag
         self._lags: list[Lag] = []
-        self._slicer = slicer
-        self._controller = controller
         self.viewers = 0
         self._number = 0
         """The number of the current picture."""
@@ -114,13 +102,11 @@ class LivePicture:
         """The end of each partition's last transaction marker, as last sent."""
         self._groups: dict[str, Json] = {}
         self._groups_left_out = 0
-        self._health = Health(image, activity)
-        self._counts = ReplicaCounts()
-        self._counted_index = -1
-        self._next_count_s = 0.0
+        self._findings = LiveFindings(node, activity, user)
+        self._health = self._findings.health
         self._nodes: object = None
-        """The feature level and the nodes' states at the last count, for detecting a change."""
-        self._failure: list[str] = []
+        """The feature level and the nodes' states in the last picture, for detecting a change."""
+        self._failure: list[Finding] = []
         """The problem to show while the picture can't be updated."""
 
     async def events(self) -> AsyncGenerator[bytes, None]:
@@ -129,7 +115,6 @@ class LivePicture:
         try:
             if self._ticking is None:
                 self._is_outdated = True
-                self._health.forget()
                 self._image.subscribe(self._follow)
                 self._ticking = asyncio.get_running_loop().create_task(self._tick(), name="watching the cluster")
                 await self._is_next.wait()
@@ -156,6 +141,7 @@ class LivePicture:
         if ticking is not None:
             self._image.unsubscribe(self._follow)
             await end_task(ticking)
+            await self._findings.stop()
 
     async def _tick(self) -> None:
         loop = asyncio.get_running_loop()
@@ -167,7 +153,7 @@ class LivePicture:
                     self._failure = []
                 except Exception:
                     logger.exception("couldn't update the overview page")
-                    self._failure = ["This page is out of date. The node's log says why."]
+                    self._failure = [OUT_OF_DATE]
                     self._is_outdated = True
                     self._number += 2  # skipping a number makes each viewer get a whole picture
                 is_next, self._is_next = self._is_next, asyncio.Event()
@@ -180,8 +166,10 @@ class LivePicture:
         self._touch_hidden()
         if tick % TICKS_PER_LAG == 0:
             self._lags = await self._lag.measure(self._activity)
+            await self._findings.check_applications(self._lags)
+
         await self._judge()
-        groups = self._changed_groups()
+        groups = await self._changed_groups()
         if self._topics is not self._image.topics or self._is_outdated:
             await self._choose_topics()
             self._number += 2  # skipping a number makes each viewer get a whole picture
@@ -218,17 +206,13 @@ class LivePicture:
                 self._touched.setdefault(topic_id, set()).add(index)
 
     async def _judge(self) -> None:
-        """Count the missing replicas, and update the problems. If a node has changed, the whole picture is resent."""
-        image, clock = self._health.reachable(), asyncio.get_running_loop().time
-        nodes = [(each.id, each.incarnation, each.is_live, each.is_leaving) for each in image.nodes.values()]
-        self._is_outdated |= (image.feature_level, nodes) != self._nodes
-        began_s = clock()
-        is_due = began_s >= self._next_count_s or self._counts.unwritable_partitions
-        if self._is_outdated or (is_due and self._counted_index != image.applied_index):
-            self._nodes, self._counted_index = (image.feature_level, nodes), image.applied_index
-            self._counts = await self._slicer.run(count_replicas(image, self._config_of))
-            self._next_count_s = began_s + (clock() - began_s) / COUNTING_FRACTION
-        self._health.update(self._counts, self._controller(), clock())
+        """Update the findings. If a node has changed, the whole picture is resent."""
+        await self._findings.update()
+
+        states = node_states(self._health.reachable())
+        if states != self._nodes:
+            self._nodes = states
+            self._is_outdated = True
 
     def _segment_map(self) -> SegmentMap:
         return SegmentMap(self._health.reachable(), self._activity, self._config_of)
@@ -252,16 +236,21 @@ class LivePicture:
 
     def _current_state(self) -> Json:
         """The small values, which are sent every time."""
-        image, activity, controller = self._image, self._activity, self._controller()
-        lags = [lag for lag in self._lags if lag.seconds >= BEHIND_S and self._sees(lag.topic, lag.group)]
-        problems, transactions = self._health.problems, activity.transactions(self._access)
-        worries = warnings(image, activity, self._counts, lags) if self._sees() else lag_warnings(lags)
+        image = self._image
+        activity = self._activity
+        controller = self._findings.cluster.controller_id
+        findings = self._failure + self._findings.current()
+        transactions = activity.transactions(self._access)
         unstored_ms = max((each.unstored_age_ms for each in activity.nodes.values()), default=-1)
         return {
             "time": time(),
-            "problems": self._failure + (problems if self._sees() or not problems else [HIDDEN_PROBLEMS]),
+            "findings": [
+                {"verdict": finding.verdict, "what": _sentence(finding.what), "advice": _sentence(finding.advice)}
+                for finding in findings
+            ],
+            "problems": [_line(finding) for finding in findings if finding.verdict is Verdict.BAD],
+            "warnings": [_line(finding) for finding in findings if finding.verdict is Verdict.WARNING],
             "isFailingOver": self._health.is_failing_over,
-            "warnings": worries + transaction_warnings(transactions),
             "unstored": roughly(unstored_ms / 1000) if unstored_ms > 0 and self._sees() else "",
             "away": [node.id for node in self._health.reachable().nodes.values() if not node.is_live],
             "repairs": [
@@ -304,7 +293,7 @@ class LivePicture:
             }
         return details
 
-    def _changed_groups(self) -> Json:
+    async def _changed_groups(self) -> Json:
         """The groups that are new or have changed since the last call. A group that is gone maps to None."""
         groups: dict[str, Json] = {}
         self._groups_left_out = sum(reported.groups_left_out for reported in self._activity.nodes.values())
@@ -315,9 +304,10 @@ class LivePicture:
         }
         behind_s: dict[str, int] = {}
         for lag in self._lags:
-            if self._sees(lag.topic):
+            if lag.seconds is not None and self._sees(lag.topic):
                 behind_s[lag.group] = max(int(lag.seconds), behind_s.get(lag.group, 0))
-        for group in self._activity.groups():
+
+        async for group in self._slicer.each(self._activity.groups()):
             if not self._sees(group=group.group_id):
                 continue
             if len(groups) == MAX_GROUPS:
@@ -328,9 +318,7 @@ class LivePicture:
                 "protocol": group.group_type,
                 "behindS": behind_s.get(group.group_id),
                 "members": [[member.client_id, member.client_host] for member in group.members],
-                "committed": {
-                    each.topic: [each.indexes, each.offsets] for each in group.committed if self._sees(each.topic)
-                },
+                **self._offsets(group),
             }
             for each in group.shares:  # for share groups: start offsets, finished records after them, records in flight
                 if self._sees(each.topic):
@@ -340,6 +328,16 @@ class LivePicture:
         before, self._groups = self._groups, groups
         gone = dict.fromkeys(before.keys() - groups.keys())
         return gone | {name: group for name, group in groups.items() if before.get(name) != group}
+
+    def _offsets(self, group: GroupActivity) -> Json:
+        """A consumer group's offsets by topic, with null where it has none, and the topics that it has dropped."""
+        committed = {
+            topic.name: [list(offsets), list(offsets.values())]
+            for topic, offsets in readings(group, self._image)
+            if self._sees(topic.name)
+        }
+        subscribed = set(group.subscribed)
+        return {"committed": committed, "dropped": [name for name in committed if is_dropped(name, subscribed)]}
 
     async def _choose_topics(self) -> None:
         """Choose as many topics as fit in the picture."""
@@ -380,6 +378,15 @@ def client_address(image: ClusterImage, node_id: int) -> str:
     """A node's client address, as a string."""
     node = image.nodes.get(node_id)
     return ",".join(str(Address(*address)) for address in advertised_addresses(node)) if node is not None else ""
+
+
+def _sentence(text: str) -> str:
+    """A part of a finding as a sentence. Control characters are escaped, or a name could turn the line around."""
+    return printable(f"{text[0].upper()}{text[1:].removesuffix('.')}.") if text else ""
+
+
+def _line(finding: Finding) -> str:
+    return f"{_sentence(finding.what)} {_sentence(finding.advice)}".rstrip()
 
 
 def _event(name: str, data: str) -> bytes:

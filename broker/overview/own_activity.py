@@ -23,6 +23,7 @@ from walrusmq.protocol.messages.internal.describe_activity import (
     InFlight,
     LedPartitions,
     LongTransaction,
+    NodeHealth,
     Repair,
     ShareOffsets,
     SickNode,
@@ -80,6 +81,7 @@ class OwnActivity:
         warnings: Callable[[], list[str]],
         is_catching_up: Callable[[], bool],
         sealed: Callable[[], RepairServices | None],
+        health: Callable[[], NodeHealth],
     ) -> None:
         """``coordinator``, ``transactions`` and ``sealed`` return None while that service hasn't been started.
 
@@ -97,12 +99,13 @@ class OwnActivity:
         self._warnings = warnings
         self._is_catching_up = is_catching_up
         self._sealed = sealed
+        self._health = health
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
 
         async def activity(request: DescribeActivityRequest, peer: Peer) -> DescribeActivityResponse:
-            return await self.describe()
+            return await self.describe(request)
 
         async def record_times(request: DescribeRecordTimesRequest, peer: Peer) -> DescribeRecordTimesResponse:
             return await self.record_times(request)
@@ -113,7 +116,7 @@ class OwnActivity:
         """When records that this node holds were written."""
         return await describe_record_times(request, self._node)
 
-    async def describe(self) -> DescribeActivityResponse:
+    async def describe(self, request: DescribeActivityRequest) -> DescribeActivityResponse:
         """Report the current offsets of this node's partitions and groups."""
         space, metrics = self._node.disk.space(), self._listener.metrics
         described = DescribeActivityResponse(
@@ -130,6 +133,9 @@ class OwnActivity:
             sick_nodes=[SickNode(node_id=each, problem=why) for each, why in self._node.cluster.sick_disks().items()],
             unstored_age_ms=self._node.unstored_age_ms(),
         )
+        if request.include_health:
+            described.health = self._health()
+
         if (sealed := self._sealed()) is not None:
             self._add_repairs(described, sealed)
         if (transactions := self._transactions()) is not None:
@@ -206,6 +212,7 @@ class OwnActivity:
                 activity.shares = await self._slicer.run(self._share_offsets(cast("ShareGroup", group)))
             size = len(activity.members) + sum(len(each.indexes) for each in activity.committed)
             size += sum(len(each.indexes) for each in activity.shares)
+            size += self._count_uncommitted(activity)
             if size <= room:
                 room -= size
                 described.groups.append(activity)
@@ -214,6 +221,15 @@ class OwnActivity:
                 described.running_groups_left_out += bool(activity.members)
         described.groups_left_out += len(groups) - len(liveliest)
         described.running_groups_left_out += max(0, running - MAX_GROUPS)
+
+    def _count_uncommitted(self, group: GroupActivity) -> int:
+        """Count the subscribed partitions without an offset. Their lag is worked out too, so they need room."""
+        committed = {offsets.topic: len(offsets.indexes) for offsets in group.committed}
+        topics = self._node.image.topics_by_name
+        return sum(
+            max(0, len(topics[name].partitions) - committed.get(name, 0)) if name in topics else 1
+            for name in group.subscribed
+        )
 
     def _share_offsets(self, group: ShareGroup) -> Steps[list[ShareOffsets]]:
         """Report a share group's start offsets, and how many later records are done.
@@ -268,11 +284,14 @@ def _liveliest(groups: list[Group], coordinator: GroupCoordinator) -> Steps[tupl
 
 def _group_activity(group: Group, coordinator: GroupCoordinator) -> GroupActivity:
     committed = coordinator.committed.of(group.group_id)
+    subscribed = None if group.group_type == "share" else group.subscribed_topics()
+
     return GroupActivity(
         group_id=group.group_id,
         state=group.state.value,
         generation=group.generation,
         group_type=group.group_type,
+        subscribed=sorted(subscribed or ()),
         members=[
             GroupMember(client_id=member.client_id, client_host=member.client_host) for member in group.members.values()
         ],

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.overview import FILES
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
+from walrusmq.broker.overview.diagnosis import Diagnosis
 from walrusmq.broker.overview.kafka_metrics import CONTENT_TYPE, KafkaMetrics
-from walrusmq.broker.overview.lag import Lag, LagWatch
+from walrusmq.broker.overview.lag import LagWatch
 from walrusmq.broker.overview.live_picture import LivePicture
 from walrusmq.broker.overview.record_pages import Browsing
 from walrusmq.broker.overview.record_query import BadQuery, RecordQuery, may_read, parameters, wanted_versions
@@ -26,9 +27,12 @@ from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, find_quota
 from walrusmq.broker.server.http import HttpRequest, HttpResponse
 from walrusmq.client.admin import Admin
 from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.findings.applications import Lag
+from walrusmq.findings.finding import to_wire
 from walrusmq.protocol.acls import USER_PREFIX, Operation, ResourceType
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.messages.describe_cluster import ReportedWarning
 from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.tasks import SharedWork
 
@@ -62,6 +66,8 @@ SECURITY_HEADERS = {
     "Referrer-Policy": "no-referrer",
     "Cross-Origin-Resource-Policy": "same-origin",
 }
+DOCTORS_PATIENCE_MS = 2_000
+"""``doctor`` asks only once, so it waits this much longer than a page for a busy node."""
 MAX_MEMBERS = 1_000
 """The limit on the group members that are listed. Further members are only counted."""
 MAX_PRODUCERS = 200
@@ -79,7 +85,7 @@ class OverviewPages:
         self._lag = LagWatch(node)
         self._pictures: dict[object, LivePicture] = {}
         """The live cluster views, by their viewers' identity. Unused ones are dropped when a new one is created."""
-        self._scraped = self._new_activity()
+        self._scraped = ClusterActivity(node, own, include_health=False)
         """Scrapes poll the nodes separately, because a `LivePicture` relies on the changes since its own last poll."""
         self._scrapes = SharedWork()
         self._reading, self._describing = ViewersThread(), ViewersThread()
@@ -89,8 +95,16 @@ class OverviewPages:
         self._waiting: Counter[str] = Counter()
         """How many clients wait for each page, by path."""
 
-    def _new_activity(self) -> ClusterActivity:
-        return ClusterActivity(self._image, self._own, self._node.cluster.call)
+    async def diagnose(self, user: Client, examined: list[int]) -> list[ReportedWarning]:
+        """The findings of the page that ``walrusmq doctor`` can't make itself. Concurrent callers share one poll."""
+        activity, lags = await self._scrapes.outcome(Diagnosis, self._poll_for_doctor)
+        findings = await Diagnosis(self._node, activity, user).for_doctor(lags, examined)
+        return to_wire(findings)
+
+    async def _poll_for_doctor(self) -> tuple[ClusterActivity, list[Lag]]:
+        activity = ClusterActivity(self._node, self._own, include_health=True, patience_ms=DOCTORS_PATIENCE_MS)
+        await activity.refresh()
+        return activity, await self._lag.measure(activity)
 
     async def answer(self, request: HttpRequest) -> HttpResponse:
         """The file or the stream that is asked for."""
@@ -107,7 +121,7 @@ class OverviewPages:
         if request.path == "/metrics/kafka":
             return await self._scrapes.outcome(access.identity, lambda: self._kafka_metrics(access))
         if request.path == "/live":
-            return self._live(access)
+            return self._live(Client(request.principal, request.peer), access)
         try:
             if request.path in ("/records", "/browse", "/schemas"):
                 return await self._records(request, access)
@@ -120,26 +134,20 @@ class OverviewPages:
         body, content_type = STATIC[request.path]
         return HttpResponse(200, body, content_type, SECURITY_HEADERS)
 
-    def _live(self, access: Access) -> HttpResponse:
+    def _live(self, user: Client, access: Access) -> HttpResponse:
         if sum(picture.viewers for picture in self._pictures.values()) >= MAX_VIEWERS:
             return _refused(503, f"{MAX_VIEWERS} pages are already open. Close one, or open the page of another node.")
-        return HttpResponse(200, b"", "text/event-stream", SECURITY_HEADERS, self._events(access))
+        return HttpResponse(200, b"", "text/event-stream", SECURITY_HEADERS, self._events(user, access))
 
-    async def _events(self, access: Access) -> AsyncGenerator[bytes, None]:
+    async def _events(self, user: Client, access: Access) -> AsyncGenerator[bytes, None]:
         """Viewers with the same rights share a picture."""
-        node, picture = self._node, self._pictures.get(access.identity)
+        picture = self._pictures.get(access.identity)
         if picture is None:
             self._pictures = {identity: each for identity, each in self._pictures.items() if each.viewers}
-            picture = self._pictures[access.identity] = LivePicture(
-                node.me,
-                node.image,
-                node.led.log_config,
-                self._new_activity(),
-                self._lag,
-                node.slicer,
-                lambda: node.proposer.log.leader,
-                access,
-            )
+            activity = ClusterActivity(self._node, self._own, include_health=True)
+            picture = LivePicture(self._node, activity, self._lag, user)
+            self._pictures[access.identity] = picture
+
         async with aclosing(picture.events()) as events:
             async for event in events:
                 yield event

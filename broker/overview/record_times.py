@@ -14,7 +14,7 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
     DescribeRecordTimesRequest,
     DescribeRecordTimesResponse,
 )
-from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.runtime.files import Files
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import read_records
@@ -24,6 +24,8 @@ from walrusmq.segments.store import SegmentStore
 
 MAX_HELD_READS = 64
 """The limit per request on reads from partitions that other nodes lead. Each uses a thread, and may open a file."""
+MAX_SKIPPED_MARKERS = 8
+"""The limit on transaction markers in a row that are read to find the record after them."""
 
 
 async def describe_record_times(request: DescribeRecordTimesRequest, node: Services) -> DescribeRecordTimesResponse:
@@ -62,13 +64,29 @@ async def _time_in_held(held: LocalSegment, offset: int, store: SegmentStore) ->
 
 
 def _time_in_led(partition: Partition, offset: int, files: Files) -> int:
+    """A marker may be much older than the record after it, so its time counts only if no record follows."""
+    timestamp = UNKNOWN_TIME
+    for _ in range(MAX_SKIPPED_MARKERS + 1):
+        header = _header_at(partition, offset, files)
+        if header is None:
+            break
+
+        timestamp = header.max_timestamp
+        if not header.is_control:
+            break
+        offset = header.last_offset + 1
+
+    return timestamp
+
+
+def _header_at(partition: Partition, offset: int, files: Files) -> BatchHeader | None:
     try:
         found = read_records(partition, offset, 1, minimum_one=True)
         if not isinstance(found, FileRegion):
-            return UNKNOWN_TIME
+            return None
         try:
-            return parse_header(files.pread(found.handle.fd, HEADER_BYTES, found.position)).max_timestamp
+            return parse_header(files.pread(found.handle.fd, HEADER_BYTES, found.position))
         finally:
             found.handle.unpin()
     except (KafkaError, OSError):
-        return UNKNOWN_TIME
+        return None

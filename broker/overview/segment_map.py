@@ -11,7 +11,6 @@ from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Repli
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import is_internal
-from walrusmq.client.gaps import count_between, joined
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
@@ -101,11 +100,3 @@ def compact_json(value: object) -> str:
 def is_lost(segment: SealedSegment, live: Container[int]) -> bool:
     """Whether a segment has records that neither these nodes nor the object store can serve."""
     return bool(segment.size_bytes) and not segment.stored_key and not any(each in live for each in segment.holders)
-
-
-def records_from(offset: int, topic: TopicImage, index: int, activity: ClusterActivity) -> int:
-    """The lag of a group at this offset. It is never negative, though a commit may be newer than the last report."""
-    gaps = gaps_of(topic.partitions[index], offset)
-    if hidden := activity.hidden(topic, index):
-        gaps = joined(gaps, hidden)
-    return count_between(offset, activity.high_watermark(topic, index), gaps)

@@ -72,6 +72,23 @@ class RestlessGroup:
 
 
 @struct
+class PartitionOwner:
+    """A member of a group, and its partitions of one topic."""
+
+    client_id: str = field(String, "0+")
+    host: str = field(String, "0+")
+    indexes: list[int] = field(Array(Int32), "0+")
+
+
+@struct
+class UncommittedTopic:
+    """A topic that a group subscribes to, and has no offsets in, although it has had members for a while."""
+
+    group_id: str = field(String, "0+")
+    topic: str = field(String, "0+")
+
+
+@struct
 class UnmovedOffsets:
     """The offsets in a topic that a group's members haven't moved for a while. That is normal if it gets no records."""
 
@@ -79,6 +96,7 @@ class UnmovedOffsets:
     topic: str = field(String, "0+")
     indexes: list[int] = field(Array(Int32), "0+")
     offsets: list[int] = field(Array(Int64), "0+")
+    owners: list[PartitionOwner] = field(Array(PartitionOwner), "0+", tag=0)
 
 
 @struct
@@ -95,3 +113,4 @@ class ClientReport:
     """The offsets haven't moved since this time, at least."""
     groups_left_out: int = field(Int32, "0+")
     """How many groups with members there was no room for."""
+    uncommitted: list[UncommittedTopic] = field(Array(UncommittedTopic), "0+", tag=0)

@@ -31,6 +31,10 @@ class DescribeClusterRequest:
     """Have the answering node probe its disk, and add its ``node_problems`` and ``set_aside_count`` to the details."""
     clients: ClientQuery = field(ClientQuery, "0+", tag=FIRST_OWN_TAG + 30)
     """If it names a node, the response has that node's ``clients``."""
+    diagnoses: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 40)
+    """Have the answering node ask all nodes, and respond with the ``warnings`` that a client can't find itself."""
+    examined_nodes: list[int] = field(Array(Int32), "0+", tag=FIRST_OWN_TAG + 41)
+    """The nodes whose details the client has checked itself, so that the ``warnings`` needn't repeat them."""
 
 
 @struct
@@ -122,6 +126,14 @@ class Entrance:
     advice: str = field(String, "0+")
 
 
+@struct
+class ReportedWarning:
+    """A finding that a node has made."""
+
+    what: str = field(ErrorText, "0+")
+    advice: str = field(ErrorText, "0+")
+
+
 @message(api_key=60, kind="response", versions="0-2", flexible="0+")
 class DescribeClusterResponse:
     """The nodes, the controller and the cluster's id."""
@@ -150,3 +162,6 @@ class DescribeClusterResponse:
     set_aside_count: int = field(Int32, "0+", tag=FIRST_OWN_TAG + 11)
     """How many files and folders the answering node has set aside, because they are damaged or unknown."""
     clients: ClientReport = field(ClientReport, "0+", tag=FIRST_OWN_TAG + 30)
+    is_diagnosed: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 40)
+    """Whether the node has looked for ``warnings``. Versions before 0.7 can't."""
+    warnings: list[ReportedWarning] = field(Array(ReportedWarning), "0+", tag=FIRST_OWN_TAG + 41)

@@ -9,20 +9,12 @@ import pytest
 from support.processes.broker_process import BrokerProcess, free_address
 
 from walrusmq.cli import main
-from walrusmq.cli.doctor import (
-    GIB,
-    Verdict,
-    clock,
-    disk,
-    feature_level,
-    file_limit,
-    majority,
-    racks,
-    replicas,
-    states,
-    versions,
-)
+from walrusmq.cli.doctor import file_limit
+from walrusmq.findings.cluster import feature_level, majority, racks, replicas, single_copies, states, versions
+from walrusmq.findings.finding import Verdict
+from walrusmq.findings.nodes import GIB, clock, clock_ahead_ms, disk
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterResponse, NodeDetails, ReplicaDetails
+from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.testing import Broker
 
 
@@ -44,12 +36,12 @@ def test_each_port_is_listed_with_who_gets_in_and_the_weakest_gets_a_warning(bro
     node = BrokerProcess(tmp_path, {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "gateway.listen": 0}).start()
     try:
         assert ports(node.bootstrap) == [
+            ("warning", "the weakest port: listen: any user of its machine"),
             ("ok", "listen: any user of its machine"),
             ("ok", "SASL_PLAINTEXT: whoever has a login"),
             ("ok", "gateway.listen: whoever has a login"),
             ("ok", "http.listen: whoever has a login"),
             ("ok", "internal.listen: whoever has the file cluster.secret in the data folder"),
-            ("warning", "the weakest port: listen: any user of its machine"),
         ]
     finally:
         node.stop()
@@ -88,19 +80,19 @@ def test_problems_come_with_advice() -> None:
     assert (dead.verdict, dead.what) == (Verdict.BAD, "node 2 is dead")
     for finding in (
         dead,
-        versions(nodes),
+        *versions(nodes),
         file_limit(1024),
-        clock(1, clock_ms=5_000, began_ms=10_000, ended_ms=10_100),
-        disk(1, "/data", free_bytes=GIB, total_bytes=100 * GIB),
+        clock(1, clock_ahead_ms(5_000, began_ms=10_000, ended_ms=10_100)),
+        disk(1, "/data", DiskSpace(free_bytes=GIB, total_bytes=100 * GIB)),
     ):
         assert finding.verdict is not Verdict.GOOD
         assert finding.advice
-    assert "5.0 s behind" in clock(1, 5_000, 10_000, 10_100).what
-    assert "2.0 s ahead" in clock(1, 12_100, 10_000, 10_100).what
+    assert "5.0 s behind" in clock(1, clock_ahead_ms(5_000, began_ms=10_000, ended_ms=10_100)).what
+    assert "2.0 s ahead" in clock(1, clock_ahead_ms(12_100, began_ms=10_000, ended_ms=10_100)).what
 
 
 def test_a_slow_response_is_not_mistaken_for_clock_skew() -> None:
-    assert clock(1, clock_ms=10_000, began_ms=2_000, ended_ms=11_000).verdict is Verdict.GOOD
+    assert clock(1, clock_ahead_ms(10_000, began_ms=2_000, ended_ms=11_000)).verdict is Verdict.GOOD
 
 
 def test_bench_reports_results_and_deletes_its_topic(broker: Broker, capsys: pytest.CaptureFixture[str]) -> None:
@@ -132,12 +124,14 @@ def three(*, in_racks="   ", levels=(3, 3, 3), **counts):
         (
             three(single_copy_topics=["a", "b"], single_copy_topic_count=9),
             "9 topics have only one copy: a, b and 7 more",
-            "`walrusmq topics alter NAME --replicas 3`",
+            "`walrusmq topics alter a --replicas 3`",
         ),
     ],
 )
 def test_a_cluster_that_could_be_safer_gets_one_warning(cluster, what, advice):
-    (found,) = (each for check in (replicas, racks, feature_level) for each in check(cluster) if each.advice)
+    (found,) = (
+        each for check in (replicas, single_copies, racks, feature_level) for each in check(cluster) if each.advice
+    )
     assert found.verdict is Verdict.WARNING
     assert what in found.what
     assert advice in found.advice
@@ -145,7 +139,9 @@ def test_a_cluster_that_could_be_safer_gets_one_warning(cluster, what, advice):
 
 @pytest.mark.parametrize("cluster", [three(), three(in_racks="abc"), three(in_racks="aaa"), DescribeClusterResponse()])
 def test_a_safe_cluster_gets_no_warning(cluster):
-    assert {each.verdict for check in (replicas, racks, feature_level) for each in check(cluster)} <= {Verdict.GOOD}
+    assert {each.verdict for check in (replicas, single_copies, racks, feature_level) for each in check(cluster)} <= {
+        Verdict.GOOD
+    }
 
 
 def test_a_node_that_has_long_been_dead_should_be_removed():
@@ -171,7 +167,7 @@ def test_what_keeps_records_out_is_a_problem() -> None:
     assert not any("remove" in each.advice for each in states(lost))
     (finding,) = majority(three_voters("live", "live", "live", controller_id=-1))
     assert finding.verdict is Verdict.BAD
-    assert disk(1, "/data", free_bytes=60 << 20, total_bytes=GIB).verdict is Verdict.BAD
+    assert disk(1, "/data", DiskSpace(free_bytes=60 << 20, total_bytes=GIB)).verdict is Verdict.BAD
 
 
 def test_with_two_nodes_the_voter_is_named() -> None:

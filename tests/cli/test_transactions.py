@@ -74,7 +74,7 @@ def test_consume_and_the_doctor_point_to_an_open_transaction(walrus: Broker, sai
         producer.send("sales", "open")
         assert said("consume", "sales").startswith("An open transaction holds back records of sales-0")
         assert "till" not in said("doctor")
-        monkeypatch.setattr("walrusmq.cli.doctor.LONG_OPEN_MS", 0)
+        monkeypatch.setattr("walrusmq.findings.applications.LONG_OPEN_MS", 0)
         assert "the transaction of till has held readers back" in said("doctor")
         producer.abort_transaction()
     assert said("consume", "sales") == ""

@@ -88,7 +88,7 @@ def test_each_incident_is_explained_within_a_minute(tmp_path: Path) -> None:
         three.kill()
         within_a_minute(
             "a node dies",
-            page=lambda: "Node 3 is down" in page.inner_text("#health"),
+            page=lambda: "Node 3 is dead" in page.inner_text("#health"),
             board=lambda: shown("cluster", "Nodes", three.http) == 0,
             alert=lambda: firing("WalrusNodeDown", f'instance="{three.http}"'),
             log=lambda: "declaring node 3 dead" in one.log_text() + two.log_text(),

@@ -11,13 +11,13 @@ import click
 
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.client_checks import one_record_producers
 from walrusmq.cli.commands import Failed, command, json_option, report, tell
 from walrusmq.cli.explanations import explained
 from walrusmq.cli.moments import duration_text
 from walrusmq.cli.tables import show_table
 from walrusmq.cli.topics import existing
 from walrusmq.client.errors import ClientError
+from walrusmq.findings.applications import one_record_producers
 from walrusmq.protocol.messages.clients import ClientQuery
 
 if TYPE_CHECKING:

@@ -15,6 +15,7 @@ import click
 from click.exceptions import Exit, NoArgsIsHelpError
 
 from walrusmq.cli.terminal import SIGNALLED, at_stop_signals, interrupt, printable
+from walrusmq.findings.wording import count as count
 
 HELP_COLUMNS = 100
 ECHO_S = 1.0
@@ -165,11 +166,6 @@ def confirm(question: str) -> None:
         raise Failed("can't ask you to confirm, since the input isn't a terminal: add --yes")
     with at_stop_signals(interrupt):  # the prompt blocks the event loop
         click.confirm(printable(question), abort=True, err=True)
-
-
-def count(number: int, thing: str) -> str:
-    """Format a number with its noun, such as ``1 record`` or ``2,000 records``."""
-    return f"{number:,} {thing}{'' if number == 1 else 's'}"
 
 
 def report(error: click.ClickException) -> None:

@@ -12,10 +12,11 @@ import click
 
 from walrusmq.cli.commands import Failed, count, show_result
 from walrusmq.cli.explanations import refusal
-from walrusmq.cli.nodes import UP, walrusmq_nodes
+from walrusmq.cli.nodes import walrusmq_nodes
 from walrusmq.cli.rollover import refused_rollovers
 from walrusmq.client.errors import the_one
 from walrusmq.client.topic_pages import pages
+from walrusmq.findings.cluster import UP
 from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     TopicRequest,

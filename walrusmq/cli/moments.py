@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, datetime, time, timedelta
-from itertools import pairwise
+
+from walrusmq.findings.wording import duration_text as duration_text
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 """Earlier times are clamped to this, because negative timestamps have special meanings in Kafka."""
 EXAMPLES = "10m, 1h30m, 21:00, yesterday or 2026-01-31T12:00"
 MAX_CHARACTERS = 100
 """No valid input is longer. This bounds the work of the regular expressions."""
-SECONDS_PER_UNIT = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
 DAYS_AGO = {"today": 0, "yesterday": 1}
 MS_PER_UNIT_BY_DIGITS = {10: 1000, 12: 1, 13: 1}
 """The number of digits tells a timestamp's unit.
@@ -38,16 +38,6 @@ def parse_moment(text: str, now: datetime | None = None) -> datetime:
     except (ValueError, OverflowError):
         pass
     raise ValueError(f"{text[:MAX_CHARACTERS]!r} isn't a time like {EXAMPLES}{cause}")
-
-
-def duration_text(seconds: float) -> str:
-    """A duration in its two largest units, as `parse_moment` reads it: ``45s``, ``3m20s``, ``2d4h``."""
-    left = max(0, int(seconds))
-    for (unit, unit_s), (smaller, smaller_s) in pairwise(SECONDS_PER_UNIT.items()):
-        if left >= unit_s:
-            rest = left % unit_s // smaller_s
-            return f"{left // unit_s}{unit}" + (f"{rest}{smaller}" if rest else "")
-    return f"{left}s"
 
 
 def _moment(text: str, now: datetime) -> datetime:

@@ -11,7 +11,8 @@ import click
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, Group, json_option, show_result, tell
 from walrusmq.cli.explanations import refusal
-from walrusmq.cli.nodes import UP, walrusmq_nodes
+from walrusmq.cli.nodes import walrusmq_nodes
+from walrusmq.findings.cluster import UP
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
 

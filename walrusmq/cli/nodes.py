@@ -10,9 +10,9 @@ import click
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, json_option, tell
 from walrusmq.cli.explanations import refusal
-from walrusmq.cli.shortages import outage, shortage
 from walrusmq.cli.tables import show_table
 from walrusmq.client.errors import ConnectError
+from walrusmq.findings.cluster import outage, shortage
 from walrusmq.protocol.messages.describe_cluster import (
     UNKNOWN,
     DescribeClusterRequest,
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 VERSION = 0
 """The version of DescribeCluster to send. All brokers support it, and it can carry our tagged fields."""
 NOT_KNOWN = "-"
-UP = ("live", "draining")
-"""The states of nodes that serve clients."""
 HEADINGS = ("ID", "ROLE", "STATE", "HEARD", "CLIENTS", "NODES", "VERSION", "LEADS", "RECORDS", "DISK", "COPIES")
 UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 STEP = 1024

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from walrusmq.findings.wording import printable as printable
 from walrusmq.runtime.system import system
 
 SIGNALLED = 128
@@ -49,11 +50,6 @@ def say(line: str) -> None:
         print(line, flush=True)
     except OSError:
         drop_output()
-
-
-def printable(text: str) -> str:
-    """Escape the control characters in a text."""
-    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
 
 
 def drop_output() -> None:

@@ -13,7 +13,7 @@ const TROUBLES = [["lost", "bad", "can't be read", "unreadable"], ["lacking", "w
 
 /** What is wrong with a topic's segments, the worst first: a class, a sentence and a label. */
 export function troubles(topic) {
-  if (cluster.isFailingOver && !cluster.problems.length) return []
+  if (cluster.isFailingOver && cluster.findings[0]?.verdict !== "problem") return []
   return TROUBLES.flatMap(([kind, className, words, label]) => {
     const count = topic.segmentsThatAre(kind)
     return count ? [{ className, text: `${plural(count, "segment")} ${words}`, label }] : []

@@ -74,9 +74,21 @@ function recordsFrom(offset, { open, gaps }) {
 /** The same without markers and aborted records. */
 const unreadFrom = (offset, { open, gaps, hidden }) => Math.max(0, recordsFrom(offset, { open, gaps: [...gaps, ...hidden] }))
 
-/** A group's lag in the partition at a place in its columns. Those of a queue also say how much after its offset is done. */
-export const lagAt = ([, offsets, done], at, chain) =>
-  done ? Math.max(0, recordsFrom(offsets[at], chain) - done[at]) : unreadFrom(offsets[at], chain)
+/**
+ * A group's lag in the partition at a place in its columns, or null if it is unknown. Those of a queue also say how much
+ * after its offset is done. This and `totalLag` follow walrusmq/client/lag.py, since only changed offsets are sent.
+ */
+export function lagAt([, offsets, done], at, chain) {
+  if (!chain) return null
+  if (chain.start >= chain.open[3]) return 0
+  if (offsets[at] === null || offsets[at] < 0) return null
+
+  const first = Math.max(offsets[at], chain.start)
+  return done ? Math.max(0, recordsFrom(first, chain) - done[at]) : unreadFrom(first, chain)
+}
+
+/** The sum of the known lags. It is 0 only if all are known. */
+export const totalLag = lags => sum(lags.map(lag => lag ?? 0)) || (lags.includes(null) ? null : 0)
 
 export const isQueue = group => group.protocol === "share"
 
@@ -141,21 +153,24 @@ class Topic {
   get readers() { return cluster.readers.get(this.name) ?? [] }
 
   /** That of its slowest group, or -1 without any. */
-  get lag() { return Math.max(-1, ...this.readers.map(([, group]) => this.lagOf(group))) }
+  get lag() { return Math.max(-1, ...this.readers.map(([, group]) => this.lagOf(group) ?? -1)) }
 
   lagOf(group) {
     const columns = group.committed.get(this.name) ?? [[]]
-    return sum(columns[0].map((index, at) => this.chains[index] ? lagAt(columns, at, this.chains[index]) : 0))
+    return totalLag(columns[0].map((index, at) => lagAt(columns, at, this.chains[index])))
   }
 }
 
-export const lagOf = group => sum([...group.committed.keys()].map(name => cluster.topics.get(name)?.lagOf(group) ?? 0))
+/** The topics that a group reads, without those that its members no longer subscribe to. */
+export const topicsOf = group => [...group.committed.keys()].filter(name => !group.dropped.includes(name))
+
+export const lagOf = group => totalLag(topicsOf(group).map(name => cluster.topics.get(name)?.lagOf(group) ?? null))
 
 let groupsSeen = 0
 
 function takeFacts(facts) {
-  const { time, problems, isFailingOver, warnings, nodes, groupsLeftOut, transactions } = facts
-  Object.assign(cluster, { time, problems, isFailingOver, warnings, nodes, groupsLeftOut, transactions,
+  const { time, findings, isFailingOver, nodes, groupsLeftOut, transactions } = facts
+  Object.assign(cluster, { time, findings, isFailingOver, nodes, groupsLeftOut, transactions,
     unstored: facts.unstored, away: new Set(facts.away), repairs: new Map() })
   for (const [topic, index, segment, node, source, done, bytes] of facts.repairs) {
     cluster.repairs.set(`${index}/${topic}`, [...repairsOf(topic, index), { segment, node, source, share: done / Math.max(bytes, 1) }])
@@ -167,7 +182,7 @@ function takeFacts(facts) {
   }
   cluster.readers = new Map()
   for (const [name, group] of cluster.groups) {
-    for (const topic of group.committed.keys()) (cluster.readers.get(topic) ?? cluster.readers.set(topic, []).get(topic)).push([name, group])
+    for (const topic of topicsOf(group)) (cluster.readers.get(topic) ?? cluster.readers.set(topic, []).get(topic)).push([name, group])
   }
 }
 
@@ -176,7 +191,7 @@ export function remember() {
     topic.records.add(cluster.time, topic.total.records)
     topic.bytes.add(cluster.time, topic.total.bytes)
   }
-  for (const group of cluster.groups.values()) group.lag.add(cluster.time, lagOf(group))
+  for (const group of cluster.groups.values()) group.lag.add(cluster.time, lagOf(group) ?? 0)
   cluster.received.add(cluster.time, sum(cluster.nodes.map(node => node.received ?? 0)))
   cluster.repaired.add(cluster.time, sum(cluster.nodes.map(node => node.repaired ?? 0)))
   cluster.sent.add(cluster.time, sum(cluster.nodes.map(node => node.sent ?? 0)))

@@ -4,7 +4,7 @@ import { cluster } from "/cluster.js"
 import { copier, make } from "/elements.js"
 
 /** How a name is typed in a shell. Invisible characters are spelled out, since a terminal would act on them. */
-function quoted(name) {
+export function quoted(name) {
   if (/^[\w.-]+$/.test(name)) return name
   const spelled = character => [...new TextEncoder().encode(character)].map(byte => `\\x${byte.toString(16).padStart(2, "0")}`).join("")
   const invisible = /[\p{C}\p{Zl}\p{Zp}]/gu
@@ -19,6 +19,13 @@ export function commandLine(words, name, options = "", argument = "") {
 }
 
 export const bootstrapOption = () => cluster.bootstrap === "127.0.0.1:9092" ? "" : ` -b ${cluster.bootstrap}`
+
+/** A finding's command, aimed at this cluster. Some commands work on files, and take no address. */
+export function aimed(line) {
+  if (/^walrusmq (node recover|certificates|serve|dump)\b/.test(line)) return line
+  const [beforeName] = line.match(/^[^']*?(?= -- )/) ?? [line]
+  return beforeName + bootstrapOption() + line.slice(beforeName.length)
+}
 
 export function command(what, text) {
   const code = make("code", {}, text)

@@ -26,12 +26,14 @@ function shape(tag, attributes, ...children) {
 /** A name that a user chose. Whatever its length and direction, the text around it stays as it is. */
 export const isolated = name => make("bdi", { title: name }, name)
 
-export const exact = number => number.toLocaleString("en")
+/** Null stands for a number that is unknown. */
+export const exact = number => number === null ? "unknown" : number.toLocaleString("en")
 
 export const plural = (count, word) => `${exact(count)} ${word}${count === 1 ? "" : "s"}`
 
 /** A number that is read at a glance, with three digits at least: 1,234 or 12.3k or 1.23M. */
 export function short(number) {
+  if (number === null) return "unknown"
   if (number < 9999.5) return Math.round(number).toLocaleString("en")
   let step = 0
   while (number >= 999.5 && step < 4) { number /= 1000; step++ }

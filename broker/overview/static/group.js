@@ -1,7 +1,7 @@
 // One group: its members, its last rebalances, and the lag of each partition. For a queue, the backlog and the records in flight.
 
-import { cluster, inFlight, isQueue, lagAt, lagOf, sum } from "/cluster.js"
-import { command, commandLine } from "/commands.js"
+import { cluster, inFlight, isQueue, lagAt, lagOf, totalLag } from "/cluster.js"
+import { bootstrapOption, command, commandLine, quoted } from "/commands.js"
 import { ask } from "/connection.js"
 import { duration, exact, fill, isolated, make, plural, quiet, section } from "/elements.js"
 import { LagChart } from "/groups.js"
@@ -25,13 +25,14 @@ const memberTable = isShared => new Table([
   { head: "host", kind: "wide", cell: member => member.host },
   { head: "member id", kind: "wide quiet", cell: member => isolated(member.instance ?? member.id) },
   { head: "partitions", kind: "names", cell: ({ partitions }) => Object.entries(partitions).map(([topic, indexes]) => `${topic} ${ranges(indexes)}`).join("; ") || quiet("none") },
-  ...isShared ? [] : [{ head: "lag", kind: "figure", cell: member => exact(sum(member.rows.map(row => row.lag ?? 0))) }],
+  ...isShared ? [] : [{ head: "lag", kind: "figure", cell: member => exact(totalLag(member.rows.map(row => row.lag ?? null))) }],
 ], { key: member => member.id })
 
 const partitionTable = isShared => new Table([
   { head: "topic", sort: "name", by: row => row.topic, cell: row => topicLink(row.topic) },
   { head: "partition", kind: "figure", cell: row => row.index },
-  { head: "read by", kind: "wide", cell: ({ members }) => members.length > 1 ? plural(members.length, "member") : members.length ? isolated(members[0].client) : quiet("nobody") },
+  { head: "read by", kind: "wide", cell: ({ members, isDropped }) => isDropped ? quiet("not subscribed")
+    : members.length > 1 ? plural(members.length, "member") : members.length ? isolated(members[0].client) : quiet("nobody") },
   { head: isShared ? "oldest not done" : "next offset", kind: isShared ? "figure wide" : "figure", cell: ({ topic, index, offset }) => offset === undefined ? quiet("–")
     : make("a", { href: url("topics", topic, { partition: index, offset, order: "oldest" }), title: "Show the records from there on" }, exact(offset)) },
   { head: "end", kind: "figure wide", cell: row => orDash(row.end) },
@@ -77,7 +78,8 @@ export class Group {
       section("rebalances", "Last rebalances", [], this.rebalances.element),
       section("commands", "In a terminal", [], make("div", { className: "empty" },
         command("Show each partition", commandLine("groups describe", this.name)),
-        command("Start over (stop its members first)", commandLine("groups reset", this.name, " --to earliest")))))
+        command("Show its members' connections", `walrusmq clients --group=${quoted(this.name)}${bootstrapOption()}`),
+        isShared ? null : command("Get past a record that it fails at", commandLine("groups skip", this.name)))))
   }
 
   show({ sort }) {
@@ -124,7 +126,7 @@ export class Group {
       const [indexes, offsets, , held] = columns
       indexes.forEach((index, at) => {
         const row = rowOf(topic, index)
-        Object.assign(row, { offset: offsets[at], inFlight: held?.[at], lag: row.chain && lagAt(columns, at, row.chain) })
+        Object.assign(row, { offset: offsets[at] ?? undefined, inFlight: held?.[at], lag: lagAt(columns, at, row.chain), isDropped: group.dropped.includes(topic) })
       })
     }
     for (const member of members) {

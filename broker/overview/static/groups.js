@@ -1,6 +1,6 @@
 // All groups with their lag, and the transactions that hold readers back.
 
-import { cluster, inFlight, isQueue, lagOf, TINTS } from "/cluster.js"
+import { cluster, inFlight, isQueue, lagOf, TINTS, topicsOf } from "/cluster.js"
 import { command, commandLine } from "/commands.js"
 import { Chart, duration, exact, fill, isolated, make, plural, quiet, section, spark } from "/elements.js"
 import { groupLink, topicLink, url } from "/routes.js"
@@ -18,13 +18,13 @@ function topicLinks(names) {
 
 const groupTable = options => new Table([
   { head: "group", sort: "name", by: ({ name }) => name, cell: ({ name }) => groupLink(name) },
-  { head: "reads", kind: "names wide", cell: ({ group }) => topicLinks([...group.committed.keys()]) },
+  { head: "reads", kind: "names wide", cell: ({ group }) => topicLinks(topicsOf(group)) },
   { head: "state", kind: "wide", cell: ({ group }) => group.state },
   { head: "protocol", kind: "wide", cell: ({ group }) => isQueue(group) ? "share (a queue)" : group.protocol },
   { head: "members", kind: "figure", sort: "members", by: ({ group }) => group.members.length, cell: ({ group }) => group.members.length || quiet("none") },
   { head: "last 5 minutes", kind: "figure wide", cell: ({ group }) => spark(group.lag.series(false)) },
   { head: "behind", kind: "figure wide", sort: "behind", by: ({ group }) => group.behindS ?? -1, cell: ({ group, lag }) => lag && group.behindS !== null ? duration(group.behindS) : quiet("–") },
-  { head: "lag", kind: "figure", sort: "lag", by: ({ lag }) => lag, cell: ({ group, lag }) => [isQueue(group) ? make("span", { className: "flight quiet" }, `${exact(inFlight(group))} in flight`) : "", exact(lag)] },
+  { head: "lag", kind: "figure", sort: "lag", by: ({ lag }) => lag ?? -1, cell: ({ group, lag }) => [isQueue(group) ? make("span", { className: "flight quiet" }, `${exact(inFlight(group))} in flight`) : "", exact(lag)] },
 ], { key: ({ name }) => name, empty: "No consumer group has committed anything yet.", ...options })
 
 /** The lag of some groups over the last minutes. */

@@ -1,30 +1,49 @@
 // The top of every view: the cluster's health, and its totals.
 
 import { cluster, holdings, STORE, sum } from "/cluster.js"
-import { $, fill, isolated, make, plural, short, size } from "/elements.js"
+import { aimed } from "/commands.js"
+import { $, fill, make, plural, short, size } from "/elements.js"
 
-/** Text in which commands stand between backticks. */
-const withCode = text => text.split(/`(walrusmq [\w -]+)`/).map((part, at) => at % 2 ? make("code", {}, part) : part)
+const CLASSES = { problem: "bad", warning: "warn" }
 
-/** Show lines of class and text at the top. */
+/** Advice in which commands stand between backticks. */
+const withCode = text => text.split(/`(walrusmq [^`]+)`/).map((part, at) => at % 2 ? make("code", {}, aimed(part)) : part)
+
+/** Show lines at the top. Each has a class, a text, and perhaps advice. */
 export function showHealth(lines) {
   document.title = (lines[0][0] === "bad" ? "(!) " : "") + document.title.replace(/^\(!\) /, "")
-  const told = lines.map(([, text]) => text).join("\n")
-  if ($("health").dataset.told === told) return  // a screen reader reads it again only if it has changed
-  $("health").dataset.told = told
-  $("health").replaceChildren(...lines.map(([className, text]) => {
-    const [, kind, name, rest] = text.match(/^(Group )(.*)( is [\w ]+ behind in .*)$/s) ?? text.match(/^(Transaction )(.*)( has been open for .*)$/s) ?? []
-    return make("p", { className }, ...rest ? [kind, isolated(name), rest] : withCode(text))
-  }))
+
+  // Only what has changed is replaced, so that a selected command stays selected, and a screen reader doesn't repeat itself.
+  const shown = $("health").children
+  lines.forEach(([className, text, advice = ""], at) => {
+    if (shown[at]?.advice !== advice) {
+      const line = make("p", { advice }, make("span"), " ", make("span", { className: "advice" }, ...withCode(advice)))
+      if (shown[at]) shown[at].replaceWith(line)
+      else $("health").append(line)
+    }
+    shown[at].className = className
+    if (shown[at].firstChild.textContent !== text) shown[at].firstChild.textContent = text
+  })
+  while (shown.length > lines.length) shown[lines.length].remove()
+}
+
+/** The top line of a cluster without problems. */
+function summary() {
+  const { findings, nodes, partitions } = cluster
+  if (cluster.isFailingOver) return [findings.length ? "warn" : "", "Waiting for a failover…"]
+
+  const live = nodes.filter(node => node.state === "live" || node.state === "draining").length
+  const extent = plural(live, "node") + (partitions ? `, ${plural(partitions, "partition")}` : "")
+  if (!findings.length) return ["good", `All is well: ${extent}.`]
+  return ["warn", `Serving clients, with ${plural(findings.length, "warning")}: ${extent}.`]
 }
 
 export function drawHealth() {
-  const { problems, warnings, nodes, topics, partitions } = cluster
-  const live = nodes.filter(node => node.state === "live" || node.state === "draining").length
-  const well = `${warnings.length ? "Serving clients" : "All is well"}: ${plural(live, "node")}${partitions ? `, ${plural(partitions, "partition")}` : ""}.`
-  const lines = [...problems.map(text => ["bad", text]), ...warnings.map(text => ["warn", text])]
-  if (!problems.length) lines.unshift(cluster.isFailingOver ? ["", "Waiting for a failover…"] : ["good", well])
+  const { findings, topics } = cluster
+  const lines = findings.map(({ verdict, what, advice }) => [CLASSES[verdict], what, advice])
+  if (findings[0]?.verdict !== "problem") lines.unshift(summary())
   showHealth(lines)
+
   fill($("where"), `node ${cluster.node} of cluster ${cluster.id}`)
   const records = sum([...topics.values()].map(topic => topic.records.rate()))
   const known = text => cluster.received.hasRate ? text : "–"

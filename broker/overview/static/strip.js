@@ -102,7 +102,7 @@ export class Strip {
     for (const [name, group] of this.topic.readers) {
       const [indexes, offsets] = group.committed.get(this.topic.name)
       const offset = offsets[indexes.indexOf(this.index)]
-      if (offset === undefined) continue
+      if (offset === undefined || offset === null) continue
       const [id, , first, end] = sealed.find(segment => offset < segment[3]) ?? open
       if (offset < first) continue  // in one of the older segments
       if (!this.readers.has(name)) this.readers.set(name, make("u", { title: name, className: group.tint }))

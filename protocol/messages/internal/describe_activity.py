@@ -6,6 +6,7 @@ of the same length, which are decoded at once.
 
 from __future__ import annotations
 
+from walrusmq.protocol.messages.describe_cluster import Entrance, ReportedWarning
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
 
@@ -13,6 +14,8 @@ from walrusmq.protocol.schema import field, message, struct
 @message(api_key=10019, kind="request", versions="0", flexible="0+")
 class DescribeActivityRequest:
     """Ask for the current numbers."""
+
+    include_health: bool = field(Bool, "0+", tag=0)
 
 
 @struct
@@ -79,6 +82,8 @@ class GroupActivity:
     shares: list[ShareOffsets] = field(Array(ShareOffsets), "0+", tag=1)
     committed_ms: int = field(Int64, "0+", tag=20)
     """When it last committed an offset, or 0."""
+    subscribed: list[str] = field(Array(String), "0+", tag=21)
+    """The topics that the members of a consumer group subscribe to. Empty if they are unknown."""
 
 
 @struct
@@ -132,6 +137,24 @@ class SickNode:
     problem: str = field(ErrorText, "0+")
 
 
+@struct
+class NodeHealth:
+    """A node's own findings, and the evidence that DescribeCluster gives to ``walrusmq doctor``.
+
+    ``is_known`` is false unless it was asked for, and the node has version 0.7 or later.
+    """
+
+    is_known: bool = field(Bool, "0+")
+    warnings: list[ReportedWarning] = field(Array(ReportedWarning), "0+")
+    problems: list[str] = field(Array(ErrorText), "0+")
+    store_problems: list[str] = field(Array(ErrorText), "0+")
+    set_aside_count: int = field(Int32, "0+")
+    entrances: list[Entrance] = field(Array(Entrance), "0+")
+    folder: str = field(ErrorText, "0+")
+    clock_ms: int = field(Int64, "0+")
+    enforces_acls: bool = field(Bool, "0+")
+
+
 @message(api_key=10019, kind="response", versions="0", flexible="0+")
 class DescribeActivityResponse:
     """A node's report. ``problems`` say why it can't serve clients, and ``warnings`` need an operator's attention.
@@ -167,3 +190,4 @@ class DescribeActivityResponse:
     unstored_age_ms: int = field(Int64, "0+", tag=9, default=-1)
     running_groups_left_out: int = field(Int32, "0+", tag=20)
     """How many of `groups_left_out` have members."""
+    health: NodeHealth = field(NodeHealth, "0+", tag=21)

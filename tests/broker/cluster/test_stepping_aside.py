@@ -17,7 +17,7 @@ from support.nodes.replicated_topic import Nodes, replicated_topic
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
-from walrusmq.cli.doctor import _findings
+from walrusmq.cli.doctor import diagnose
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 
 pytestmark = pytest.mark.slow
@@ -130,7 +130,7 @@ async def test_doctor_and_a_metric_name_the_node_with_a_slow_disk(tmp_path: Path
     async with replicated_topic(tmp_path, count) as nodes:
         slow = nodes[count]
         with patch.object(type(slow.disk), "usual_sync_s", property(lambda disk: 0.4 * (disk is slow.disk))):
-            found = [each.what async for each in _findings(nodes[1].bootstrap_servers) if "slow disk" in each.what]
+            found = [each.what for each in await diagnose(nodes[1].bootstrap_servers) if "slow disk" in each.what]
             assert found == [f"node {count} has a slow disk: a sync takes 400 ms"]
             assert "walrus_disk_sync_seconds 0.4" in await http_get(slow, "/metrics")
 

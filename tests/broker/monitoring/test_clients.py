@@ -19,8 +19,9 @@ from walrusmq import Acl
 from walrusmq.broker.handlers import produce as produce_handler
 from walrusmq.broker.monitoring import clients
 from walrusmq.broker.server import client_activity
-from walrusmq.cli.client_checks import client_concerns, stuck_advice
-from walrusmq.client import Admin, BrokerError, Consumer, Producer, ShareConsumer, TopicPartition
+from walrusmq.cli.client_checks import check_applications
+from walrusmq.cli.doctor import diagnose
+from walrusmq.client import Admin, BrokerError, Consumer, Producer, ShareConsumer
 from walrusmq.client.admin import Writing
 from walrusmq.protocol.records.batch import Record, encode_batch
 
@@ -124,14 +125,14 @@ async def test_doctor_names_a_program_that_connects_for_each_record(tmp_path, re
     async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
         await admin.create_topic("t")
         for number in range(clients.CLOSED_ONE_RECORD_CONNECTIONS):
-            assert await client_concerns(admin) == []
+            assert await check_applications(admin) == []
             async with await Wire.to(node) as wire:
                 wire.client_id = f"producer-{number}"
                 for _ in range(requests):
                     await wire.ask(produce("t", batch_of(*[b""] * records)), 9)
         await until(lambda: all(each.client_id != wire.client_id for each in node.listener.connections))
         named = "client producer-9 of User:ANONYMOUS at 127.0.0.1 makes a new producer for each record"
-        assert [each.what.partition(": 10 ")[0] for each in await client_concerns(admin)] == [named] * is_named
+        assert [each.what.partition(": 10 ")[0] for each in await check_applications(admin)] == [named] * is_named
 
 
 @pytest.mark.parametrize("case", ["stuck", "moving", "caught up", "no new records", "just started", "only a marker"])
@@ -163,13 +164,13 @@ async def test_doctor_names_a_group_only_if_its_members_do_not_move_while_its_la
         assert await commit(wire, "g", offset + (case == "moving"), **member) == 0
         if case != "no new records":
             await write()
-        concerns = await client_concerns(admin)
+        concerns = await check_applications(admin)
+        from_node = [found for found in await diagnose(node.bootstrap_servers) if "hasn't moved" in found.what]
+
+    if case == "no new records":
+        assert "while records wait: t-0 at offset 0" in from_node.pop().what
+    assert from_node == concerns
+
     what = "group g has members, but hasn't moved for a minute while its lag grows: t-0 at offset 0"
     assert [each.what for each in concerns] == [f"{what}. Its client is test at 127.0.0.1"] * (case == "stuck")
-    assert all("only be slow" in each.advice and "--partition 0 --by 1" in each.advice for each in concerns)
-
-
-def test_doctor_does_not_guess_which_of_several_partitions_has_a_bad_record() -> None:
-    advice = stuck_advice({TopicPartition("t", 0): 10, TopicPartition("t", 1): 4})
-    assert "--partition N --by 1" in advice
-    assert "--partition 0" not in advice
+    assert all("only be slow" in each.advice and "`walrusmq groups skip g`" in each.advice for each in concerns)

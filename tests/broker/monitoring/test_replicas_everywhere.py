@@ -122,7 +122,7 @@ async def test_an_open_page_follows_a_loss_and_its_repair(tmp_path):
     async def told_when(condition):
         async with asyncio.timeout(PATIENCE_S):
             while not condition(told := (await events.next())[1]):
-                assert not told["problems"]
+                assert all("Other nodes have copies of all its records" in line for line in told["problems"])
         return told
 
     async with three_nodes(tmp_path, replica_rejoin_ms=0) as nodes:
@@ -133,8 +133,8 @@ async def test_an_open_page_follows_a_loss_and_its_repair(tmp_path):
             await lose_node_3(nodes)
             await put(nodes[:2], "t", *VALUES)
             await roll(nodes[:2], "t", 1)
-            told = await told_when(lambda told: told["away"] == [3])
-            assert told["warnings"][0].startswith("Node 3 is down.")
+            told = await told_when(lambda told: told["away"] == [3] and told["problems"])
+            assert told["problems"][0].startswith("Node 3 is dead.")
             async with again(nodes[2], segment_copy_bytes_per_second=1) as three:
                 told = await told_when(lambda told: told["repairs"])
                 topic, partition, _, node_id, _, _, size_bytes = told["repairs"][0]

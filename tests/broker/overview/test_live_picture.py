@@ -79,8 +79,10 @@ async def test_a_down_node_is_reported_with_the_partitions_it_blocks(tmp_path: P
             while not told["problems"]:
                 told = (await events.next())[1]
             assert told["problems"] == [
-                "1 partition can't be written and 1 segment can't be read.",
-                "Node 3 is down. Start it again. If it is gone for good, run `walrusmq node remove 3`.",
+                "1 partition can't be written, and 1 segment can't be read, in orders. Start the nodes that are down. "
+                "`walrusmq state orders --all` lists a topic's segments.",
+                "Node 3 is dead, and clients wait for it. Start it. If it is gone for good, run "
+                "`walrusmq node remove 3`, which says if records would be lost.",
             ]
 
 

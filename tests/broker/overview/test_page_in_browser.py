@@ -76,6 +76,7 @@ def test_the_page_shows_segments_replicas_records_lag_and_nodes_that_are_down(tm
         with Admin(bootstrap) as admin:
             admin.reset_group(HOSTILE, "earliest", "orders")
         see("#health .warn", f"Group {HOSTILE} is 2 hours behind in orders. None of its consumers is running.")
+        see("#health .warn:first-child", "Serving clients, with ")
         see("#lag-chart li", HOSTILE)
         assert page.locator("img").count() == 0
         page.click("#bar [href='#/']")
@@ -88,16 +89,16 @@ def test_the_page_shows_segments_replicas_records_lag_and_nodes_that_are_down(tm
         eventually(lambda: page.evaluate("document.documentElement.scrollWidth") <= 360)
 
         nodes.nodes[3].stop()
-        see("#health .warn", "Node 3 is down")
-        see("#health .warn", "Too few copies: 1 partition, ")
+        see("#health .bad:first-child", "Node 3 is dead")
+        see("#health .warn", "Copies are missing for ")
         see(".topic", "segments with too few copies")
         see(".segment:not(.open) .copies .away.n3")
         see(".segment.open .copies .missing")
-        see("#health .good", "Serving clients: 2 nodes")
+        see("#health .advice", "Other nodes have copies of all its records")
 
         nodes.nodes[2].kill()
-        see("#health .bad", "1 partition can't be written")
-        see("#health .bad", "There is no controller")
+        see("#health .bad", "can't be written")
+        see("#health .bad", "it needs a majority of its 3 voters")
 
 
 def test_no_name_breaks_the_page_and_a_failure_to_draw_is_shown(tmp_path):
@@ -116,9 +117,12 @@ def test_no_name_breaks_the_page_and_a_failure_to_draw_is_shown(tmp_path):
             assert page.locator("#partitions td", has_text="\u202eclient").count() == 1
         page.go_back()
         page.locator(".topic h3").first.wait_for()
-        page.locator("#health .warn bdi").nth(1).wait_for()
+        page.locator("#health .warn:has-text('behind in')").nth(1).wait_for()
         # the group that has just left gets a warning too, sooner or later
-        assert page.eval_on_selector_all("#health .warn:has(bdi)", ENDS_FORWARDS) in ([True] * 2, [True] * 3)
+        assert page.eval_on_selector_all("#health span:has-text('behind in')", ENDS_FORWARDS) in (
+            [True] * 2,
+            [True] * 3,
+        )
         assert sorted(page.locator(".topic h3").all_text_contents()) == sorted(TOPICS)
         assert sorted(page.locator("#groups bdi").all_text_contents()) == sorted((*GROUPS, "toString"))
         assert page.evaluate("document.documentElement.scrollWidth") <= 1280

@@ -12,7 +12,8 @@ from support.nodes.live_events import get, watching
 
 from walrusmq import Admin, Producer
 from walrusmq.broker.node import Node
-from walrusmq.broker.overview import own_activity, problems
+from walrusmq.broker.overview import own_activity
+from walrusmq.findings import applications
 
 
 async def samples(node: Node, path: str = "/metrics/kafka") -> dict[tuple[str, ...], float]:
@@ -28,7 +29,7 @@ async def test_markers_are_no_lag_and_an_open_transaction_is_shown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(own_activity, "LONG_TRANSACTION_MS", 0)
-    monkeypatch.setattr(problems, "BEHIND_S", 0)
+    monkeypatch.setattr(applications, "LONG_OPEN_MS", 0)
     async with three_nodes(tmp_path) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "orders", 1)
@@ -54,7 +55,7 @@ async def test_markers_are_no_lag_and_an_open_transaction_is_shown(
             assert picture["topics"]["orders"]["chains"][0]["hidden"] == [[1, 2], [3, 6]]
             (shown,) = picture["transactions"]
             assert (shown["id"], shown["topics"], shown["heldBack"]) == ('a "b"', ["orders"], 3)
-            assert any(line.endswith("holds back the readers of orders.") for line in picture["warnings"])
+            assert any("has held readers back" in line and ", in orders." in line for line in picture["warnings"])
             found = await samples(nodes[2])
             assert found["walrus_topic_held_back_entries", "orders"] == 3
             assert found["walrus_transaction_open_seconds", 'a "b"'] > 0

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from walrusmq.broker.node import Node
-from walrusmq.cli.doctor import Finding, Verdict, _findings
+from walrusmq.cli.doctor import diagnose
+from walrusmq.findings.finding import Finding, Verdict
 
 
 async def doctors_problems(node: Node) -> list[Finding]:
     """The findings that make ``walrusmq doctor`` exit with 1."""
-    return [each async for each in _findings(node.bootstrap_servers) if each.verdict is Verdict.BAD]
+    return [finding for finding in await diagnose(node.bootstrap_servers) if finding.verdict is Verdict.BAD]

@@ -31,8 +31,9 @@ async def scale_down(stateful_set: str, wanted: int, pods: int, bootstrap: str) 
     if pods <= wanted:  # don't connect, since this upgrade may be the cure for a cluster that is down
         return
     from walrusmq.cli.node import RESPONSE_TIMEOUT_MS, remove_node
-    from walrusmq.cli.nodes import UP, walrusmq_nodes
+    from walrusmq.cli.nodes import walrusmq_nodes
     from walrusmq.client.admin import Admin
+    from walrusmq.findings.cluster import UP
     from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
     async with Admin(bootstrap, request_timeout_ms=RESPONSE_TIMEOUT_MS) as admin:

@@ -1,0 +1,45 @@
+"""Puts the replica counts into a description of the cluster, for DescribeCluster and for the page's findings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts
+from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.security.authorizer import Access
+from walrusmq.protocol.messages.describe_cluster import DescribeClusterResponse, ReplicaDetails
+
+MAX_NAMED_TOPICS = 5
+"""The limit on topics in each list of `ReplicaDetails`."""
+
+
+async def add_replicas(
+    response: DescribeClusterResponse, counts: ReplicaCounts, node: Services, access: Access
+) -> None:
+    """Add the counts to a response that has its ``details``. It names only topics that the user may describe."""
+
+    async def some_of(topics: Iterable[str]) -> list[str]:
+        names = [name async for name in node.slicer.each(topics) if access.sees(name)]
+        return names[:MAX_NAMED_TOPICS]
+
+    for details in response.details:
+        details.copies = counts.held_segments[details.node_id]
+
+    response.copies = ReplicaDetails(
+        feature_level=node.image.feature_level,
+        partitions_without_leader=counts.partitions_without_leader,
+        partitions_under_min_insync=counts.partitions_under_min_insync,
+        unwritable_partitions=counts.unwritable_partitions,
+        under_replicated_partitions=counts.under_replicated_partitions,
+        unreadable_segments=counts.unreadable_segments,
+        under_replicated_segments=counts.under_replicated_segments,
+        repair_bytes=counts.repair_bytes,
+        segments_in_one_rack=counts.segments_in_one_rack,
+        awaited_nodes=sorted(counts.awaited_nodes),
+        lacking_topics=await some_of(counts.lacking_topics),
+        lacking_topic_count=len(counts.lacking_topics),
+        unavailable_topics=await some_of(counts.unavailable_topics),
+        unavailable_topic_count=len(counts.unavailable_topics),
+        single_copy_topics=await some_of(counts.single_copy_topics),
+        single_copy_topic_count=len(counts.single_copy_topics),
+    )

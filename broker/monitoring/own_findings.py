@@ -1,0 +1,79 @@
+"""The findings that only this node can compute. ``walrusmq doctor`` and the page of every node show them as warnings.
+
+To add one, write a function of a `Subject`, and list it in `CHECKS`. It runs each second while a page is open, so it
+must be cheap. It names its node, and no topic or group, since ACLs may hide those.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.server.encryption import EXPIRY_WARNING_S, Encryption
+from walrusmq.findings.finding import Finding, to_wire, warning
+from walrusmq.protocol.messages.internal.describe_activity import NodeHealth
+
+if TYPE_CHECKING:
+    from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.object_store.assembly import ObjectStore
+    from walrusmq.broker.partition_services import PartitionServices
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Subject:
+    """The parts of the node that the checks look at."""
+
+    node_id: int
+    services: Services
+    partitions: PartitionServices
+    encryption: Encryption
+    object_store: ObjectStore | None
+
+
+def certificates(node: Subject) -> Iterator[Finding]:
+    """Report the certificates that expire soon, and new TLS files that can't be used."""
+    now_s = node.services.clock.now_ms() / 1000
+    for path, expiry_s in node.encryption.expiries_s.items():
+        if expiry_s - now_s < EXPIRY_WARNING_S:
+            day = time.strftime("%Y-%m-%d", time.gmtime(expiry_s))
+            what = f"node {node.node_id} uses {path}, whose last valid day is {day}"
+            yield warning(what, "replace the file, for example with `walrusmq certificates --renew`")
+
+    if node.encryption.has_bad_files:
+        what = f"node {node.node_id} can't use its changed TLS files, so its next start would fail"
+        yield warning(what, "its log names the file. It keeps using the old ones until then")
+
+
+def data_folder(node: Subject) -> Iterator[Finding]:
+    """Report a data folder that can't be listed."""
+    if node.services.disk.is_stalled:  # reading would block the event loop
+        return
+
+    try:
+        node.services.store.names_set_aside()
+    except OSError as error:
+        yield warning(f"node {node.node_id} can't read its data folder: {error}", "check the disk and its permissions")
+
+
+CHECKS: tuple[Callable[[Subject], Iterator[Finding]], ...] = (
+    certificates,
+    data_folder,
+)
+
+
+def own_health(node: Subject) -> NodeHealth:
+    """Run the `CHECKS`, and add the evidence for the rules in ``walrusmq/findings/nodes.py``."""
+    services = node.services
+    return NodeHealth(
+        is_known=True,
+        warnings=to_wire(finding for check in CHECKS for finding in check(node)),
+        problems=services.own_problems(),
+        store_problems=services.store_problems(),
+        set_aside_count=services.count_set_aside(),
+        entrances=services.entrances(),
+        folder=services.store.folder,
+        clock_ms=services.clock.now_ms(),
+        enforces_acls=services.authorizer is not None,
+    )

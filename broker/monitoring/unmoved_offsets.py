@@ -1,0 +1,128 @@
+"""Finds the offsets that this node's running groups haven't moved for a while, as evidence of stuck consumers."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.groups.members import ClassicMember
+from walrusmq.protocol.codec import codec
+from walrusmq.protocol.errors import KafkaError, MalformedMessage
+from walrusmq.protocol.messages.clients import ClientReport, PartitionOwner, UncommittedTopic, UnmovedOffsets
+from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolAssignment
+from walrusmq.runtime.log_budget import shortened
+from walrusmq.runtime.time_slicer import Steps
+
+if TYPE_CHECKING:
+    from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember
+    from walrusmq.broker.groups.coordinator import GroupCoordinator
+    from walrusmq.broker.groups.group import Group
+    from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.security.authorizer import Access
+
+#: An offset counts as unmoved after this long. Clients commit every 5 seconds by default, or after each poll.
+UNMOVED_MS = 60_000
+#: The limit on the offsets and topics in a report. Further groups are only counted.
+MAX_UNMOVED_OFFSETS = 20_000
+#: A larger assignment would take too long to decode, so its member isn't named.
+MAX_ASSIGNMENT_BYTES = 65_536
+VERSION_BYTES = 2
+
+
+def find_unmoved_offsets(
+    coordinator: GroupCoordinator, image: ClusterImage, access: Access, report: ClientReport
+) -> Steps[None]:
+    """Add the unmoved offsets and the topics without commits to a report."""
+    room = MAX_UNMOVED_OFFSETS
+
+    for group in (yield from _long_running(coordinator, access)):
+        if room <= 0:
+            report.groups_left_out += 1
+            continue
+
+        try:
+            committed = dict(coordinator.committed.of(group.group_id))
+        except KafkaError:
+            continue  # another node now coordinates it
+
+        by_topic: dict[str, UnmovedOffsets] = {}
+        for topic in group.subscribed_topics() or ():
+            yield
+            if topic not in image.topics_by_name or not access.sees(topic):
+                continue
+
+            if topic not in committed:
+                report.uncommitted.append(UncommittedTopic(group_id=group.group_id, topic=topic))
+                room -= 1
+                continue
+
+            old = {index: at.offset for index, at in committed[topic].items() if at.moved_ms <= report.unmoved_since_ms}
+            if old:
+                by_topic[topic] = UnmovedOffsets(
+                    group_id=group.group_id, topic=topic, indexes=list(old), offsets=list(old.values())
+                )
+                room -= len(old)
+
+        if by_topic:
+            yield from _add_owners(by_topic, group, image)
+            report.unmoved += by_topic.values()
+
+
+def _long_running(coordinator: GroupCoordinator, access: Access) -> Steps[list[Group]]:
+    """The consumer groups that have had members for `UNMOVED_MS`."""
+    groups = []
+    active_by_ms = coordinator.now_ms() - UNMOVED_MS
+
+    for shard in list(coordinator.shards.loaded):
+        for group_id in list(shard.silent.with_members):
+            yield
+            group = shard.groups.get(group_id)
+            if group is None or not group.members or group.group_type == "share":
+                continue
+
+            history = coordinator.history.of(group_id)
+            active_since_ms = max(shard.made_ms, 0 if history is None else history.active_since_ms)
+            if active_since_ms <= active_by_ms and access.sees(group=group_id):
+                groups.append(group)
+
+    return groups
+
+
+def _add_owners(by_topic: dict[str, UnmovedOffsets], group: Group, image: ClusterImage) -> Steps[None]:
+    unowned = {topic: set(unmoved.indexes) for topic, unmoved in by_topic.items()}
+    members = list(group.members.values())
+
+    for member in members:
+        # A lone member is responsible even in the middle of a rebalance.
+        assigned = unowned if len(members) == 1 else _assigned(member, image)
+
+        for topic in assigned.keys() & unowned.keys():
+            if indexes := assigned[topic] & unowned[topic]:
+                unowned[topic] -= indexes
+                host = member.client_host.removeprefix("/")
+                owner = PartitionOwner(client_id=shortened(member.client_id), host=host, indexes=sorted(indexes))
+                by_topic[topic].owners.append(owner)
+        yield
+
+
+def _assigned(member: ClassicMember | ConsumerMember, image: ClusterImage) -> dict[str, set[int]]:
+    """A member's partitions, by topic."""
+    if isinstance(member, ClassicMember):
+        return _decoded(member.assignment)
+
+    assigned: dict[str, set[int]] = {}
+    for topic_id, index in member.assigned:
+        if topic_id in image.topics:
+            assigned.setdefault(image.topics[topic_id].name, set()).add(index)
+    return assigned
+
+
+def _decoded(assignment: bytes) -> dict[str, set[int]]:
+    """Empty if it can't be read: a group's leader may put any bytes there."""
+    if not VERSION_BYTES < len(assignment) <= MAX_ASSIGNMENT_BYTES:
+        return {}
+
+    try:
+        decoded, _ = codec(ConsumerProtocolAssignment, 0).decode(memoryview(assignment), VERSION_BYTES)
+    except MalformedMessage:
+        return {}
+    return {assigned.topic: set(assigned.partitions) for assigned in decoded.assigned_partitions}

@@ -1,0 +1,129 @@
+"""Gathers evidence from all nodes, and applies the rules in ``walrusmq/findings/``, for the page and ``doctor``."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+
+from walrusmq.broker.handlers.cluster_view.client_reports import can_report, client_report
+from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.overview.cluster_activity import ClusterActivity
+from walrusmq.broker.overview.stuck_groups import find_stuck_groups
+from walrusmq.broker.security.gateway_tokens import Client
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.findings.applications import Lag, OpenTransaction, about_applications, long_transactions
+from walrusmq.findings.finding import Finding, from_wire, warning
+from walrusmq.findings.nodes import NodeFacts, about_node, about_nodes
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
+from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse
+from walrusmq.runtime.disk_space import DiskSpace
+
+ROUTINE = ("starting", "stopping")
+"""The reasons for not serving that are a normal part of any restart."""
+
+
+class Diagnosis:
+    """The findings that one user may see, from the nodes' last reports."""
+
+    def __init__(self, node: Services, activity: ClusterActivity, user: Client) -> None:
+        self._node = node
+        self._activity = activity
+        self._user = user
+        self._access = node.access_of(user.principal, user.host)
+
+    async def for_doctor(self, lags: Sequence[Lag], examined: Collection[int]) -> list[Finding]:
+        """What ``doctor`` can't see from outside. Through a gateway, that includes the nodes it hasn't ``examined``."""
+        findings = self.of_silent_nodes() + self._own_findings()
+
+        for facts in self._facts():
+            if facts.node_id not in examined:
+                findings += about_node(facts)
+
+        return findings + await self.of_applications(lags)
+
+    def of_nodes(self) -> list[Finding]:
+        """Check what the nodes have said about themselves."""
+        return about_nodes(self._facts()) + self._own_findings()
+
+    def of_silent_nodes(self, *, explained: Collection[int] = ()) -> list[Finding]:
+        """Report the live nodes that haven't answered, unless another finding has ``explained`` that."""
+        advice = "its partitions and groups weren't checked. Look at its log, its load and the network"
+        return [
+            warning(f"node {node_id} doesn't answer node {self._node.me.node_id}: {why}", advice)
+            for node_id, why in self._activity.silent.items()
+            if node_id not in explained
+        ]
+
+    def of_transactions(self) -> list[Finding]:
+        """Check the open transactions."""
+        return long_transactions(
+            OpenTransaction(found.transactional_id, found.open_ms, [written.topic for written in found.topics])
+            for found in self._activity.transactions(self._access)
+        )
+
+    async def of_applications(self, lags: Sequence[Lag]) -> list[Finding]:
+        """Ask the nodes about their clients, and check producers and groups. A busy node may take seconds."""
+        node = self._node
+        answers = await asyncio.gather(*(self._troubles(live.id) for live in node.image.live_nodes))
+        reports = [answer for answer in answers if isinstance(answer, ClientReport)]
+        failures = [answer for answer in answers if isinstance(answer, Finding)]
+
+        stuck = await find_stuck_groups(reports, node, self._activity)
+        visible = [
+            lag
+            async for lag in node.slicer.each(lags)
+            if (lag.records or lag.unknown_partitions) and self._access.sees(lag.topic, lag.group)
+        ]
+        return about_applications(reports, stuck, visible) + failures
+
+    async def _troubles(self, node_id: int) -> ClientReport | Finding | None:
+        if not can_report(self._node, node_id):
+            return None  # the feature level is held back, which has its own finding
+
+        try:
+            return await client_report(self._node, ClientQuery(node_id=node_id, troubles=True), self._user)
+        except (KafkaError, TransportError) as error:
+            if node_id not in self._activity.answering() or not self._access.sees():
+                return None  # the node has its own finding, or the user may not know about nodes
+            return warning(f"the producers and groups of node {node_id} weren't checked: {error}", "")
+
+    def _own_findings(self) -> list[Finding]:
+        findings = []
+        for node_id, report in self._activity.nodes.items():
+            findings += from_wire(report.health.warnings)
+
+            if not report.health.is_known:
+                findings += [warning(f"node {node_id}: {line}", "") for line in report.warnings]
+
+            advice = "wait for that before you stop another node"
+            findings += [warning(f"node {node_id} is {state}", advice) for state in report.problems if state in ROUTINE]
+            if report.is_catching_up:
+                findings.append(warning(f"node {node_id} is catching up", advice))
+
+            advice = "it keeps trying. Check the other nodes' disks and logs"
+            findings += [warning(f"node {node_id}: {why}", advice) for why in report.repair_problems]
+
+        return findings
+
+    def _facts(self) -> list[NodeFacts]:
+        return [self._facts_of(node_id, report) for node_id, report in self._activity.nodes.items()]
+
+    def _facts_of(self, node_id: int, report: DescribeActivityResponse) -> NodeFacts:
+        space = DiskSpace(report.free_disk_bytes, report.total_disk_bytes)
+        health = report.health
+
+        if not health.is_known:
+            problems = [reason for reason in report.problems if reason not in ROUTINE]
+            return NodeFacts(node_id=node_id, problems=problems, disks={"its data folder": space})
+
+        return NodeFacts(
+            node_id=node_id,
+            problems=health.problems,
+            store_problems=health.store_problems,
+            set_aside_count=health.set_aside_count,
+            entrances=health.entrances,
+            disks={health.folder: space},
+            clock_ahead_ms=self._activity.clocks_ahead_ms.get(node_id),
+            enforces_acls=health.enforces_acls,
+        )

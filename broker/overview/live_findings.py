@@ -1,0 +1,134 @@
+"""Keeps the findings of an open page up to date. Cheap evidence is renewed each second, and the rest less often."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts, count_replicas
+from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas
+from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.overview.cluster_activity import ClusterActivity
+from walrusmq.broker.overview.diagnosis import Diagnosis
+from walrusmq.broker.overview.health import Health
+from walrusmq.broker.security.gateway_tokens import Client
+from walrusmq.findings.applications import Lag
+from walrusmq.findings.finding import Finding, Verdict, problem, worst_first
+from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse
+from walrusmq.runtime.tasks import end_task
+
+COUNTING_FRACTION = 0.02
+"""Counting replicas visits every segment. It may use this fraction of the time, or more when nodes change or fail."""
+DESCRIBE_S = 5.0
+"""How often the nodes are asked for their status, unless something has changed."""
+APPLICATIONS_WAIT_S = 0.5
+"""How long an update waits for the check of producers and groups. A later update shows a slower result."""
+HIDDEN_PROBLEM = problem("the cluster has a problem", "its details need the right DESCRIBE on the cluster")
+
+
+def node_states(image: ClusterImage) -> object:
+    """A value that changes when a node comes, goes or restarts, and when the feature level rises."""
+    nodes = [(node.id, node.incarnation, node.is_live, node.is_leaving) for node in image.nodes.values()]
+    return image.feature_level, nodes
+
+
+class LiveFindings:
+    """The findings for all viewers with the same rights."""
+
+    def __init__(self, node: Services, activity: ClusterActivity, user: Client) -> None:
+        self._node = node
+        self._activity = activity
+        self._access = node.access_of(user.principal, user.host)
+        self._diagnosis = Diagnosis(node, activity, user)
+        self.health = Health(node.image)
+
+        self.cluster = DescribeClusterResponse()
+        """What ``walrusmq nodes`` and ``doctor`` would be told, but without addresses."""
+        self._described_states: object = None
+        self._next_description_s = 0.0
+
+        self._counts = ReplicaCounts()
+        self._counted_states: object = None
+        self._counted_index = -1
+        self._next_count_s = 0.0
+
+        self._of_applications: list[Finding] = []
+        self._checking: asyncio.Task[list[Finding]] | None = None
+
+    def current(self) -> list[Finding]:
+        """The problems and warnings, the worst first."""
+        findings = self.health.findings + self._diagnosis.of_nodes()
+        if not self.health.is_failing_over:
+            without_status = [node.node_id for node in self.cluster.details if node.entries == UNKNOWN]
+            findings += self._diagnosis.of_silent_nodes(explained=without_status)
+
+        if not self._access.sees():
+            has_problem = any(finding.verdict is Verdict.BAD for finding in findings)
+            findings = [HIDDEN_PROBLEM] if has_problem else []
+
+        findings += self._diagnosis.of_transactions() + self._of_applications
+        return worst_first(finding for finding in findings if finding.verdict is not Verdict.GOOD)
+
+    async def check_applications(self, lags: Sequence[Lag]) -> None:
+        """Begin to check the producers and groups, unless the last check is still under way."""
+        if self._checking is None:
+            self._checking = asyncio.create_task(self._diagnosis.of_applications(lags), name="checking applications")
+            await asyncio.wait([self._checking], timeout=APPLICATIONS_WAIT_S)
+
+    async def update(self) -> None:
+        """Judge the cluster again, after the nodes have been polled."""
+        checking = self._checking
+        if checking is not None and checking.done():
+            self._checking = None
+            self._of_applications = checking.result()
+
+        await self._describe_nodes()
+        await self._count_replicas()
+        await add_replicas(self.cluster, self._counts, self._node, self._access)
+        self.health.update(self.cluster, self._activity.silent, self._node.clock.monotonic())
+
+    async def stop(self) -> None:
+        """Forget what was found, since it is outdated by the time that a page is opened again."""
+        self.health.forget()
+        self._of_applications = []
+        self._described_states = None
+        self._counted_states = None
+
+        checking = self._checking
+        if checking is not None:
+            self._checking = None
+            await end_task(checking)
+
+    async def _describe_nodes(self) -> None:
+        node = self._node
+        self.cluster.controller_id = node.proposer.controller_id
+
+        own = self._activity.nodes.get(node.me.node_id)
+        if node.proposer.log.is_alone and (own is None or not own.health.is_known):
+            return  # describing would load the parts for a cluster, in the middle of a start or a stop
+
+        states = (node_states(node.image), self.cluster.controller_id, set(self._activity.silent))
+        if states == self._described_states and node.clock.monotonic() < self._next_description_s:
+            return
+
+        described = await node.cluster.describe_nodes(lambda _: None)
+        self.cluster.details = described.nodes
+        self.cluster.problems = described.problems
+        self._described_states = states
+        self._next_description_s = node.clock.monotonic() + DESCRIBE_S
+
+    async def _count_replicas(self) -> None:
+        node = self._node
+        image = self.health.reachable()
+        states = node_states(image)
+        began_s = node.clock.monotonic()
+
+        is_due = began_s >= self._next_count_s or self._counts.unwritable_partitions
+        if states == self._counted_states and not (is_due and self._counted_index != image.applied_index):
+            return
+
+        self._counted_states = states
+        self._counted_index = image.applied_index
+        self._counts = await node.slicer.run(count_replicas(image, node.led.log_config))
+        self._next_count_s = began_s + (node.clock.monotonic() - began_s) / COUNTING_FRACTION

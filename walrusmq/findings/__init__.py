@@ -1,0 +1,12 @@
+"""The one list of findings that ``walrusmq doctor`` and the overview page show. The rules here have no I/O.
+
+A rule turns evidence into a `Finding`. Add it to the module that has its evidence, and both show it:
+
+- ``cluster``: the nodes, voters, racks and replicas, as DescribeCluster describes them. See `cluster.RULES`.
+- ``nodes``: each node's disk, clock and ports.
+- ``applications``: producers, groups and transactions.
+- What only a node can compute goes into ``broker/monitoring/own_findings.py``, and needs no new field in a message.
+
+A new finding is a warning, because a problem changes the exit code of ``doctor``. ``wording`` formats numbers, lists
+and commands.
+"""

@@ -1,0 +1,223 @@
+"""Findings about producers, groups and transactions. They warn only of what the requests prove."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from walrusmq.client.gaps import BEHIND_S
+from walrusmq.findings.finding import Finding, warning
+from walrusmq.findings.wording import command, count, duration_text, roughly, some_of
+from walrusmq.protocol.messages.clients import ClientReport
+
+if TYPE_CHECKING:
+    from walrusmq.client.metadata import TopicPartition
+
+MAX_STUCK_GROUPS = 20
+"""How many stuck groups are named. The rest are counted."""
+MAX_NAMED = 3
+"""The same for other groups, and for partitions, topics and transactions."""
+LONG_OPEN_MS = BEHIND_S * 1000
+"""A transaction that is open for this long makes its readers count as behind."""
+LIST_GROUPS = "`walrusmq groups list` shows how far each is behind"
+
+
+class Lag(NamedTuple):
+    """A group's lag in one topic."""
+
+    group: str
+    topic: str
+    members: int
+    records: int
+    """The lag in the partitions where it is known."""
+    seconds: float | None = None
+    """The age of the oldest unread record, or None if that is unknown."""
+    is_blocked: bool = False
+    """Whether the next record of a partition is only on nodes that are down."""
+    is_dropped: bool = False
+    """Whether the group has members, and none of them subscribes to the topic."""
+    unknown_partitions: int = 0
+    """How many partitions have records, but no committed offset."""
+
+
+class StuckGroup(NamedTuple):
+    """A group whose members have left records unread for a minute, without moving its offsets."""
+
+    group: str
+    offsets: Mapping[TopicPartition, int]
+    client: str
+    """The client id and host of the member that has the first of these partitions, or empty."""
+    is_growing: bool
+    """Whether more records have arrived meanwhile."""
+
+
+class OpenTransaction(NamedTuple):
+    """A transaction, and the topics that it writes."""
+
+    transactional_id: str
+    open_ms: float
+    topics: Sequence[str]
+
+
+def about_applications(
+    reports: Sequence[ClientReport], stuck: Sequence[StuckGroup], lags: Sequence[Lag]
+) -> list[Finding]:
+    """Check the producers and groups. A group that is restless or stuck isn't reported as behind too."""
+    explained = {group.group for group in stuck}
+    explained.update(group.group_id for report in reports for group in report.restless_groups)
+    unexplained = [lag for lag in lags if lag.group not in explained]
+
+    return [
+        *one_record_producers(reports),
+        *restless_groups(reports),
+        *stuck_groups(stuck),
+        *groups_behind(unexplained),
+        *groups_without_commits(reports, unexplained),
+        *dropped_topics(lags),
+        *unchecked_groups(reports),
+    ]
+
+
+def one_record_producers(reports: Sequence[ClientReport], topic: str | None = None) -> list[Finding]:
+    """Report the programs that make a new producer for each record, of all topics or of one."""
+    connections: Counter[tuple[str, str, str]] = Counter()
+    client_ids = {}
+    for report in reports:
+        for producer in report.one_record_producers:
+            program = (producer.principal, producer.host, producer.topic)
+            connections[program] += producer.connections
+            client_ids[program] = producer.client_id
+
+    return [
+        warning(
+            f"client {client_ids[principal, host, written]} of {principal} at {host} makes a new producer for each "
+            f"record: {total:,} connections in the last minute wrote one record each to {written}",
+            "make one producer when the program starts, and share it. Each new one must connect and ask for metadata",
+        )
+        for (principal, host, written), total in connections.items()
+        if topic in (None, written)
+    ]
+
+
+def restless_groups(reports: Sequence[ClientReport]) -> list[Finding]:
+    """Report the groups whose members keep coming and going."""
+    return [
+        warning(
+            f"group {group.group_id} rebalances all the time: a member came and went {group.rounds:,} times in "
+            f"{duration_text(group.during_ms / 1000)}. Last, {group.cause}",
+            f"a consumer may take too long between polls: {command('groups describe', group.group_id)} shows the "
+            f"causes. {_skip_advice(group.group_id)}",
+        )
+        for report in reports
+        for group in report.restless_groups
+    ]
+
+
+def stuck_groups(stuck: Sequence[StuckGroup]) -> list[Finding]:
+    """Report the stuck groups. One bad record stops all of its consumer's partitions, so none is guessed."""
+    findings = [_stuck(group) for group in sorted(stuck, key=lambda group: group.group)[:MAX_STUCK_GROUPS]]
+    return findings + _rest(len(stuck) - len(findings), "stuck group", LIST_GROUPS)
+
+
+def _stuck(group: StuckGroup) -> Finding:
+    places = [f"{where} at offset {offset}" for where, offset in sorted(group.offsets.items())[:MAX_NAMED]]
+    meanwhile = "its lag grows" if group.is_growing else "records wait"
+
+    what = f"group {group.group} has members, but hasn't moved for a minute while {meanwhile}: "
+    what += some_of(places, len(group.offsets))
+    if group.client:
+        what += f". Its client is {group.client}"
+
+    return warning(what, f"it may only be slow, so read its log first. {_skip_advice(group.group)}")
+
+
+def _skip_advice(group: str) -> str:
+    return f"If it fails at one record, {command('groups skip', group)} shows the next records, and can skip one"
+
+
+def groups_behind(lags: Sequence[Lag]) -> list[Finding]:
+    """Report the groups that are furthest behind, beginning with those that have members."""
+    late = [lag for lag in lags if (lag.seconds or 0) >= BEHIND_S]
+    late.sort(key=lambda lag: (not lag.members, -(lag.seconds or 0)))
+
+    findings = [behind(lag) for lag in late[:MAX_NAMED]]
+    unnamed = {lag.group for lag in late} - {lag.group for lag in late[:MAX_NAMED]}
+    return findings + _rest(len(unnamed), "lagging group", LIST_GROUPS)
+
+
+def behind(lag: Lag) -> Finding:
+    """Say why a group is behind in a topic."""
+    what = f"group {lag.group} is {roughly(lag.seconds or 0)} behind in {lag.topic}"
+
+    if lag.is_blocked:
+        return warning(f"{what}. Its next records are on a node that is down", "start that node")
+
+    if not lag.members:
+        advice = f"start them. If the group is no longer needed, run {command('groups delete', lag.group)}"
+        return warning(f"{what}. None of its consumers is running", advice)
+
+    advice = f"{command('groups describe', lag.group)} shows whether its offsets move. If they do, it may need more "
+    return warning(what, f"{advice}consumers. {_skip_advice(lag.group)}")
+
+
+def groups_without_commits(reports: Sequence[ClientReport], lags: Sequence[Lag]) -> list[Finding]:
+    """Report the groups that have run for a minute without any commit in a topic that has records."""
+    uncommitted = {(found.group_id, found.topic) for report in reports for found in report.uncommitted}
+    topics = {lag.group: lag.topic for lag in lags if lag.unknown_partitions and (lag.group, lag.topic) in uncommitted}
+
+    findings = [
+        warning(
+            f"group {group} has members, but has committed nothing in {topic}, so its lag is unknown",
+            f"that is normal if it waits for its first new record, or keeps offsets elsewhere. {_skip_advice(group)}",
+        )
+        for group, topic in sorted(topics.items())[:MAX_NAMED]
+    ]
+    return findings + _rest(len(topics) - len(findings), "such group", LIST_GROUPS)
+
+
+def dropped_topics(lags: Sequence[Lag]) -> list[Finding]:
+    """Report the topics with unread records that a running group no longer subscribes to."""
+    dropped = sorted((lag.group, lag.topic) for lag in lags if lag.is_dropped and lag.records)
+
+    findings = [
+        warning(
+            f"group {group} has unread records in {topic}, but none of its members subscribes to that topic",
+            f"if that is intended, run {command('groups delete-offsets', group, '--topic', topic)}",
+        )
+        for group, topic in dropped[:MAX_NAMED]
+    ]
+    return findings + _rest(len(dropped) - len(findings), "such topic", "deal with these, and the next are named")
+
+
+def unchecked_groups(reports: Sequence[ClientReport]) -> list[Finding]:
+    """Say how many groups the reports had no room for."""
+    left_out = sum(report.groups_left_out for report in reports)
+    if not left_out:
+        return []
+
+    what = f"{count(left_out, 'group')} weren't checked for progress, because there are too many offsets"
+    return [warning(what, LIST_GROUPS)]
+
+
+def long_transactions(transactions: Iterable[OpenTransaction]) -> list[Finding]:
+    """Report the oldest of the transactions that make read_committed consumers fall behind."""
+    long = [transaction for transaction in transactions if transaction.open_ms >= LONG_OPEN_MS]
+    long.sort(key=lambda transaction: -transaction.open_ms)
+
+    findings = []
+    for name, open_ms, topics in long[:MAX_NAMED]:
+        what = f"the transaction of {name} has held readers back for {open_ms / 1000:,.0f} s"
+        if topics:
+            what += f", in {some_of(sorted(topics)[:MAX_NAMED], len(topics))}"
+
+        advice = f"{command('transactions describe', name)} shows it, and {command('transactions abort', name)} ends it"
+        findings.append(warning(what, advice))
+
+    return findings + _rest(len(long) - len(findings), "long transaction", "`walrusmq transactions` lists them")
+
+
+def _rest(number: int, thing: str, advice: str) -> list[Finding]:
+    if not number:
+        return []
+    return [warning(f"there {'is' if number == 1 else 'are'} {count(number, f'more {thing}')}", advice)]

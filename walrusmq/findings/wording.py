@@ -1,0 +1,64 @@
+"""Formats the numbers, lists and commands in findings."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from itertools import pairwise
+
+SECONDS_PER_UNIT = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
+
+
+def count(number: int, thing: str) -> str:
+    """Format a number with its noun, such as ``1 record`` or ``2,000 records``."""
+    return f"{number:,} {thing}{'' if number == 1 else 's'}"
+
+
+def some_of(names: Sequence[str], total: int) -> str:
+    """Join the names, and add "and N more" if there are fewer of them than ``total``."""
+    return ", ".join(names) + (f" and {total - len(names):,} more" if total > len(names) else "")
+
+
+def roughly(seconds: float) -> str:
+    """Format a duration for people, such as "3 minutes"."""
+    for unit, unit_s in (("days", 86_400), ("hours", 3_600), ("minutes", 60)):
+        if seconds >= 2 * unit_s:
+            return f"{seconds // unit_s:.0f} {unit}"
+    return f"{seconds:.0f} seconds"
+
+
+def duration_text(seconds: float) -> str:
+    """A duration in its two largest units, as the commands read it: ``45s``, ``3m20s``, ``2d4h``."""
+    left = max(0, int(seconds))
+    for (unit, unit_s), (smaller, smaller_s) in pairwise(SECONDS_PER_UNIT.items()):
+        if left >= unit_s:
+            rest = left % unit_s // smaller_s
+            return f"{left // unit_s}{unit}" + (f"{rest}{smaller}" if rest else "")
+    return f"{left}s"
+
+
+def printable(text: str) -> str:
+    """Escape the control characters in a text."""
+    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
+
+
+def command(verb: str, name: str, *options: str) -> str:
+    """A command between backticks that is safe to paste into a POSIX shell, whatever the name.
+
+    >>> print(command("groups skip", "night shift"))
+    `walrusmq groups skip 'night shift'`
+    >>> print(command("state", "-x", "--all"))
+    `walrusmq state --all -- -x`
+    """
+    words = [*options, "--", name] if name.startswith("-") else [name, *options]
+    return f"`walrusmq {verb} {' '.join(map(_quoted, words))}`"
+
+
+def _quoted(word: str) -> str:
+    """A terminal would act on control characters, and a backtick would end the command. So they are spelled out."""
+    if word.isprintable() and "`" not in word:
+        return shlex.quote(word)
+
+    encoded = word.encode(errors="surrogateescape")
+    spelled = (chr(byte) if bytes([byte]).isalnum() else f"\\x{byte:02x}" for byte in encoded)
+    return f"$'{''.join(spelled)}'"
