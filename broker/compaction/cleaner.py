@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, TypeVar
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work_queue import Pauses, WorkQueue
 
 if TYPE_CHECKING:
     from walrusmq.broker.compaction.compaction_rounds import CompactionRounds, DueRound
@@ -20,16 +23,28 @@ if TYPE_CHECKING:
     from walrusmq.runtime.time_slicer import Steps
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.log_config import Compaction
+    from walrusmq.segments.segment import PartitionKey
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.cleaner")
-
-T = TypeVar("T")
 
 #: The minimum interval between checks, whatever ``log.cleaner.backoff.ms`` says.
 SHORTEST_BACKOFF_S = 0.01
 #: How long a partition that couldn't be compacted is left alone.
 RETRY_AFTER_FAILURE_S = 60.0
+
+
+class StoreLimit(NamedTuple):
+    """What the object store allows a round of compaction, so that the partition can be restored."""
+
+    end_offset: int = sys.maxsize
+    """The round must not use the records from here on."""
+    is_store_behind: bool = False
+    """Whether the round goes ahead without the uploads. It must then keep all tombstones."""
+
+
+NO_LIMIT = StoreLimit()
+STORE_IS_BEHIND = StoreLimit(is_store_behind=True)
 
 
 class Cleaner:
@@ -39,7 +54,6 @@ class Cleaner:
         self, parts: NodeParts, changes: Callable[[], HolderChanges], store: SegmentStore, led: LedPartitions
     ) -> None:
         self._parts = parts
-        self._clock = parts.clock
         self._image = parts.image
         self._changes = changes
         self._store = store
@@ -47,7 +61,9 @@ class Cleaner:
         self._tasks = Tasks(logger)
         self._is_at_work = asyncio.Lock()
         self._rounds: CompactionRounds | None = None
-        self._failed_until_s: dict[Partition, float] = {}
+        pauses = Pauses(RETRY_AFTER_FAILURE_S, RETRY_AFTER_FAILURE_S)
+        self._retries = WorkQueue(self._retry, 1, logger, "a compaction round", pauses)
+        self._store_limit: Callable[[PartitionKey], StoreLimit | None] = lambda key: NO_LIMIT
         self._waiting: set[Partition] = set()
         """The partitions that were already logged as waiting for a dead node."""
 
@@ -55,20 +71,31 @@ class Cleaner:
         """Start the periodic check."""
         self._tasks.every(self._backoff_s, self._compact_due, "a compaction round")
 
-    async def stop(self) -> None:
-        """Abandon the current round, and stop."""
+    def use_object_store(self, limit_of: Callable[[PartitionKey], StoreLimit | None]) -> None:
+        """``limit_of`` gives None for a partition that must wait for its uploads."""
+        self._store_limit = limit_of
+
+    async def abandon(self) -> None:
+        """Abandon the current round, and begin no other. This doesn't wait for the disk."""
         await self._tasks.end()
+        await self._retries.stop()
+        if self._rounds is not None:
+            self._rounds.abandon()
+
+    async def stop(self) -> None:
+        """Like `abandon`, but also wait for the thread."""
+        await self.abandon()
         if self._rounds is not None:
             await self._rounds.stop()
 
     async def compact_all(self) -> None:
         """Compact every partition that has new sealed segments, however little of its log is new.
 
-        Raises the error if a partition can't be compacted.
+        It doesn't wait for uploads. Raises the error if a partition can't be compacted.
         """
         async with self._is_at_work:
             for partition, rules in await self._compacted():
-                due = await self._due(partition, rules._replace(min_dirty_ratio=-1.0))
+                due = await self._due(partition, rules._replace(min_dirty_ratio=-1.0), NO_LIMIT)
                 if due is not None:
                     await self._loaded_rounds().run(due)
                 if self._loaded_rounds().may_merge(partition):
@@ -79,27 +106,30 @@ class Cleaner:
 
     async def _compact_due(self) -> None:
         async with self._is_at_work:
-            self._failed_until_s = {each: until_s for each, until_s in self._failed_until_s.items() if not each.is_gone}
             self._waiting = {each for each in self._waiting if not each.is_gone}
             if requested := await self._compacted():
                 await self._compact(requested)
 
+    async def _retry(self, partition: Partition) -> None:
+        async with self._is_at_work:
+            if not partition.is_gone and (rules := partition.config.compaction) is not None:
+                await self._compact([(partition, rules)])
+
     async def _compacted(self) -> list[tuple[Partition, Compaction]]:
         """The partitions of compacted topics that have sealed segments, except those that failed recently."""
-        now_s = self._clock.monotonic()
         return [
             (partition, rules)
             async for partition in self._parts.slicer.each(self._led)
             if (rules := partition.config.compaction) is not None
             and partition.chain.sealed
-            and now_s >= self._failed_until_s.get(partition, 0.0)
+            and partition not in self._retries
         ]
 
-    async def _due(self, partition: Partition, rules: Compaction) -> DueRound | None:
+    async def _due(self, partition: Partition, rules: Compaction, limit: StoreLimit) -> DueRound | None:
         rounds = self._loaded_rounds()
         if rounds.is_idle(partition) or not await self._parts.slicer.run(self._is_whole(partition)):
             return None
-        return await rounds.due(partition, rules)
+        return await rounds.due(partition, rules, limit)
 
     def _is_whole(self, partition: Partition) -> Steps[bool]:
         """Whether this node has all sealed segments of the partition. If not, `Reconciler` will copy them here."""
@@ -127,16 +157,28 @@ class Cleaner:
             await import_in_thread("walrusmq.broker.repair.assembly")  # `_changes` needs it
         rounds = self._loaded_rounds()
         rounds.forget_closed()
-        due = [
-            each
+
+        allowed = [
+            (partition, rules, limit)
             async for partition, rules in self._parts.slicer.each(requested)
-            if (each := await self._tried(partition, self._due(partition, rules))) is not None
+            if (limit := self._store_limit((partition.topic_id, partition.index))) is not None
         ]
-        for each in sorted(due, key=lambda each: each.plan.dirty_ratio, reverse=True):
-            await self._tried(each.partition, rounds.run(each))
-        async for partition, rules in self._parts.slicer.each(await self._compacted()):
-            if rounds.may_merge(partition):
-                await self._tried(partition, rounds.merge(partition, rules))
+
+        failed: set[Partition] = set()
+        due_rounds = []
+        async for partition, rules, limit in self._parts.slicer.each(allowed):
+            with self._retrying(partition, failed):
+                if due := await self._due(partition, rules, limit):
+                    due_rounds.append(due)
+
+        for due in sorted(due_rounds, key=lambda due: due.plan.dirty_ratio, reverse=True):
+            with self._retrying(due.partition, failed):
+                await rounds.run(due)
+
+        async for partition, rules, limit in self._parts.slicer.each(allowed):
+            if partition not in failed and not limit.is_store_behind and rounds.may_merge(partition):
+                with self._retrying(partition, failed):
+                    await rounds.merge(partition, rules)
 
     def _loaded_rounds(self) -> CompactionRounds:
         if self._rounds is None:
@@ -145,19 +187,22 @@ class Cleaner:
             self._rounds = CompactionRounds(self._parts, self._changes(), self._store)
         return self._rounds
 
-    async def _tried(self, partition: Partition, work: Awaitable[T]) -> T | None:
-        """Return the result of ``work``. If it fails, return None and skip the partition for a while."""
+    @contextmanager
+    def _retrying(self, partition: Partition, failed: set[Partition]) -> Iterator[None]:
+        """If the block fails, log that, add the partition to ``failed``, and try it again after a pause."""
         try:
-            return await work
+            yield
         except Exception as error:
-            if not partition.is_gone:
-                self._parts.metrics.compaction_failures += 1
-                self._failed_until_s[partition] = self._clock.monotonic() + RETRY_AFTER_FAILURE_S
-                logger.error(
-                    "%s can't be compacted, retrying in %d s: %s",
-                    partition,
-                    RETRY_AFTER_FAILURE_S,
-                    error,
-                    exc_info=None if isinstance(error, KafkaError | OSError | DamagedLog) else error,
-                )
-            return None
+            failed.add(partition)
+            if partition.is_gone:
+                return
+
+            self._parts.metrics.compaction_failures += 1
+            pause_s = self._retries.retry(partition)
+            logger.error(
+                "%s can't be compacted, retrying in %d s: %s",
+                partition,
+                pause_s,
+                error,
+                exc_info=None if isinstance(error, KafkaError | OSError | DamagedLog) else error,
+            )

@@ -8,13 +8,14 @@ old one only when the metadata log records it, so a round can be interrupted at 
 from __future__ import annotations
 
 import logging
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from operator import attrgetter
 from typing import NamedTuple, TypeVar
 
+from walrusmq.broker.compaction.cleaner import NO_LIMIT, StoreLimit
 from walrusmq.broker.metadata.commands import Confirmation, MarkCleaned
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import wanted_holders
@@ -51,6 +52,7 @@ logger = logging.getLogger("walrusmq.cleaner")
 
 T = TypeVar("T")
 
+_start_of = attrgetter("first_offset")
 _end_of = attrgetter("end_offset")
 
 
@@ -61,6 +63,9 @@ class DueRound(NamedTuple):
     rules: Compaction
     plan: CleaningPlan
     cleaned: Cleaned
+    keeps_tombstones: bool = False
+    start_offset: int = 0
+    """The round leaves out the segments before this offset, because one of them must be uploaded as it is."""
 
 
 class _SegmentsGone(Exception):
@@ -105,15 +110,21 @@ class CompactionRounds:
         """The ids of the segments for which a merge has raised `RenumberedEpoch`."""
         self._merged_at: dict[Partition, tuple[int, int]] = {}
         """The chain's count of changes and the cleaned offset, when nothing was left to merge."""
+        self._partly_cleaned: dict[Partition, int] = {}
+        """How far the rounds with a `DueRound.start_offset` have come."""
+
+    def abandon(self) -> None:
+        """Make the thread give up its work."""
+        self._pace.stop()
 
     async def stop(self) -> None:
         """Abandon the current round, and stop the thread."""
-        self._pace.stop()
+        self.abandon()
         await self._background.stop()
 
     def forget_closed(self) -> None:
         """Forget the partitions that are gone."""
-        for known in (self._unrecorded, self._lost, self._renumbered, self._merged_at):
+        for known in (self._unrecorded, self._lost, self._renumbered, self._merged_at, self._partly_cleaned):
             for partition in [each for each in known if each.is_gone]:
                 del known[partition]
 
@@ -136,26 +147,27 @@ class CompactionRounds:
         cleaned = self._cleaned(partition)
         return partition.chain.sealed[-1].end_offset <= cleaned.offset and self._clock.now_ms() < cleaned.expiry_ms
 
-    async def due(self, partition: Partition, rules: Compaction) -> DueRound | None:
+    async def due(self, partition: Partition, rules: Compaction, limit: StoreLimit = NO_LIMIT) -> DueRound | None:
         """The round that is due for a partition, if any."""
         try:
-            return await self._due(partition, rules)
+            return await self._due(partition, rules, limit)
         except _SegmentsGone:
             return None
 
-    async def _due(self, partition: Partition, rules: Compaction) -> DueRound | None:
+    async def _due(self, partition: Partition, rules: Compaction, limit: StoreLimit) -> DueRound | None:
         if self.is_idle(partition) or len(self._image.live_nodes) < self._needed(partition):
             return None
-        folder, now_ms, cleaned = partition.log.folder, self._clock.now_ms(), self._cleaned(partition)
-        stable_offset = partition.last_stable_offset
-        # The object store lacks the open segment, so a restore aborts the transactions that reach into it. Their
-        # records must therefore not replace older values yet, even if they are committed.
-        if partition.config.is_stored:
-            known = self._image.partition(partition.topic_id, partition.index)
-            crossing = known.open.transactions
-            stable_offset = min([stable_offset, held_from(known.tails), *(each.first_offset for each in crossing)])
+
+        folder = partition.log.folder
+        now_ms = self._clock.now_ms()
+        cleaned = self._cleaned(partition)
+        start_offset, end_offset = self._usable_offsets(partition, limit)
+        if start_offset:
+            cleaned = cleaned._replace(offset=max(start_offset, self._partly_cleaned.get(partition, 0)))
+
         sealed = self._readable(partition)
-        del sealed[bisect_right(sealed, stable_offset, key=_end_of) :]
+        del sealed[bisect_right(sealed, end_offset, key=_end_of) :]
+        del sealed[: bisect_left(sealed, start_offset, key=_start_of)]
         clean = bisect_right(sealed, cleaned.offset, key=_end_of)
         dirty = sealed[clean:]
         if rules.min_lag_ms:
@@ -163,12 +175,35 @@ class CompactionRounds:
             sealed[clean:] = await self._read(partition, dirty, dating)
         plan = await self._parts.slicer.run(plan_cleaning(sealed, cleaned.offset, now_ms, rules.min_lag_ms))
         plan = plan._replace(dirty=dirty[: len(plan.dirty)])  # `_read` compares them with the metadata
-        is_due = now_ms >= cleaned.expiry_ms or (plan.dirty and plan.dirty_ratio > rules.min_dirty_ratio)
+
+        has_expired = now_ms >= cleaned.expiry_ms and not limit.is_store_behind
+        is_due = has_expired or (plan.dirty and plan.dirty_ratio > rules.min_dirty_ratio)
         if not is_due and plan.dirty and rules.max_lag_ms != FOREVER:
             oldest = partial(first_timestamp, self._store.files, folder, plan.dirty[0])
             first_ms = await self._read(partition, plan.dirty[:1], oldest)
             is_due = not is_dated(first_ms, now_ms) or first_ms <= now_ms - rules.max_lag_ms  # in doubt, it is overdue
-        return DueRound(partition, rules, plan, cleaned) if is_due else None
+        if not is_due:
+            return None
+
+        return DueRound(
+            partition, rules, plan, cleaned, keeps_tombstones=limit.is_store_behind, start_offset=start_offset
+        )
+
+    def _usable_offsets(self, partition: Partition, limit: StoreLimit) -> tuple[int, int]:
+        """The start and the end of the offsets that a round may read and rewrite."""
+        end_offset = min(partition.last_stable_offset, limit.end_offset)
+        if not partition.config.is_stored:
+            return 0, end_offset
+
+        # The object store lacks the open segment, so a restore aborts the transactions that reach into it. Their
+        # records must therefore not replace older values yet, even if they are committed.
+        known = self._image.partition(partition.topic_id, partition.index)
+        end_offset = min([end_offset, *(transaction.first_offset for transaction in known.open.transactions)])
+
+        sealed_tails = [tail for tail in known.tails if tail.segment_id != known.open.id]
+        if limit.is_store_behind and sealed_tails:
+            return sealed_tails[-1].end_offset, end_offset
+        return 0, min(end_offset, held_from(known.tails))
 
     async def run(self, due: DueRound) -> None:
         """Compact a partition as far as its keys fit in memory."""
@@ -177,14 +212,14 @@ class CompactionRounds:
             return
         began_s, epoch, sealed = self._clock.monotonic(), partition.leader_epoch, partition.chain.sealed
         newest = NewestOffsets(DEFAULT_MAX_KEYS)
-        files = self._files_of(partition, due.rules)
+        files = self._files_of(partition, due.rules, keeps_tombstones=due.keeps_tombstones)
         old_bytes = new_bytes = 0
         try:
             end_offset = dirty[-1].end_offset if dirty else due.cleaned.offset
             await self._restore_gaps(partition, sealed[: bisect_right(sealed, end_offset, key=_end_of)])
             await self._read(partition, dirty, partial(files.collect_keys, dirty, due.cleaned.offset, newest))
             segments = self._readable(partition)
-            for segment in segments:
+            for segment in segments[bisect_left(segments, due.start_offset, key=_start_of) :]:
                 if segment.first_offset >= newest.end_offset:
                     break
                 if self._is_outdated(due):
@@ -194,7 +229,12 @@ class CompactionRounds:
                 may_leave = segment is not segments[-1]
                 new_bytes += await self._compact(partition, files, segment, newest, may_leave=may_leave)
             cleaned_offset = max(newest.end_offset, due.cleaned.offset)
-            await self._mark(partition, due.cleaned._replace(offset=cleaned_offset, expiry_ms=files.expiry_ms), epoch)
+            if due.start_offset:
+                self._partly_cleaned[partition] = cleaned_offset
+            else:
+                # If it has kept the tombstones, another round is due as soon as the store has caught up.
+                expiry_ms = 0 if due.keeps_tombstones else files.expiry_ms
+                await self._mark(partition, due.cleaned._replace(offset=cleaned_offset, expiry_ms=expiry_ms), epoch)
         except _SegmentsGone:
             return
         self._metrics.compactions += 1
@@ -239,7 +279,7 @@ class CompactionRounds:
         else:
             del self._unrecorded[partition]
 
-    def _files_of(self, partition: Partition, rules: Compaction) -> CompactedFiles:
+    def _files_of(self, partition: Partition, rules: Compaction, *, keeps_tombstones: bool = False) -> CompactedFiles:
         partition.load()
         now_ms, producers = self._clock.now_ms(), partition.producers
         return CompactedFiles(
@@ -251,7 +291,7 @@ class CompactionRounds:
                 producers.last_offsets(now_ms),
                 partition.config.max_unpacked_bytes,
                 producers.last_markers(now_ms),
-                may_expire=self._is_whole(partition),
+                may_expire=self._is_whole(partition) and not keeps_tombstones,
             ),
             _WhileLed(self._pace, partition),
             crossing_aborts(partition),
@@ -304,8 +344,9 @@ class CompactionRounds:
         renumbered = self._renumbered.get(partition, set())
 
         def may_merge(segment: SealedSegment) -> bool:
-            # A restore from an older snapshot looks for the pieces' objects.
-            is_ready = segment.end_offset <= cleaned_offset and (bool(segment.stored_key) or not config.is_stored)
+            # A restore from an older snapshot looks for the objects that the pieces had before their compaction.
+            was_stored = bool(segment.stored_key or segment.generation) or not config.is_stored
+            is_ready = segment.end_offset <= cleaned_offset and was_stored
             return is_ready and self._store.holds(segment) and segment.id not in renumbered and segment not in lost
 
         runs = await self._parts.slicer.run(plan_merges(partition.chain.sealed[:-1], config.segment_bytes, may_merge))

@@ -44,6 +44,8 @@ class Feature(Enum):
 
     BALANCED_PLACEMENT = 7, "balanced replicas"
     """The cluster spreads followers, sealed segments and voters over its nodes and racks."""
+    DEFERRED_UPLOADS = 7, "deferred uploads of compacted segments"
+    """Every node can take a snapshot while such uploads wait."""
 
     def __init__(self, level: int, label: str) -> None:
         self.level = level

@@ -11,5 +11,6 @@
   missing and damaged objects.
 - ``downloads`` gets and verifies the parts of an object. ``reads`` serves consumers from the ``cache``.
 - ``snapshots`` stores the metadata for a restore, as ``snapshot_objects`` with their ``lineage``.
+  ``rewrites`` keeps compacted partitions restorable, and ``stale_partitions`` handles those that fall behind.
   ``old_folders`` says when the folder that was restored can go.
 """

@@ -6,13 +6,16 @@ import asyncio
 import logging
 import os
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
+    CompactSegment,
     EndSession,
+    MoveLogStart,
     RecordTails,
     RegisterNode,
     ResourceType,
@@ -20,8 +23,10 @@ from walrusmq.broker.metadata.commands import (
     SetConfigs,
     SetHolders,
 )
+from walrusmq.broker.metadata.image_parts import HoldersChanged, RolledOver
 from walrusmq.broker.metadata.store_claim import ClaimStore
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
+from walrusmq.broker.object_store import uploads
 from walrusmq.broker.object_store.backlog import Backlog
 from walrusmq.broker.object_store.bucket import Bucket, StoreError, open_bucket
 from walrusmq.broker.object_store.cache import BlockCache
@@ -32,6 +37,7 @@ from walrusmq.broker.object_store.local_retention import LocalRetention
 from walrusmq.broker.object_store.old_folders import OldFolders
 from walrusmq.broker.object_store.reads import StoredReads
 from walrusmq.broker.object_store.repairs import RETRY_S, Repairs
+from walrusmq.broker.object_store.rewrites import Rewrites
 from walrusmq.broker.object_store.scans import Scans
 from walrusmq.broker.object_store.snapshots import Snapshots
 from walrusmq.broker.object_store.sweeper import Sweeper
@@ -53,6 +59,10 @@ logger = logging.getLogger("walrusmq.store")
 CHECK_S = 10.0
 FAILING_CHECK_S = 1.0
 """How often the node checks that the store is reachable: normally, and after a failure."""
+DOWN_AFTER_S = 5.0
+"""Compaction stops waiting for the store once all uploads have failed for this long."""
+STAND_IN_S = 60.0
+"""If other nodes have uploaded since then, they get this long for their next upload."""
 RETENTION_CHECK_S = 30.0
 """How often local retention is checked, unless ``log.retention.check.interval.ms`` is shorter."""
 SHORTEST_CHECK_S = 0.05
@@ -91,32 +101,45 @@ class ObjectStore:
         folder = os.path.join(data_dir, CACHE_FOLDER)
         self.cache = BlockCache(store.resources, folder, lambda: settings.remote_storage_cache_bytes)
         self._reads = StoredReads(store.resources, downloads, self.cache, health)
-        self._uploads = Uploads(parts, store.files, partitions, bucket, claim, downloads, health)
+        self._rewrites = rewrites = Rewrites(parts, partitions.led.log_config, self._is_down)
+        self._last_upload_s = -inf
+        """When any node last recorded a segment's object."""
+        self._uploads = Uploads(parts, store.files, partitions, bucket, claim, downloads, health, rewrites)
         self._retention = LocalRetention(parts, partitions, claim, downloads, health)
         self._repairs: Repairs = Repairs(parts, store.files, partitions.sealed.changes, claim, downloads, health)
         self._old_folders = OldFolders(parts, downloads)
         self._tails = Tails(parts, store.files, self._uploads, claim, health)
-        self.backlog = Backlog(parts, partitions, self._tails, health)
+        self.backlog = Backlog(parts, partitions, self._tails, health, rewrites)
         self._scans = Scans(parts, self._found)
-        self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders)
+        self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders, rewrites)
         self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health, self.snapshots.unprotected)
         self._tasks = Tasks(logger)
+        self._periodic_snapshots = Tasks(logger)
+        partitions.cleaner.use_object_store(rewrites.cleaner_limit)
         partitions.remote_reads.use_object_store(self._reads)
         partitions.sealed.transfers.use_object_store(downloads)
 
     def start(self) -> None:
         """Call this once the partitions are open, before anything reads them."""
         self.cache.start()
+        self._rewrites.forget()  # it has missed the commands so far
         self._parts.image.subscribe(self._follow)
         self._tasks.run(self._keep_checking(), "checking the object store")
         self._tasks.every(self._uploads.stand_ins.check_s, self._uploads.stand_in, "standing in for other holders")
         self._tasks.every(self._retention_check_s, self._retention.schedule_all, "applying local retention")
         self._tasks.every(self.sweeper.interval_s, self.sweeper.sweep, "sweeping the object store")
-        self._tasks.every(self.snapshots.check_s, self.snapshots.store_if_due, "storing a snapshot of the metadata")
+        self._periodic_snapshots.every(self.snapshots.check_s, self.snapshots.store_if_due, "storing a snapshot")
+        self._tasks.every(self.snapshots.check_s, self._uploads.store_due_rewrites, "storing compacted segments")
         self._tasks.every(lambda: RETRY_S, self._repairs.forget_checks, "forgetting the checked objects")
         self._tasks.every(self._repairs.scrub_pause_s, self._repairs.scrub, "scrubbing the object store")
         self._tasks.every(self.backlog.check_s, self.backlog.check, "checking the backlog")
         self._scans.schedule()
+
+    def _is_down(self) -> bool:
+        """Whether this node has failed to use the store for a while, and no other node has uploaded in its place."""
+        failing_s = max(self.health.failing_for_s(WHAT), self.health.failing_for_s(uploads.WHAT))
+        quiet_s = self._parts.clock.monotonic() - self._last_upload_s
+        return failing_s >= DOWN_AFTER_S and quiet_s >= min(failing_s - DOWN_AFTER_S, STAND_IN_S)
 
     def _found(self, found: LocalSegment) -> None:
         self._uploads.found(found)
@@ -129,9 +152,13 @@ class ObjectStore:
         until_s = asyncio.get_running_loop().time() + self._parts.settings.store_stop_s
         try:
             async with asyncio.timeout_at(until_s):
-                await self._cleaner.stop()  # the snapshot couldn't name what it writes from now on
+                await self._cleaner.abandon()
+                await self._periodic_snapshots.end()  # the last snapshot must not wait for a slow one
                 async with asyncio.timeout(ANSWER_S):
                     await self.claim.check()
+
+                self._rewrites.end_deferrals()
+                await self._uploads.store_due_rewrites()
                 try:
                     async with asyncio.timeout_at(until_s - LAST_SNAPSHOT_S):
                         await self.backlog.store_all()
@@ -145,6 +172,7 @@ class ObjectStore:
         """Abandon all work."""
         self._parts.image.unsubscribe(self._follow)
         await self._tasks.end()
+        await self._periodic_snapshots.end()
         workers = self._scans, self._tails, self._uploads, self._retention, self._repairs, self._old_folders
         for part in (*workers, self.backlog, self._reads, self._downloads, self.claim, self.cache):
             await part.stop()
@@ -156,10 +184,12 @@ class ObjectStore:
 
     def _follow(self, change: MetadataChange) -> None:
         command = change.command
+        self._follow_rewrites(change)
         self._uploads.follow(command)
         self.backlog.follow(command)
         match command:
             case SetHolders() if command.stored_key:
+                self._last_upload_s = self._parts.clock.monotonic()
                 self.claim.record_created(command.stored_key)
             case RecordTails():
                 for each in command.tails:
@@ -178,7 +208,24 @@ class ObjectStore:
         if isinstance(command, RolloverSegment) or (isinstance(command, SetHolders) and command.stored_key):
             self._retention.schedule_check((command.topic_id, command.partition))
 
+    def _follow_rewrites(self, change: MetadataChange) -> None:
+        match command := change.command:
+            case RolloverSegment():
+                self._rewrites.sealed((command.topic_id, command.partition), change.result_as(RolledOver).sealed)
+            case SetHolders():
+                key = command.topic_id, command.partition
+                self._rewrites.changed(key, change.result_as(HoldersChanged), is_compaction=command.is_compaction)
+            case MoveLogStart():
+                self._rewrites.trimmed((command.topic_id, command.partition))
+            case RegisterNode() | EndSession():
+                self._rewrites.end_deferrals()
+            case ClaimStore() if command.folder:
+                self._rewrites.end_deferrals()
+            case _ if change.affects_everything or isinstance(command, CompactSegment):
+                self._rewrites.forget()
+
     def _fill_again(self) -> None:
+        self._rewrites.end_deferrals()
         self._tasks.run(self.sweeper.sweep_here(), "looking for missing objects")
         self.snapshots.store_soon()
 

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from itertools import chain
 from math import inf
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
@@ -30,6 +32,7 @@ from walrusmq.segments.rollover_reason import RolloverReason
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.health import Health
+    from walrusmq.broker.object_store.rewrites import Rewrites
     from walrusmq.broker.object_store.tails import Tails
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.segments.leader.partition import Partition
@@ -39,7 +42,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.store")
 
 SEALED_BYTES = 16 << 20
-"""An open segment of this size is sealed when its upload is due. Larger tails would upload too much twice."""
+"""An open segment of this size gets no more tails, which would upload too much twice. It is sealed instead."""
 SPREAD = 0.25
 """Each partition's tail is due earlier by up to this share of the interval, so that they aren't all due together."""
 GRACE_MS = 60_000
@@ -59,16 +62,21 @@ class Backlog:
     It counts the cluster's sealed segments, and the open ones that this node leads. Times are monotonic seconds.
     """
 
-    def __init__(self, parts: NodeParts, partitions: PartitionServices, tails: Tails, health: Health) -> None:
+    def __init__(
+        self, parts: NodeParts, partitions: PartitionServices, tails: Tails, health: Health, rewrites: Rewrites
+    ) -> None:
         self._parts = parts
         self._image = parts.image
         self._led = partitions.led
         self._rollovers = partitions.rollovers
         self._tails = tails
         self._health = health
+        self._rewrites = rewrites
         self._unwanted = WorkQueue(self._forget_tails, SEALS_AT_ONCE, logger, "forgetting tails")
         self._open: dict[PartitionKey, Waiting] = {}
         self._sealed_since_s: dict[SegmentName, float] = {}
+        self._partitions_since_s: dict[PartitionKey, float] = {}
+        """The last check's result. A partition keeps its age if compaction removes segments before their upload."""
         self._checked_s = parts.clock.monotonic()
         self._oldest_s: float | None = None
         self.is_late = False
@@ -131,29 +139,55 @@ class Backlog:
 
     async def check(self) -> None:
         """Start the uploads and seals that are due, and update `age_s`. Call this every `check_s`."""
-        slicer, sealed, now_s = self._parts.slicer, self._sealed_since_s, self._parts.clock.monotonic()
-        followed, oldest_s = {}, inf
-        async for partition in slicer.each(self._led):
+        open_since_s = await self._check_open()
+        sealed_since_s = await self._check_sealed()
+        waiting = chain(open_since_s.items(), sealed_since_s.items())
+        key, self._oldest_s = min(waiting, key=itemgetter(1), default=(None, None))
+
+        self.is_late = bool(self._seal_ms) and self.age_s * 1000 > self._seal_ms + UPLOAD_MS
+        if self.is_late and key is not None and (topic := self._image.topics.get(key[0])):
+            age = in_words(int(self.age_s * 1000))
+            why = f"a restore would lose records that are {age} old"
+            self._health.failed(WHAT, StoreError(why), where=f"{topic.name}-{key[1]}")
+        else:
+            self._health.worked(WHAT)
+
+    async def _check_open(self) -> dict[PartitionKey, float]:
+        """Returns the time of each open segment's oldest record that a restore would lose."""
+        now_s = self._parts.clock.monotonic()
+        followed = {}
+        since_s = {}
+        async for partition in self._parts.slicer.each(self._led):
             key = partition.topic_id, partition.index
             if self._is_stored(partition) and partition.log.position:
                 followed[key] = waiting = self._follow_open(partition, now_s)
                 if waiting.oldest_s is not None:
-                    oldest_s = min(oldest_s, waiting.oldest_s)
+                    since_s[key] = waiting.oldest_s
             elif partition.config.is_stored is False and not partition.is_gone and self._has_tails(key):
                 self._unwanted.add(key)
-        self._open, self._checked_s = followed, now_s
-        async for name in slicer.each(list(sealed)):
-            if self._waits(find_sealed(self._image, name)):
-                oldest_s = min(oldest_s, sealed[name])
+
+        self._open = followed
+        self._checked_s = now_s
+        return since_s
+
+    async def _check_sealed(self) -> dict[PartitionKey, float]:
+        """Like `_check_open`, for each partition's sealed segments."""
+        since_s = await self._only_unrestorable(self._partitions_since_s)
+        async for name in self._parts.slicer.each(list(self._sealed_since_s)):
+            key = name.topic_id, name.partition
+            if not self._waits(find_sealed(self._image, name)):
+                del self._sealed_since_s[name]
+            elif self._rewrites.has_original(name):
+                self._sealed_since_s[name] = self._checked_s  # nothing is at risk so far
             else:
-                del sealed[name]
-        self._oldest_s = None if oldest_s == inf else oldest_s
-        self.is_late = bool(self._seal_ms) and self.age_s * 1000 > self._seal_ms + UPLOAD_MS
-        if self.is_late:
-            age = in_words(int(self.age_s * 1000))
-            self._health.failed(WHAT, StoreError(f"a restore would lose records that are {age} old"))
-        else:
-            self._health.worked(WHAT)
+                since_s[key] = min(since_s.get(key, inf), self._sealed_since_s[name])
+
+        self._partitions_since_s = since_s
+        return since_s
+
+    async def _only_unrestorable(self, since_s: dict[PartitionKey, float]) -> dict[PartitionKey, float]:
+        keys = self._parts.slicer.each(since_s)
+        return {key: since_s[key] async for key in keys if not self._rewrites.is_restorable(key)}
 
     def _follow_open(self, partition: Partition, now_s: float) -> Waiting:
         log, key, tails_s = partition.log, (partition.topic_id, partition.index), self._tails_ms / 1000
@@ -174,15 +208,18 @@ class Backlog:
             self._rollovers.begin(partition, RolloverReason.AGE)
         elif tails_s and waiting.fresh_s is not None:
             is_broken = len(of_segment(recorded, log.segment.id)) > len(tails)
-            if is_broken or now_s - waiting.fresh_s >= tails_s * (1 - SPREAD * _lot_of(key)):
-                waiting.asked(now_s)
-                self._store_open(partition)
+            self._store_open(partition, waiting, waited_s=inf if is_broken else now_s - waiting.fresh_s)
         return waiting
 
-    def _store_open(self, partition: Partition) -> None:
+    def _store_open(self, partition: Partition, waiting: Waiting, waited_s: float) -> None:
+        """Upload an open segment's new records, if they have waited long enough."""
+        tails_s = self._tails_ms / 1000
         if partition.log.position >= SEALED_BYTES:
-            self._rollovers.begin(partition, RolloverReason.AGE)
-        else:
+            # A restore finds a sealed segment without a snapshot, so the seal can use the snapshot's time too.
+            if waited_s >= tails_s + self._parts.settings.remote_snapshot_interval_ms / 1000:
+                self._rollovers.begin(partition, RolloverReason.AGE)
+        elif waited_s >= tails_s * (1 - SPREAD * _lot_of((partition.topic_id, partition.index))):
+            waiting.asked(self._parts.clock.monotonic())
             self._tails.store_soon(partition)
 
     def _has_tails(self, key: PartitionKey) -> bool:

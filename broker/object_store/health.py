@@ -25,23 +25,34 @@ class Health:
         self._clock = clock
         self._metrics = metrics
         self._failures: dict[str, tuple[str, float]] = {}
+        self._failing_since_s: dict[str, float] = {}
         self._logged_s: dict[str, float] = {}
         self._announced: set[str] = set()
 
-    def failed(self, what: str, error: Exception, next_try_s: float = 0.0) -> None:
+    def failed(self, what: str, error: Exception, next_try_s: float = 0.0, *, where: str = "") -> None:
+        """``where`` names partitions. Only the log shows it, since ACLs may hide their topics."""
         now_s = self._clock.monotonic()
         self._metrics.store_failures += 1
+        if not self.failing_for_s(what):
+            self._failing_since_s[what] = now_s
         self._failures[what] = str(error), now_s + next_try_s
         if now_s - self._logged_s.get(what, now_s - REPEAT_S) >= REPEAT_S:
             self._logged_s[what] = now_s
             self._announced.add(what)
-            logger.error("the object store can't %s: %s", what, error)
+            logger.error("the object store can't %s: %s%s", what, error, f" ({where})" if where else "")
 
     def worked(self, what: str) -> None:
         self._failures.pop(what, None)
         if what in self._announced:
             self._announced.remove(what)
             logger.info("the object store can %s again", what)
+
+    def failing_for_s(self, what: str) -> float:
+        """How long this kind of work has failed without a success in between. 0 if it works."""
+        now_s = self._clock.monotonic()
+        if what not in self._failures or self._failures[what][1] <= now_s - FORGET_S:
+            return 0.0
+        return now_s - self._failing_since_s[what]
 
     def problems(self) -> list[str]:
         """One line for each thing that fails now."""

@@ -34,6 +34,21 @@ class Origin(NamedTuple):
         return self.snapshot.partition("/")[0]
 
 
+class StalePartition(NamedTuple):
+    """A partition that is older than the snapshot that has it."""
+
+    topic: str
+    partition: int
+    as_of_ms: int
+    """It has what a snapshot of this time promises."""
+    first_offset: int
+    end_offset: int
+    """The offsets that the snapshot should have too."""
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.partition}"
+
+
 class Description(NamedTuple):
     """The line at the start of a snapshot. Snapshots of earlier releases lack it."""
 
@@ -47,6 +62,8 @@ class Description(NamedTuple):
     """The restores that have led to the cluster, oldest first."""
     topic_defaults: Mapping[str, str]
     """The value of each topic config, for the topics that don't set it."""
+    stale_partitions: Sequence[StalePartition] | None = None
+    """Oldest first. Snapshots before 0.7.0 don't say, and have None."""
 
     def encode(self) -> str:
         """Encode the description as one line of JSON."""
@@ -56,7 +73,15 @@ class Description(NamedTuple):
     def decode(cls, line: bytes) -> Description:
         """Decode a description, and ignore unknown fields. Raises ValueError, KeyError, TypeError."""
         fields = json.loads(line)
-        return cls(*(fields[name] for name in cls._fields))._replace(origins=decode_origins(fields["origins"]))
+        stale = fields.get("stale_partitions")
+        return cls(
+            writer=fields["writer"],
+            parent=fields["parent"],
+            former_folder=fields["former_folder"],
+            origins=decode_origins(fields["origins"]),
+            topic_defaults=fields["topic_defaults"],
+            stale_partitions=None if stale is None else [StalePartition(*values) for values in stale],
+        )
 
 
 def encode_origins(origins: Sequence[Origin]) -> str:

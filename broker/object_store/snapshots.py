@@ -3,9 +3,8 @@
 It first seals the segments with committed offsets, so that they are uploaded. It then copies each partition's list of
 segments (its *chain*). Each chain is consistent in itself, but the chains may be from different moments.
 
-A compacted partition is copied only once all its sealed segments are uploaded, because compaction may have removed
-records whose newer values aren't uploaded yet. If that takes too long, the snapshot reuses that partition's segments
-from the previous snapshot.
+A compacted partition is copied as ``rewrites`` describes. If its uploads are behind, the snapshot waits for a while,
+and then lists it among its ``stale_partitions``.
 """
 
 from __future__ import annotations
@@ -14,10 +13,9 @@ import asyncio
 import copy
 import logging
 from array import array
-from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
@@ -29,8 +27,9 @@ from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.metadata.tails import of_segment
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, SCHEMAS_TOPIC
 from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
-from walrusmq.broker.object_store.lineage import Description, decode_origins
+from walrusmq.broker.object_store.lineage import Description, StalePartition, decode_origins
 from walrusmq.broker.object_store.objects import DamagedObject
+from walrusmq.broker.object_store.rewrites import Rewrites
 from walrusmq.broker.object_store.scans import objects_of
 from walrusmq.broker.object_store.snapshot_objects import (
     SnapshotName,
@@ -41,6 +40,7 @@ from walrusmq.broker.object_store.snapshot_objects import (
     snapshots_in,
     write_snapshot,
 )
+from walrusmq.broker.object_store.stale_partitions import PreviousSnapshot
 from walrusmq.broker.settings.topic_configs import topic_defaults
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.clock import is_ahead
@@ -49,20 +49,19 @@ from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import PartitionImage
-    from walrusmq.broker.metadata.tails import Tail
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.health import Health
     from walrusmq.broker.object_store.old_folders import OldFolders
     from walrusmq.broker.partition_services import PartitionServices
-    from walrusmq.segments.segment import PartitionKey, SealedSegment
+    from walrusmq.segments.segment import PartitionKey
 
 logger = logging.getLogger("walrusmq.store")
 
 LONGEST_CHECK_S = 1.0
 """How often a node checks whether it must take a snapshot."""
 RETRY_MS = 10_000
-UPLOADS_WAIT_S = 60.0
+UPLOADS_WAIT_S = 20.0
 """How long a snapshot waits for the segments of compacted partitions, unless its interval is shorter."""
 EARLY_MS = 2_000
 """The delay before a snapshot that `store_soon` has requested."""
@@ -74,8 +73,23 @@ KEYS_PER_STEP = 2_000
 LATE_INTERVALS = 3
 MIN_LATE_MS = 120_000
 """The newest snapshot is reported as late once it is older than both `LATE_INTERVALS` intervals and this time."""
+MAX_REPORTED = 100
+"""How many stale partitions are named in metrics and reports."""
+STALE = "keep all partitions up to date"  # in reports, this follows "the object store can't"
 EXPIRY = "delete old snapshots"  # in reports, this follows "the object store can't"
 WHAT = "keep a recent snapshot of the metadata"  # in reports, this follows "the object store can't"
+
+
+@dataclass(slots=True)
+class _Copy:
+    """The metadata for a snapshot."""
+
+    image: ClusterImage
+    tails_limit: int
+    """It has the tails of open segments that were recorded up to this index of the metadata log."""
+    newest_tail: int = 0
+    stale: list[PartitionKey] = field(default_factory=list)
+    unrestorable: set[PartitionKey] = field(default_factory=set)
 
 
 class Snapshots:
@@ -86,9 +100,15 @@ class Snapshots:
     """
 
     def __init__(
-        self, parts: NodeParts, partitions: PartitionServices, bucket: Bucket, claim: Claim, health: Health,
+        self,
+        parts: NodeParts,
+        partitions: PartitionServices,
+        bucket: Bucket,
+        claim: Claim,
+        health: Health,
         old_folders: OldFolders,
-    ) -> None:  # fmt: skip
+        rewrites: Rewrites,
+    ) -> None:
         self._parts = parts
         self._image = parts.image
         self._log_config = partitions.led.log_config
@@ -96,6 +116,10 @@ class Snapshots:
         self._bucket = bucket
         self._claim = claim
         self._health = health
+        self._rewrites = rewrites
+        self._stale: Sequence[StalePartition] = ()
+        """The stale partitions of the snapshot `_described`, oldest first."""
+        self._described: SnapshotName | None = None
         self._newest_ms: int | None = None
         """When the newest snapshot was taken, or else when this node became the controller. None on other nodes."""
         self._due_ms = 0
@@ -120,8 +144,17 @@ class Snapshots:
 
     @property
     def age_s(self) -> float:
-        """The age of the newest snapshot. 0 unless this node is the controller, and snapshots are on."""
-        return 0 if self._newest_ms is None else max(0, self._parts.clock.now_ms() - self._newest_ms) / 1000
+        """The age of the newest snapshot's oldest partition. 0 unless this is the controller, and snapshots are on."""
+        if self._newest_ms is None:
+            return 0
+        return self._age_s(min([self._newest_ms, *(stale.as_of_ms for stale in self._stale[:1])]))
+
+    def stale_ages_s(self) -> dict[tuple[str, int], float]:
+        """The ages of the partitions that are older than the newest snapshot, by topic and index, oldest first."""
+        return {(stale.topic, stale.partition): self._age_s(stale.as_of_ms) for stale in self._stale[:MAX_REPORTED]}
+
+    def _age_s(self, time_ms: int) -> float:
+        return max(0, self._parts.clock.now_ms() - time_ms) / 1000
 
     @property
     def is_late(self) -> bool:
@@ -138,9 +171,10 @@ class Snapshots:
     async def store_if_due(self) -> None:
         now_ms = self._parts.clock.now_ms()
         if not (self._is_controller and self._interval_ms):
-            self._newest_ms, self._sealed_ms, self._due_ms = None, None, 0
-            self._health.worked(WHAT)
+            self._resign()
             return
+
+        self._watch_stale()
         if self._newest_ms is None or self._newest_ms > now_ms:  # after a wrong clock, the age counts from now
             self._newest_ms = now_ms
         # A due time more than one interval ahead means that the interval or the clock has changed, so it is ignored.
@@ -152,7 +186,7 @@ class Snapshots:
         except KafkaError as error:
             self._due_ms = self._parts.clock.now_ms() + min(RETRY_MS, self._interval_ms)
             if self.is_late:
-                age = in_words(int(self.age_s * 1000))
+                age = in_words(now_ms - self._newest_ms)
                 self._health.failed(WHAT, StoreError(f"there has been none for {age}: {error}"))
             else:
                 logger.info("the snapshot of the metadata is put off: %s", error)
@@ -161,6 +195,48 @@ class Snapshots:
             if newest.log_index < self._wanted_index:
                 self.store_soon()
             self._health.worked(WHAT)
+
+    def _resign(self) -> None:
+        self._newest_ms = None
+        self._sealed_ms = None
+        self._due_ms = 0
+        self._described = None
+        self._stale = ()
+        self._health.worked(WHAT)
+        self._health.worked(STALE)
+
+    def _watch_stale(self) -> None:
+        """Report the stale partitions once they are late. Take a snapshot early if the oldest have caught up."""
+        if self._stale and self.is_late:
+            age = in_words(int(self.age_s * 1000))
+            why = f"the newest snapshot has stale partitions ({len(self._stale)}), which are up to {age} old"
+            self._health.failed(STALE, StoreError(why), where=f"the oldest is {self._stale[0]}")
+        else:
+            self._health.worked(STALE)
+
+        is_requested = self._described is not None and self._wanted_index > self._described.log_index
+        if self._stale and not is_requested and all(map(self._has_caught_up, self._stale[:MAX_REPORTED])):
+            self.store_soon()
+
+    def _has_caught_up(self, stale: StalePartition) -> bool:
+        topic = self._image.topic(stale.topic)
+        if topic is None or stale.partition >= len(topic.partitions):
+            return True
+        return self._is_stored_up_to((topic.id, stale.partition), stale.end_offset)
+
+    def _is_stored_up_to(self, key: PartitionKey, offset: int) -> bool:
+        return self._rewrites.is_restorable(key) and self._rewrites.stored_offset(key) >= offset
+
+    async def _learn_stale(self, name: SnapshotName) -> None:
+        """Read which partitions are stale in a snapshot that another node has taken. Raises StoreError."""
+        if name == self._described:
+            return
+
+        with suppress(ObjectMissing, DamagedObject):  # the sweeper reports it
+            content = await read_snapshot(self._bucket, name, self._parts.slicer, on_keys=lambda keys: None)
+            if content.description is not None:
+                self._stale = content.description.stale_partitions or ()
+        self._described = name
 
     async def store_last(self) -> None:
         """Take a snapshot at shutdown. Every node does this, as the controller may be gone. Raises KafkaError."""
@@ -177,6 +253,7 @@ class Snapshots:
             if not is_ahead(kept[-1].taken_ms, now_ms):
                 self._newest_ms = kept[-1].taken_ms
             if 0 <= now_ms - kept[-1].taken_ms < self._interval_ms and kept[-1].log_index >= self._wanted_index:
+                await self._learn_stale(kept[-1])
                 return kept[-1]
         if self._sealed_ms is None or not 0 <= now_ms - self._sealed_ms < self._interval_ms:
             await self._seal_offsets()  # not for each retry, or small segments would pile up
@@ -198,15 +275,16 @@ class Snapshots:
         """Store a snapshot, and read it back, because older ones will be deleted in its favour. Raises KafkaError."""
         slicer = self._parts.slicer
         try:
-            await self._copy_compacted(kept, wait_s)
-            image, named_index = await slicer.run(self._copy_image())
-            folder, lineage = await self._claim.confirm(image.applied_index), self._image.store_lineage
+            due_offsets = await self._await_uploads(wait_s)
+            copied = await slicer.run(self._copy_image(due_offsets))
+            stale = await self._settle_stale(copied, kept, taken_ms)
+
+            image = copied.image
+            folder = await self._claim.confirm(image.applied_index)
             if folder != image.store.folder or (kept and kept[-1].folder != folder):
                 raise StoreError("the cluster's folder has changed meanwhile")
-            description = Description(
-                lineage.writer, kept[-1].key if kept else "", lineage.former_folder, decode_origins(lineage.origins),
-                topic_defaults(self._parts.settings),
-            )  # fmt: skip
+
+            description = self._describe(kept, stale)
             name = SnapshotName(folder, image.applied_index, taken_ms)
             self._claim.record_created(name.key)
             encoded = await slicer.run(image.snapshot_in_steps())
@@ -217,10 +295,25 @@ class Snapshots:
             is_all_own = await self._read_back(name)
         finally:
             self._chains = {}
+
+        self._described = name
+        self._stale = stale
+        named_index = min(copied.newest_tail, copied.tails_limit)
         if named_index > self._image.store.snapshot_index:
             await self._record(named_index)
         self._old_folders.follow(folder, is_all_own=is_all_own, is_first=not kept)
         return name
+
+    def _describe(self, kept: list[SnapshotName], stale: list[StalePartition]) -> Description:
+        lineage = self._image.store_lineage
+        return Description(
+            writer=lineage.writer,
+            parent=kept[-1].key if kept else "",
+            former_folder=lineage.former_folder,
+            origins=decode_origins(lineage.origins),
+            topic_defaults=topic_defaults(self._parts.settings),
+            stale_partitions=stale,
+        )
 
     async def _read_back(self, name: SnapshotName) -> bool:
         """Verify a new snapshot. Returns whether all its objects are in the cluster's own folder."""
@@ -261,79 +354,81 @@ class Snapshots:
                 elif error is not None:
                     raise error
 
-    async def _copy_compacted(self, kept: list[SnapshotName], wait_s: float) -> None:
-        slicer, until_s = self._parts.slicer, self._parts.clock.monotonic() + wait_s
-        while (awaited := await slicer.run(self._copy_stored())) and self._parts.clock.monotonic() < until_s:  # noqa: ASYNC110
-            await asyncio.sleep(POLL_S)
-        if not awaited:
-            return
-        last = await self._last_image(kept)
-        async for topic_id, index in slicer.each(awaited):
-            topic, before = self._image.topics.get(topic_id), last.topics.get(topic_id)
-            if topic is not None and before is not None and index < len(before.partitions):
-                chain = self._chain(topic_id, index, topic.partitions[index])
-                if was_merged_since(chain, before.partitions[index]):  # a restore finds later objects by their keys
-                    self._chains[topic_id, index] = before.partitions[index]
-                    continue
-                chain.sealed = with_earlier(chain, before.partitions[index].sealed)
-                chain.tails = earlier_tails(chain, before.partitions[index])
+    async def _await_uploads(self, wait_s: float) -> dict[PartitionKey, int]:
+        """Wait until the store has what the compacted partitions have sealed by now. Returns those offsets."""
+        slicer = self._parts.slicer
+        until_s = self._parts.clock.monotonic() + wait_s
 
-    async def _last_image(self, kept: list[SnapshotName]) -> ClusterImage:
-        """The image in the newest readable snapshot, or an empty image if there is none."""
-        image = ClusterImage()
-        for name in reversed(kept):
-            with suppress(ObjectMissing, DamagedObject, UnreadableSnapshot):  # the sweeper reports it
-                content = await read_snapshot(self._bucket, name, self._parts.slicer)
-                await self._parts.slicer.run(image.load_in_steps(content.image()))
-                break
-        return image
-
-    def _copy_stored(self) -> Steps[list[PartitionKey]]:
-        """Copy the chains of the compacted partitions that are fully uploaded. Returns the remaining partitions."""
-        awaited = []
-        for topic in list(self._image.topics.values()):
+        offsets = {}
+        async for topic in slicer.each(list(self._image.topics.values())):
             config = self._log_config(topic)
-            for index, partition in enumerate(topic.partitions if config.is_stored and config.compaction else ()):
-                if (topic.id, index) in self._chains:
-                    continue
-                if all(each.stored_key or not each.size_bytes for each in reversed(partition.sealed)):
-                    self._chain(topic.id, index, partition)
-                else:
-                    awaited.append((topic.id, index))
-                yield
-            yield
-        return awaited
+            if config.is_stored and config.compaction:
+                async for index, partition in slicer.each(enumerate(topic.partitions)):
+                    offsets[topic.id, index] = partition.open.first_offset
 
-    def _chain(self, topic_id: bytes, index: int, partition: PartitionImage) -> PartitionImage:
-        if (topic_id, index) not in self._chains:
-            self._chains[topic_id, index] = replace(partition, sealed=partition.sealed[:])
-        return self._chains[topic_id, index]
+        async for key, offset in slicer.each(offsets.items()):
+            while not self._is_stored_up_to(key, offset) and self._parts.clock.monotonic() < until_s:  # noqa: ASYNC110
+                await asyncio.sleep(POLL_S)
+        return offsets
 
-    def _copy_image(self) -> Steps[tuple[ClusterImage, int]]:
-        """Copy the metadata just deeply enough to save it while further commands are applied.
-
-        Also returns the index for `RecordSnapshot`, up to which the copy has the tails of all open segments.
-        """
-        image, newest, limit = copy.copy(self._image), 0, self._image.applied_index
+    def _copy_image(self, due_offsets: dict[PartitionKey, int]) -> Steps[_Copy]:
+        """Copy the metadata just deeply enough to save it while further commands are applied."""
+        image = copy.copy(self._image)
         for owner in (image, *(_copy_attribute(image, name) for name in ("acls", "users"))):
             for name, value in vars(owner).items():
                 if isinstance(value, dict | set):
                     _copy_attribute(owner, name)
+
+        copied = _Copy(image, tails_limit=image.applied_index)
         for topic in list(image.topics.values()):
             partitions = []
             for index, partition in enumerate(topic.partitions):
-                partitions.append(chain := self._chain(topic.id, index, partition))
-                tails = of_segment(partition.tails, partition.open.id)
-                if chain.open.id == partition.open.id:  # a compacted partition's chain may be from an earlier moment
-                    chain.tails = (*(each for each in chain.tails if each.segment_id != chain.open.id), *tails)
-                elif tails:
-                    limit = 0
-                newest = max([newest, *(each.recorded_at for each in tails)])
+                key = topic.id, index
+                if not self._rewrites.is_restorable(key):
+                    copied.unrestorable.add(key)
+                if not self._is_stored_up_to(key, due_offsets.get(key, 0)):
+                    copied.stale.append(key)
+
+                self._chains[key] = replace(partition, sealed=self._rewrites.restorable_segments(key, partition))
+                partitions.append(self._chains[key])
+                for tail in of_segment(partition.tails, partition.open.id):
+                    copied.newest_tail = max(copied.newest_tail, tail.recorded_at)
                 yield
             image.topics[topic.id] = replace(topic, partitions=partitions)
+
         # Use the latest index: the copied segments may refer to entries that were applied during the copy.
         image.applied_index = self._image.applied_index
-        return image, min(newest, limit)
+        return copied
+
+    async def _settle_stale(self, copied: _Copy, kept: list[SnapshotName], taken_ms: int) -> list[StalePartition]:
+        """Take the unrestorable partitions from the previous snapshot. Returns all stale ones, oldest first."""
+        if not copied.stale:
+            return []
+
+        previous = await self._previous(kept, taken_ms)
+        stale = []
+        async for topic_id, index in self._parts.slicer.each(copied.stale):
+            topic = copied.image.topics[topic_id]
+            present = topic.partitions[index]
+            stored = previous.stand_in(topic, index) if (topic_id, index) in copied.unrestorable else present
+            stale.append(previous.describe(topic, index, stored))
+
+            topic.partitions[index] = self._chains[topic_id, index] = stored
+            if stored is not present and of_segment(present.tails, present.open.id):
+                copied.tails_limit = 0
+        return sorted(stale, key=attrgetter("as_of_ms"))
+
+    async def _previous(self, kept: list[SnapshotName], taken_ms: int) -> PreviousSnapshot:
+        for name in reversed(kept):
+            with suppress(ObjectMissing, DamagedObject, UnreadableSnapshot):  # the sweeper reports it
+                content = await read_snapshot(self._bucket, name, self._parts.slicer)
+                previous = PreviousSnapshot(min(name.taken_ms, taken_ms))
+                await self._parts.slicer.run(previous.image.load_in_steps(content.image()))
+
+                if content.description and (listed := content.description.stale_partitions) is not None:
+                    previous.as_of_ms = {(stale.topic, stale.partition): stale.as_of_ms for stale in listed}
+                return previous
+        return PreviousSnapshot(taken_ms)
 
     async def unprotected(self, keys: list[str]) -> list[str]:
         """Those keys that no snapshot refers to, not even one of another cluster. Raises StoreError."""
@@ -341,6 +436,10 @@ class Snapshots:
             return []
         slicer, folder = self._parts.slicer, self._image.store.folder
         left = {hash(key): key async for key in slicer.each(keys)}
+        async for some in slicer.each(self._rewrites.original_keys()):
+            for key in some:
+                left.pop(hash(key), None)
+
         # Read `_chains` before listing the store. A snapshot that finishes in between is then seen at least once.
         async for some in slicer.each(_keys_of(list(self._chains.values()))):
             for key in some:
@@ -386,38 +485,6 @@ def expired_among(names: list[SnapshotName], count: int, interval_ms: int) -> li
             spaced.append(name)
     staying = {*[*spaced, names[-1]][-count:], max(names)}
     return [name for name in names if name not in staying]
-
-
-def was_merged_since(partition: PartitionImage, earlier: PartitionImage) -> bool:
-    """Whether a segment has other bounds than in an earlier snapshot, so that the two chains can't be combined."""
-    known = {(each.id, each.first_offset) for each in earlier.sealed}
-    return any(each.epochs and (each.id, each.first_offset) not in known for each in partition.sealed)
-
-
-def with_earlier(partition: PartitionImage, earlier: list[SealedSegment]) -> list[SealedSegment]:
-    """The chain of a compacted partition with pending uploads, using the segments of the ``earlier`` snapshot."""
-    by_id = {each.id: each for each in partition.sealed}
-    for old in earlier:
-        now = by_id.get(old.id)
-        is_current = now is not None and now.stored_key and now.generation == old.generation
-        if old.stored_key and not is_current and old.end_offset > partition.log_start_offset:
-            by_id[old.id] = old
-    return [by_id[each] for each in sorted(by_id)]
-
-
-def earlier_tails(partition: PartitionImage, earlier: PartitionImage) -> tuple[Tail, ...]:
-    """The tails for such a chain. They stand for the segments that were compacted since, and have no object now."""
-    sealed, own = partition.sealed, {each.segment_id for each in partition.tails}
-
-    def is_needed(tail: Tail) -> bool:
-        place = bisect_right(sealed, tail.first_offset, key=attrgetter("end_offset"))
-        now = sealed[place] if place < len(sealed) else None
-        if now is not None and now.first_offset <= tail.first_offset:
-            return not now.stored_key and tail.end_offset <= now.end_offset
-        return tail.end_offset <= (now or partition.open).first_offset
-
-    kept = [each for each in earlier.tails if each.segment_id not in own and is_needed(each)]
-    return tuple(sorted([*kept, *partition.tails], key=attrgetter("segment_id", "position")))
 
 
 def _keys_of(partitions: Iterable[PartitionImage]) -> Iterator[list[str]]:

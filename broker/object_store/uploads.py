@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
+    from walrusmq.broker.object_store.rewrites import Rewrites
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.runtime.files import Buffer, Files
     from walrusmq.segments.sealed.local_segments import LocalSegment
@@ -47,7 +48,9 @@ logger = logging.getLogger("walrusmq.store")
 
 SMALL_AT_ONCE = 8
 LARGE_AT_ONCE = 2
-"""The limits on parallel uploads. Multipart uploads have their own queue, so they never delay small segments."""
+SMALL_REWRITES_AT_ONCE = 4
+LARGE_REWRITES_AT_ONCE = 2
+"""The limits on parallel uploads. Multipart uploads and compacted segments have own queues, so they delay no others."""
 FIRST_RETRY_S = 0.25
 LAST_RETRY_S = 10.0
 """The pause after a failure. It doubles while uploads keep failing."""
@@ -64,9 +67,16 @@ class Uploads:
     """
 
     def __init__(
-        self, parts: NodeParts, files: Files, partitions: PartitionServices, bucket: Bucket, claim: Claim,
-        downloads: Downloads, health: Health,
-    ) -> None:  # fmt: skip
+        self,
+        parts: NodeParts,
+        files: Files,
+        partitions: PartitionServices,
+        bucket: Bucket,
+        claim: Claim,
+        downloads: Downloads,
+        health: Health,
+        rewrites: Rewrites,
+    ) -> None:
         self._parts = parts
         self._image = parts.image
         self._files = files
@@ -77,15 +87,20 @@ class Uploads:
         self._downloads = downloads
         self._health = health
         self._thread = Background("walrus-uploads")
-        self._queues = [
-            WorkQueue(self._store, at_once, logger, "storing a segment", Pauses(FIRST_RETRY_S, LAST_RETRY_S, at_once))
-            for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
-        ]
+        self._rewrites = rewrites
+        self._small = self._new_queue(SMALL_AT_ONCE)
+        self._large = self._new_queue(LARGE_AT_ONCE)
+        self._small_rewrites = self._new_queue(SMALL_REWRITES_AT_ONCE)
+        self._large_rewrites = self._new_queue(LARGE_REWRITES_AT_ONCE)
         self.stand_ins = StandIns()
+
+    def _new_queue(self, at_once: int) -> WorkQueue[SegmentName]:
+        pauses = Pauses(FIRST_RETRY_S, LAST_RETRY_S, at_once)
+        return WorkQueue(self._store, at_once, logger, "storing a segment", pauses)
 
     async def stop(self) -> None:
         """Abandon the uploads. The next start repeats them."""
-        for queue in self._queues:
+        for queue in (self._small, self._large, self._small_rewrites, self._large_rewrites):
             await queue.stop()
         await self._thread.stop()
 
@@ -93,6 +108,12 @@ class Uploads:
         """Check the segments that an applied command may have affected."""
         if isinstance(command, RolloverSegment | SetHolders | CompactSegment | MoveSegment):
             self._consider(SegmentName(command.topic_id, command.partition, command.segment_id))
+
+    async def store_due_rewrites(self) -> None:
+        """Start the uploads of the compacted segments that have waited long enough."""
+        async for name in self._parts.slicer.each(self._rewrites.newly_due()):
+            if name is not None:
+                self._consider(name)
 
     async def stand_in(self) -> None:
         """Upload the segments that other holders have failed to upload in time, if this node can reach the store."""
@@ -124,7 +145,10 @@ class Uploads:
             self._queue_of(current).add(name, NEW)
 
     def _queue_of(self, current: LocalSegment) -> WorkQueue[SegmentName]:
-        return self._queues[current.segment.size_bytes > PART_BYTES]
+        is_large = current.segment.size_bytes > PART_BYTES
+        if current.segment.generation:
+            return self._large_rewrites if is_large else self._small_rewrites
+        return self._large if is_large else self._small
 
     def _is_wanted(self, current: LocalSegment) -> bool:
         """Whether the segment needs an upload.
@@ -137,8 +161,9 @@ class Uploads:
         return bool(self._log_config(topic).is_stored)
 
     def _rank(self, current: LocalSegment | None) -> Rank | None:
-        if current is None or not self._is_wanted(current):
+        if current is None or not self._is_wanted(current) or self._rewrites.is_deferred(current):
             return None
+
         able = live_holders(self._image, current.segment)
         if not able and current.segment.stored_key:
             able = [self._image.partition(current.topic_id, current.index).open.leader]

@@ -15,9 +15,10 @@ from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.store_claim import begun_at
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError, Throttled
+from walrusmq.broker.object_store.lineage import StalePartition
 from walrusmq.broker.object_store.old_folders import last_upload_in
 from walrusmq.broker.object_store.snapshot_objects import in_words
-from walrusmq.broker.restore import later_segments, new_image
+from walrusmq.broker.restore import later_segments, new_image, staleness
 from walrusmq.broker.restore.first_batches import StoredGroups
 from walrusmq.broker.restore.from_tails import use_tails
 from walrusmq.broker.restore.source import Source, Sources, utc
@@ -68,6 +69,13 @@ class Survey:
         self._slicer = slicer
         self._reads_all = reads_all
         self.missing: list[Missing] = []
+        described = source.description
+        listed = described.stale_partitions if described else None
+        self._lists_stale = listed is not None
+        self.stale: dict[tuple[str, int], StalePartition] = {
+            (stale.topic, stale.partition): stale for stale in listed or ()
+        }
+        """The partitions that are older than the snapshot, by topic and index. `missing` has them too."""
         self.groups: list[StoredGroups] = []
         """The groups in each partition of ``__consumer_offsets``."""
         self.later_segments = 0
@@ -87,6 +95,7 @@ class Survey:
         tails = [(topic, each) for topic, _, chain in image.partitions() for each in use_tails(chain, faults)]
         faults |= await self._faults_among((topic, each) for topic, each in tails if each.stored_key)
         async for topic, index, partition in self._slicer.each(image.partitions()):
+            self._record_stale(topic, index, partition, faults)
             self._record_missing(topic, index, partition, faults)
             new_image.keep_stored(partition, faults)
         offsets = image.topics_by_name.get(OFFSETS_TOPIC)
@@ -125,7 +134,7 @@ class Survey:
     async def _add_later(self, named: set[str], faults: Collection[str], sources: Sources) -> None:
         """Add the objects that were uploaded after the snapshot.
 
-        If the user chose an older snapshot, only the segments that were already sealed in it are added.
+        If the user chose an older snapshot, only the segments that were sealed by its time are added.
         """
         image, name = self._image, self.source.name
         is_newest, shared_ms = self.source.passed == sources.by_folder[name.folder][-1], sources.shared_until_ms(name)
@@ -134,8 +143,15 @@ class Survey:
             topic = image.topics.get(topic_id)
             if topic is not None and index < len(topic.partitions):
                 partition = topic.partitions[index]
-                await self._mend(partition, [each for each in objects if each.modified_ms > shared_ms], faults)
-                later = [each for each in objects if is_newest and each.segment_id >= partition.open.id]
+                own = [found for found in objects if found.modified_ms > shared_ms]
+                if not self._lists_stale and (stale := staleness.find_unlisted(self.source, topic, index, own)):
+                    self.stale[topic.name, index] = stale
+
+                await self._mend(partition, own, faults)
+                later = [found for found in objects if found.segment_id >= partition.open.id]
+                if not is_newest:
+                    is_stale = (topic.name, index) in self.stale
+                    later = [found for found in later if is_stale and begun_at(found.key) <= name.log_index]
                 if any(each.modified_ms <= shared_ms for each in later):
                     why = "they were stored after the snapshot, by this cluster or by a copy of it"
                     self.missing.append(Missing(f"later segments of {topic.name}-{index}", why))
@@ -194,6 +210,22 @@ class Survey:
             await self._use_merged(partition, objects, faults)
             if partition.open.id <= segment_id:
                 self.missing.append(Missing(f"segment {segment_id} of {topic.name}-{index}", str(fault)))
+
+    def _record_stale(self, topic: TopicImage, index: int, partition: PartitionImage, faults: Collection[str]) -> None:
+        stale = self.stale.get((topic.name, index))
+        if stale is None:
+            return
+
+        if staleness.is_made_up_for(stale, partition, faults):
+            del self.stale[topic.name, index]
+            return
+
+        behind = in_words(self.source.name.taken_ms - stale.as_of_ms)
+        why = (
+            f"the snapshot has this partition as of {utc(stale.as_of_ms)}, {behind} before its own time. Later "
+            "changes may be missing, and keys that were deleted since may be back"
+        )
+        self.missing.insert(0, Missing(f"the latest changes of {stale}", why))
 
     def _record_missing(
         self, topic: TopicImage, index: int, partition: PartitionImage, faults: dict[str, StoreError]

@@ -279,7 +279,7 @@ def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRule
             has_tombstones |= is_tombstone
     if not count:
         return None
-    begins_to_wait = horizon is None and has_tombstones
+    begins_to_wait = horizon is None and has_tombstones and rules.may_expire
     expiry_ms = horizon if horizon is not None and has_tombstones and rules.may_expire else FOREVER
     if count == header.record_count and not begins_to_wait:
         return Kept(data, header, True, expiry_ms)
@@ -301,7 +301,7 @@ def _kept_marker(data: bytes | memoryview, rules: CompactionRules) -> Kept | Non
     """
     header = parse_header(data)
     horizon = rules.horizon_of(header)
-    if horizon is None:
+    if horizon is None and rules.may_expire:
         with suppress(KafkaError):
             return _with_horizon(header, unpack(data)[1], Codec.NONE, rules, no_pause)
     elif rules.has_expired(horizon) and header.base_offset not in rules.last_markers:

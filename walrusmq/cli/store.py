@@ -92,6 +92,10 @@ def _print_json(checked: Checked, snapshot_url: str) -> None:
         "taken_ms": name.taken_ms,
         **{what.lower(): number for what, number in survey.counts().items()},
         "missing": [{"what": each.what, "why": each.why} for each in survey.missing],
+        "stale_partitions": [
+            {"topic": stale.topic, "partition": stale.partition, "as_of_ms": stale.as_of_ms}
+            for stale in survey.stale.values()
+        ],
         "damaged_snapshot": checked.damaged_snapshot,
         "old_folder": old if checked.old_folder else None,
     }

@@ -152,10 +152,10 @@ async def test_a_snapshot_does_not_mix_a_merged_segment_with_its_earlier_pieces(
             await write(b"cde")
             chain = old.image.topics_by_name["c"].partitions[0].sealed
             later = [each.stored_key for each in chain[2:4]]
-            hold_uploads(monkeypatch, lambda current: current.topic == "c" and current.segment.id > 5)
+            hold_uploads(monkeypatch, lambda current: current.segment.id > 5 or (has_pieces and current.segment.epochs))
             await wire.ask(produce("c", batch_of(b"unstored", key=b"x")), 9)
             await old.partitions.cleaner.compact_all()
-            await until(lambda: chain[0].epochs and chain[0].stored_key)
+            await until(lambda: chain[0].epochs and (has_pieces or chain[0].stored_key))
             await roll([old], "c", 1)
         await next_snapshot(old)
     for key in () if has_pieces else later:

@@ -210,14 +210,16 @@ async def test_compaction_waits_for_the_upload_and_the_tails_count_until_its_res
 
 async def test_tails_that_a_snapshot_had_to_leave_out_dont_count(tmp_path, bucket, monkeypatch):
     monkeypatch.setattr(snapshots, "UPLOADS_WAIT_S", 0.05)
-    monkeypatch.setattr(snapshots, "was_merged_since", lambda *_: True)
     hold_uploads(monkeypatch, lambda current: True)
     async with tailing(tmp_path, bucket, 2) as node, await Wire.to(node) as wire:
         await configure(node, cleanup_policy="compact")
         await next_snapshot(node)
         async with node.object_store.snapshots._taking:
-            await wire.ask(produce("t", batch_of(b"a", key=b"k")), 9)
+            node.settings.remote_storage_upload_ms = 10**6
+            await wire.ask(produce("t", batch_of(b"old", b"a", key=b"k")), 9)
             await roll([node], "t", node.node_id)
+            await node.partitions.cleaner.compact_all()
+            node.settings.remote_storage_upload_ms = 20
             for index in range(2):
                 await wire.ask(produce("t", batch_of(b"b", key=b"k"), partition=index), 9)
             await in_tails(node)

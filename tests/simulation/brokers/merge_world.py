@@ -20,8 +20,10 @@ from simulation.brokers.store_world import URL, Plot, StoreWorld
 from simulation.brokers.world import STARTS, TIDY
 from simulation.statistics import Statistics
 from simulation.violations import Violation
+from support.nodes.restores import decoded_snapshot
 
 from walrusmq.broker.compaction import cleaner
+from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import offset_for_leader_epoch as epochs
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
@@ -35,8 +37,11 @@ KEYS_KEPT = "no key is lost or revived"
 ONCE = "no offset is doubled, or changes its record"
 EPOCH_ENDS = "an epoch ends after its last record, and before the next epoch's first"
 MERGED = "small segments are merged"
+FRESH = "a restore has all that was acknowledged before the time that it promises"
 
 TOPIC = "table"
+SEALED_MS = 2_000
+"""While the table is busy, each record's segment is sealed within this time."""
 
 
 class Entry(NamedTuple):
@@ -62,6 +67,7 @@ class _TableUser(User):
             request = ProduceRequest(acks=-1, timeout_ms=2_000, topic_data=[topic])
             part = await self._ask_leader(request, 9, lambda answer: answer.responses[0].partition_responses[0])
             self.world.log[part.base_offset] = self.world.latest[entry.key] = entry
+            self.world.history.append((self.world.clients.now_ms(), entry))
             self.world.statistics.acknowledged += 1
 
     async def read_table(self, found: dict[int, tuple[Entry, int]]) -> None:
@@ -109,7 +115,7 @@ async def _begin_epoch(machine: Machine) -> None:
 
 
 class MergeWorld(StoreWorld):
-    """One seed. `run` raises Violation if a promise is broken. A plot with the action ``restore`` has a store."""
+    """One seed. `run` raises Violation if a promise is broken. A plot with a restore has a store."""
 
     option = " --merges"
 
@@ -122,6 +128,8 @@ class MergeWorld(StoreWorld):
         actions = chance.choices(["write", "restart", "crash", *special], k=chance.randint(3, 5) + 30 * (minutes or 0))
         if nodes > 1 and not has_store and chance.random() < 0.5:
             actions.append("old_records")  # last, since a lost segment stops compaction while its holder is down
+        if has_store and chance.random() < 0.8:
+            actions.append(chance.choice(["restore_busy", "restore_after_outage"]))  # last, since tombstones expire
         self.plot = plot or Plot(
             tuple(actions),
             nodes,
@@ -129,10 +137,12 @@ class MergeWorld(StoreWorld):
             chance.choice([0, 0, 3_000]),
             upload_ms=chance.choice([0, 300]),
         )
-        self.has_store = "restore" in self.plot.actions
+        self.has_store = any(action.startswith("restore") for action in self.plot.actions)
         self.log: dict[int, Entry] = {}
         """Every record that was acknowledged, by offset."""
         self.latest: dict[bytes, Entry] = {}
+        self.history: list[tuple[int, Entry]] = []
+        """Every record with the time of its acknowledgement."""
         self._doubtful: set[bytes] = set()
         """The keys whose last record may be lost, because a backup lacks it."""
         self._lost_from = sys.maxsize
@@ -414,6 +424,94 @@ class MergeWorld(StoreWorld):
         for offset in unsealed:  # their offsets may be used again
             if offset >= new.image.topics_by_name[TOPIC].partitions[0].open.first_offset:
                 del self.log[offset]
+
+    def restore_busy(self, cluster: Cluster) -> None:
+        """All disks are lost while compaction rewrites segments faster than the store takes them."""
+        before = self._slow_down_store(cluster)
+        self._keep_writing(cluster, 16)
+
+        chosen = self._chance.choice(self._snapshots(cluster)[-2:])
+        self._restore_as_of(cluster, chosen, before, promised_ms=_taken_ms(chosen))
+
+    def restore_after_outage(self, cluster: Cluster) -> None:
+        """The store refuses uploads for a while, and a node may restart. A snapshot may be stale, if it says so."""
+        before = self._slow_down_store(cluster)
+        self._keep_writing(cluster, 4)
+
+        self.bucket.refused = self._chance.choice(["/segments/", "/segments/", "s/", ""])
+        self._keep_writing(cluster, self._chance.choice([2, 10]))
+        if self._chance.random() < 0.5:
+            machine = self._chance.choice(cluster.machines)
+            machine.lose_power()
+            self._start(machine)
+        self._keep_writing(cluster, 3)
+
+        self.bucket.refused = ""
+        self._keep_writing(cluster, self._chance.choice([0, 2, 6, 12]))
+
+        chosen = self._chance.choice(self._snapshots(cluster)[-2:])
+        stale = decoded_snapshot(self.bucket.objects[chosen])[0].description.stale_partitions
+        promised_ms = stale[0].as_of_ms if stale else _taken_ms(chosen)
+        self._restore_as_of(cluster, chosen, before, promised_ms)
+
+    def _slow_down_store(self, cluster: Cluster) -> dict[bytes, Entry]:
+        """Also let tombstones expire soon. Returns the table, which all snapshots have from now on."""
+        before = dict(self.latest)
+        self.history.clear()
+
+        configs = [NamedValue(name="delete.retention.ms", value="1500")]
+        command = SetConfigs(resource_type=ResourceType.TOPIC, name=TOPIC, configs=configs)
+        machine = cluster.machines[0]
+        machine.process.create_task(machine.node.proposer.propose(command))
+
+        self.write(cluster)
+        self.run_until(lambda: self._lacks_replicas(cluster), KEYS_KEPT)
+        self._pause(5)
+        self.bucket.rewrite_s = self._chance.choice([1.5, 4.0])
+        return before
+
+    def _keep_writing(self, cluster: Cluster, seconds: int) -> None:
+        for _ in range(2 * seconds):
+            self.write(cluster)
+            self._pause(0.45)
+
+    def _restore_as_of(self, cluster: Cluster, snapshot: str, before: dict[bytes, Entry], promised_ms: int) -> None:
+        for machine in cluster.machines:
+            machine.is_retired = True
+            machine.kill("is lost with its disk")
+        self.bucket.rewrite_s = 0.0
+
+        given = {"restore": f"{URL}/{snapshot}", "restore.ignore": self._folders()}
+        new = Cluster([], TOPIC, given=given, instead=given)
+        self.clusters = [new]
+        self._add_machine(new).start()
+        self.run_until(self._not_serving, KEYS_KEPT)
+
+        found: dict[int, tuple[Entry, int]] = {}
+        self._do(_TableUser(self, new).read_table(found), KEYS_KEPT)
+        table = {entry.key: entry.value for entry, _ in found.values()}
+        for key, values in self._values_since(before, promised_ms).items():
+            if table.get(key) not in values:
+                raise Violation(FRESH, f"{snapshot} gives {table.get(key)} for {key}, and not one of {values}")
+
+        self._doubt_since({})
+        end_offset = new.image.topics_by_name[TOPIC].partitions[0].open.first_offset
+        self.log = {offset: entry for offset, entry in self.log.items() if offset < end_offset}
+        self.log |= {offset: entry for offset, (entry, _) in found.items() if offset not in self.log}
+
+    def _values_since(self, before: dict[bytes, Entry], promised_ms: int) -> dict[bytes, list[bytes | None]]:
+        """The values that each key has had since that time. The record before it may have been in the open segment."""
+        owed_count = sum(acknowledged_ms < promised_ms - SEALED_MS for acknowledged_ms, _ in self.history) - 1
+        values = {key: [entry.value] for key, entry in before.items()}
+        for number, (_, entry) in enumerate(self.history):
+            if number < owed_count:
+                values[entry.key] = []
+            values.setdefault(entry.key, [None]).append(entry.value)
+        return values
+
+
+def _taken_ms(snapshot: str) -> int:
+    return int(snapshot.rpartition("-")[2])
 
 
 BACKUPS = ("old_records", "old_metadata", "old_metadata", "old_folder")

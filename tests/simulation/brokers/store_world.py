@@ -30,7 +30,7 @@ from simulation.violations import Violation
 from support.external.buckets import MemoryBucket
 from support.nodes.restores import decoded_snapshot
 
-from walrusmq.broker.object_store import assembly, backlog, repairs, snapshots
+from walrusmq.broker.object_store import assembly, backlog, repairs, rewrites, snapshots
 from walrusmq.broker.object_store.bucket import StoreError
 
 KEPT = "no record is lost while an intact copy exists"
@@ -51,6 +51,7 @@ QUICKER = (
     (assembly, "CHECK_S", 0.5),
     (backlog, "GRACE_MS", GRACE_MS),
     (backlog, "SEALED_BYTES", 2_000),
+    (rewrites, "DEFERRED_BYTES", 200),
     (snapshots, "EARLY_MS", 300),
     (repairs, "DELAYS_PER_SCRUB", 1),
     (repairs, "LASTING_S", 0.5),
@@ -78,10 +79,14 @@ class _Bucket(MemoryBucket):
         self.used_us: dict[str, int] = {}
         self.refused = ""
         """If set, uploads fail whose keys have this part."""
+        self.rewrite_s = 0.0
+        """How much longer the upload of a compacted segment takes."""
 
     async def put(self, key: str, data: Any) -> None:
         if self.refused and self.refused in key:
             raise StoreError("the store refuses")
+        if self.rewrite_s and re.search(r"/segments/.*/\d+-[1-9]", key):
+            await asyncio.sleep(self.rewrite_s)
         await super().put(key, data)
 
     async def _object(self, key: str) -> bytes:
