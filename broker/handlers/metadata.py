@@ -6,7 +6,12 @@ import copy
 from collections.abc import Coroutine, Iterable
 from typing import Any, TypeAlias
 
-from walrusmq.broker.handlers.cluster_view.addresses import controller_for_clients, is_cut_off, node_addresses
+from walrusmq.broker.handlers.cluster_view.addresses import (
+    NO_CONTROLLER,
+    controller_for_clients,
+    is_cut_off,
+    node_addresses,
+)
 from walrusmq.broker.handlers.cluster_view.partition_placement import NO_LEADER, Placements
 from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.handlers.guards.needs import (
@@ -18,6 +23,7 @@ from walrusmq.broker.handlers.guards.needs import (
     cluster_operations,
     in_handler,
 )
+from walrusmq.broker.handlers.records.stale_clients import OWN_SOFTWARE
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import CreateTopic
 from walrusmq.broker.metadata.features import Feature
@@ -230,6 +236,11 @@ async def _respond(request: MetadataRequest, context: Context, topics: list[Meta
     addresses = node_addresses(context, (topic.topic_id for topic in topics) if request.topics else ())
     if is_cut_off(context):
         topics, addresses = await _without_this_leader(context, topics, addresses)
+
+    controller_id = controller_for_clients(context, addresses)
+    if is_cut_off(context) and context.connection.software == OWN_SOFTWARE:
+        controller_id = NO_CONTROLLER  # our clients then turn to another node
+
     if request.include_topic_authorized_operations:
         topics = [_with_operations(topic, context) async for topic in context.slicer.each(topics)]
     return MetadataResponse(
@@ -238,7 +249,7 @@ async def _respond(request: MetadataRequest, context: Context, topics: list[Meta
             for address in addresses
         ],
         cluster_id=context.node.me.cluster_id,
-        controller_id=controller_for_clients(context, addresses),
+        controller_id=controller_id,
         topics=topics,
         cluster_authorized_operations=cluster_operations(context)
         if request.include_cluster_authorized_operations

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import socket
 import ssl
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -12,10 +14,10 @@ from pathlib import Path
 import pytest
 from support.nodes.embedded import running_node
 from support.processes.broker_process import BrokerProcess, free_address
-from support.waiting import PATIENCE_S
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer, cluster
-from walrusmq.client.connection import _refused
+from walrusmq.client.connection import Connection, _refused
 from walrusmq.client.errors import none_reached
 from walrusmq.client.login import LoginFailed, NoToken
 from walrusmq.protocol.codec import codec
@@ -236,3 +238,30 @@ async def test_addresses_that_never_answer_do_not_hold_up_one_that_does(
         Admin([silent, node.bootstrap_servers]) as admin,
     ):
         assert await admin.list_topics() == []
+
+
+@pytest.mark.linux("needs several loopback addresses")
+async def test_a_name_works_despite_a_slow_lookup_and_a_frozen_first_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    real_lookup = socket.getaddrinfo
+    may_answer = threading.Event()
+
+    def slow_lookup(host, *more, **named):
+        may_answer.wait(PATIENCE_S)
+        return real_lookup("127.0.0.2", *more, **named) + real_lookup("127.0.0.1", *more, **named)
+
+    async with running_node(tmp_path) as node:
+        _, port = node.listen_address
+        with socket.create_server(("127.0.0.2", port)), monkeypatch.context() as patch:
+            patch.setattr(socket, "getaddrinfo", slow_lookup)
+            opening = asyncio.create_task(Connection.open("all.test", port, client_id="c", timeout_s=2.9))
+            await until(lambda: "still waiting for DNS" in caplog.text)  # this takes longer than the timeout
+            may_answer.set()
+            connection = await opening
+
+        connected = connection._transport.get_extra_info("socket")
+        assert connected.getpeername() == ("127.0.0.1", port)
+        assert connected.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        assert connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) < 60
+        connection.close()

@@ -1,5 +1,6 @@
 """The registry's client against a server with planned answers, and how records name their schemas."""
 
+import socket
 from base64 import b64encode
 from uuid import UUID
 
@@ -44,6 +45,22 @@ async def test_the_next_address_is_tried_and_then_preferred(server):
     registry = SchemaRegistry(f"{server.url}/one, {server.url}/two")
     assert (await registry.subjects(), await registry.versions("a")) == (["a"], [1])
     assert [each[1] for each in server.asked] == ["/one/subjects", "/two/subjects", "/two/subjects/a/versions"]
+
+
+async def test_each_ip_address_of_a_name_is_tried_and_one_that_failed_comes_last(server, monkeypatch):
+    dialed = []
+
+    def dial(address, port, timeout_s):
+        dialed.append(address)
+        return socket.create_connection(("127.0.0.1", port), timeout_s)
+
+    monkeypatch.setattr(registry_http, "dial_blocking", dial)
+    server.answers = [(500, {"error_code": 50003, "message": "no leader"}), (200, ["a"]), (200, [1])]
+    registry = SchemaRegistry(server.url.replace("127.0.0.1", "localhost"))
+
+    assert await registry.subjects() == ["a"]
+    assert await registry.versions("a") == [1]
+    assert dialed == ["127.0.0.1", "::1", "::1"]
 
 
 async def test_looking_up_checking_and_deleting(server):

@@ -6,7 +6,9 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.nodes.embedded_clusters import three_nodes
+from support.clients.own import fill
+from support.nodes.embedded_clusters import leading, roll, three_nodes
+from support.timing.long_leases import LONG_LEASES
 
 from walrusmq.client import Admin, Consumer, Producer
 from walrusmq.client.cluster import Cluster
@@ -52,3 +54,22 @@ async def test_records_stay_in_order_while_their_partition_travels(
             (topic,) = await admin.describe_topics("t")
             assert topic.partitions[0].leader_epoch >= 3
         assert refreshes.count(producer._cluster) < topic.partitions[0].leader_epoch  # 0, unless a node stalls
+
+
+@pytest.mark.parametrize("acks", ["all", 1])
+async def test_quiet_clients_go_to_the_new_leader_too(tmp_path: Path, acks: str | int) -> None:
+    async with three_nodes(tmp_path, **LONG_LEASES) as nodes:
+        bootstrap = nodes[0].bootstrap_servers
+        await fill(bootstrap, "t", records=0)
+        async with Producer(bootstrap, acks=acks) as producer, Consumer(bootstrap, "t") as consumer:
+            await producer.send("t", b"before")
+            await consumer.getone()
+
+            former = leading(nodes, "t")
+            await roll(nodes, "t", to=former.node_id % 3 + 1)
+            for _ in range(5):
+                await producer.send("t", b"after")
+                await consumer.getone()
+
+        assert former.metrics.forwarded["Produce",] <= 1
+        assert former.metrics.forwarded["Fetch",] == 0

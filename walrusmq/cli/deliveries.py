@@ -89,6 +89,7 @@ class Deliveries:
                         raise
                 else:
                     self._pending.append((number, delivery))
+                    await self._producer._keep_pace(delivery, has_choice=sent.key is None and sent.partition is None)
                     return delivery
             await self._wait_for_oldest()
             self.check()

@@ -96,7 +96,7 @@ class Accumulator:
         self.run: ValueRun | None = None
         self._reserved_bytes = 0
         """The buffered bytes plus the allowance."""
-        self._unfinished: dict[Batch, None] = {}
+        self.unfinished: dict[Batch, None] = {}
         self.ready: OrderedDict[PartitionQueue, None] = OrderedDict()
         """Queues with something to send and nothing in flight, the longest waiting first."""
         self.unplaced: dict[str, Batch] = {}
@@ -116,7 +116,7 @@ class Accumulator:
         """Connect the sender's callbacks. The sender needs a running event loop, so it is created later.
 
         ``wake`` is called for each new batch, with True if a batch should be sent without lingering. ``is_available``
-        says whether a partition has a reachable leader. ``on_failure`` is called when records fail.
+        says whether a partition has a reachable leader that keeps up. ``on_failure`` is called when records fail.
         """
         self._wake, self._is_available, self._on_failure = wake, is_available, on_failure
 
@@ -130,12 +130,12 @@ class Accumulator:
     def count(self) -> int:
         """The number of pending records."""
         run = self.run
-        return sum(batch.count for batch in list(self._unfinished)) + (0 if run is None else len(run.values))
+        return sum(batch.count for batch in list(self.unfinished)) + (0 if run is None else len(run.values))
 
     def holds_records_from(self, time: float) -> bool:
         """Whether a record accepted by this time may still be pending."""
         deadline = time + self.timeout_s
-        return any(batch.deadline <= deadline for batch in self._unfinished)
+        return any(batch.deadline <= deadline for batch in self.unfinished)
 
     def is_held_up_by_others(self, topic: str, partition: int | None, key: bytes | None) -> bool:
         """Whether some partition has stalled, but the partition that this record would go to hasn't."""
@@ -151,8 +151,16 @@ class Accumulator:
             partition = partition_for(key, len(queues.partitions))
         return any(map(self._is_moving, queues.partitions if partition is None else [queues.partitions[partition]]))
 
+    def has_moving_partition(self, topic: str) -> bool:
+        """Whether a record without a key would find a partition that is available and hasn't stalled."""
+        return any(map(self._is_moving, self.topics[topic].partitions))
+
+    def stop_lingering(self) -> None:
+        """Have the sender send what is ready now."""
+        self._wake(True)
+
     def _is_moving(self, queue: PartitionQueue) -> bool:
-        oldest = queue.in_flight or (queue.batches[0] if queue.batches else None)
+        oldest = queue.oldest
         has_stalled = oldest is not None and oldest.deadline - self.timeout_s <= self._now() - STALL_S
         return not has_stalled and self._is_available(queue)
 
@@ -259,7 +267,7 @@ class Accumulator:
     def _begin_batch(self, queues: TopicQueue, queue: PartitionQueue, limit_bytes: int) -> Batch:
         queues.used_at = self._now()
         batch = Batch(queue, queues.used_at + self.timeout_s, limit_bytes)
-        self._unfinished[batch] = None
+        self.unfinished[batch] = None
         return batch
 
     def _begin_waiting(self, queues: TopicQueue) -> Batch:
@@ -375,7 +383,7 @@ class Accumulator:
         halves = [half for half in (others[: len(others) // 2], others[len(others) // 2 :]) if half]
         parts = batch.split([*halves, *([index] for index in culprits)])
         for part in reversed(parts[: len(halves)]):
-            self._unfinished[part] = None
+            self.unfinished[part] = None
             self._reserved_bytes += part.size_bytes
             queue.batches.appendleft(part)
         self._finish(batch)
@@ -416,10 +424,10 @@ class Accumulator:
         self._end_run()
         if count := self.count:
             self._report(count, "", error)
-        for batch in self._unfinished:
+        for batch in self.unfinished:
             batch.finish(error)
             self.losses.add(batch)
-        for each in (self._unfinished, self.ready, self.unplaced, self.topics):
+        for each in (self.unfinished, self.ready, self.unplaced, self.topics):
             each.clear()
         self._reserved_bytes = self.allowance_bytes = 0
 
@@ -440,7 +448,7 @@ class Accumulator:
             log.error("%s%s %s delivered: %s", counted(count, "record"), where, verb, error)
 
     def _release(self, batch: Batch) -> None:
-        del self._unfinished[batch]
+        del self.unfinished[batch]
         self._reserved_bytes -= batch.size_bytes
 
     def _finish(self, batch: Batch) -> None:

@@ -159,6 +159,11 @@ class PartitionQueue:
         self.sequence = 0
         """The next record's sequence number. The broker uses it to detect gaps and duplicates."""
 
+    @property
+    def oldest(self) -> Batch | None:
+        """The batch that is in flight, or else the next one to be sent."""
+        return self.in_flight or (self.batches[0] if self.batches else None)
+
     def __repr__(self) -> str:
         return f"{self.topic}-{self.partition}" if self.partition >= 0 else repr(self.topic)
 

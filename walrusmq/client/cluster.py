@@ -24,17 +24,21 @@ from walrusmq.client.errors import (
     none_reached,
     the_one,
 )
+from walrusmq.client.failed_paths import FailedPaths
 from walrusmq.client.login import Login, SecuredServers, TokenProvider
-from walrusmq.client.metadata import Metadata, Node, Topic, can_name_a_topic
+from walrusmq.client.metadata import NOBODY, Metadata, Node, Topic, can_name_a_topic
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from walrusmq.runtime.address import address_text
+from walrusmq.runtime.address import HostPort, address_text
+from walrusmq.runtime.dialing import first_to_connect
 
 CONNECT_TIMEOUT_S = 4.0
 """The timeout per address. A missing broker must be reported within five seconds."""
-HEAD_START_S = 0.25
-"""How long the first address is tried before the others."""
+SWITCH_WAIT_S = 1.0
+"""How long requests wait for a connection to another node, before they go to one that has just failed."""
+SHARING = "share"
+"""The purpose of a share session's connection. Closing it releases the session's records."""
 GRACE_S = 1.0
 """A call is cancelled this long after its timeout. The delay lets a more specific error arrive first."""
 EXPECTS_LOGIN = "the broker seems to expect a login (SASL): pass sasl_plain_username and sasl_plain_password"
@@ -47,6 +51,12 @@ MAX_COORDINATORS = 10_000
 GROUP, TRANSACTION = 0, 1
 """The kinds of coordinators in FindCoordinator."""
 COORDINATED = {GROUP: "group", TRANSACTION: "transactional id"}
+UNKNOWN_NODE = -1
+"""A placeholder for the node behind a bootstrap address until it is known."""
+NOT_THE_COORDINATOR = frozenset(
+    {ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS}
+)
+MISSING_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE})
 
 R = TypeVar("R")
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
@@ -124,6 +134,10 @@ class Cluster:
         self._connections: dict[tuple[int, str], Connection] = {}
         self._opening: dict[tuple[int, str], asyncio.Task[Connection]] = {}
         self._search: asyncio.Task[Connection] | None = None
+        self._search_began = 0.0
+        self._failed = FailedPaths()
+        self._last_asked = ""
+        """The address that `any_connection` chose last."""
         self._coordinators: dict[tuple[int, str], int] = {}
         self._next_refresh: dict[bool, tuple[set[str], asyncio.Task[dict[str, int]]]] = {}
         """The pending metadata refreshes and their topics. The key says whether the refresh may auto-create topics."""
@@ -214,6 +228,8 @@ class Cluster:
             try:
                 return await attempt()
             except (ConnectError, BrokerError) as error:
+                if isinstance(error, BrokerError) and error.is_retriable:
+                    self.prefer_another_node()
                 if isinstance(error, BrokerError) and error.code not in codes:
                     raise
                 await backoff.wait(what, error)
@@ -251,9 +267,12 @@ class Cluster:
         node = self.metadata.nodes.get(key[0])
         if node is None:
             raise ConnectError(ConnectError.OTHER, "", f"the cluster has no node {key[0]} at the moment")
+
         try:
             connection = await self._connect(node.host, node.port)
         except ConnectError as error:
+            self.prefer_another_node()  # the one that listed this node may be out of date
+            self._failed.add(error.address)
             raise self._advertised(node, error) from None
         return self._keep_as(key, connection)
 
@@ -286,15 +305,72 @@ class Cluster:
         )
 
     async def any_connection(self) -> Connection:
-        """An open connection, or a new one to whichever node can be reached. Raises ConnectError."""
-        for (_, purpose), connection in self._connections.items():
-            if connection.lost is None and not purpose:
-                return connection
+        """A connection to any node, preferably one that hasn't just failed. Raises ConnectError."""
         if self._is_closed:
             raise Closed("the client is closed")
+
+        connection = self._best_connection()
+        if connection is not None and (better := self._better_addresses(connection)):
+            search = self._search_among(better)
+            wait_s = self._search_began + SWITCH_WAIT_S - asyncio.get_running_loop().time()
+            await asyncio.wait([search], timeout=max(wait_s, 0))
+            connection = self._best_connection()
+
+        if connection is None:
+            connection = await self._join(self._search_among([*self.bootstrap, *self._node_addresses()]))
+
+        self._last_asked = connection.address
+        return connection
+
+    def prefer_another_node(self) -> None:
+        """Turn away from the node that `ask` used last. It didn't help, and may be cut off from its cluster."""
+        self._failed.add(self._last_asked)
+
+    def _best_connection(self) -> Connection | None:
+        """The open connection whose last failure is longest ago. Nodes that the cluster doesn't list come last."""
+        ranks = {}
+        for (node_id, purpose), connection in self._connections.items():
+            if connection.lost is None and not purpose:
+                is_unlisted = node_id != UNKNOWN_NODE and node_id not in self.metadata.nodes
+                ranks[connection] = is_unlisted, self._failed.rank(connection.address)
+        return min(ranks, key=lambda connection: ranks[connection], default=None)
+
+    def _better_addresses(self, connection: Connection) -> list[HostPort]:
+        rank = self._failed.rank(connection.address)
+        return [address for address in self._node_addresses() or self.bootstrap if self._rank(address) < rank]
+
+    def _node_addresses(self) -> list[HostPort]:
+        return [(node.host, node.port) for node in self.metadata.nodes.values()]
+
+    def _rank(self, address: HostPort) -> int:
+        return self._failed.rank(address_text(*address))
+
+    def _search_among(self, addresses: list[HostPort]) -> asyncio.Task[Connection]:
+        """The search for a connection that is in progress, or a new one."""
+        if self._is_closed:
+            raise Closed("the client is closed")
+
         if self._search is None or self._search.done():
-            self._search = self._shared_task(self._connect_to_any())
-        return await self._join(self._search)
+            self._search = self._shared_task(self._connect_to_any(addresses))
+            self._search_began = asyncio.get_running_loop().time()
+        return self._search
+
+    def _distrust_silent(self, timed_out: Connection, silent_s: float) -> None:
+        """After a timeout, avoid each connection that was silent meanwhile. A NAT forgets them all at once.
+
+        Unused ones are closed. The others have their own timeouts, and closing them would repeat their work.
+        """
+        # The fault may have begun a little after the silence, so only its second half counts.
+        since = asyncio.get_running_loop().time() - silent_s / 2
+        for (_, purpose), connection in self._connections.items():
+            if connection.lost is not None or connection.received_at >= since or purpose == SHARING:
+                continue
+            if connection.is_unused_since(since):
+                connection.close()
+            else:
+                self._failed.add(connection.address)
+
+        self._failed.add(timed_out.address)
 
     def _shared_task(self, work: Coroutine[Any, Any, R]) -> asyncio.Task[R]:
         """Start a task that several callers may wait for. They all get its error, so asyncio must not log it."""
@@ -311,43 +387,35 @@ class Cluster:
             raise Closed("the client is closed")
         return task.result()
 
-    async def _connect_to_any(self) -> Connection:
-        """Try the first address, then the rest in parallel, so that the timeouts of dead ones don't add up."""
-        problems: list[ConnectError] = []
-
-        async def attempt(host: str, port: int) -> Connection | None:
+    async def _connect_to_any(self, addresses: list[HostPort]) -> Connection:
+        async def connect(address: HostPort) -> Connection:
             try:
-                return self._keep(await self._connect(host, port), host, port)
-            except ConnectError as error:
-                problems.append(error)
-                return None
+                return await self._connect(*address)
+            except ConnectError:
+                self._failed.add(address_text(*address))
+                raise
 
-        known = [(node.host, node.port) for node in self.metadata.nodes.values()]
-        first, *others = dict.fromkeys([*self.bootstrap, *known])
-        attempts = {self._shared_task(attempt(*first))}
-        while attempts:
-            done, attempts = await asyncio.wait(
-                attempts, timeout=HEAD_START_S if others else None, return_when=asyncio.FIRST_COMPLETED
-            )
-            for task in done:
-                if (connection := task.result()) is not None:
-                    for slower in attempts:
-                        slower.cancel()
-                    return connection
-            while others:
-                attempts.add(self._shared_task(attempt(*others.pop(0))))
-        raise problems[0] if len(problems) == 1 else none_reached(problems)
+        best_first = sorted(dict.fromkeys(addresses), key=self._rank)
+        connection = await first_to_connect(best_first, connect, _none_reached)
 
-    def _keep(self, connection: Connection, host: str, port: int) -> Connection:
-        """Store a connection under the node with this address, or under a placeholder until that node is known."""
-        node_id = next((id for id, node in self.metadata.nodes.items() if (node.host, node.port) == (host, port)), None)
-        return self._keep_as((UNKNOWN_NODE if node_id is None else node_id, ""), connection)
+        node_id = self._node_at(connection.address)
+        if node_id == UNKNOWN_NODE and (failed := self.open_connection(UNKNOWN_NODE)) is not None:
+            failed.close()  # only one bootstrap connection is kept
+        return self._keep_as((node_id, ""), connection)
+
+    def _node_at(self, address: str) -> int:
+        for node in self.metadata.nodes.values():
+            if address_text(node.host, node.port) == address:
+                return node.node_id
+        return UNKNOWN_NODE
 
     def _keep_as(self, key: tuple[int, str], connection: Connection) -> Connection:
         other = self._connections.get(key)
         if other is not None and other.lost is None:  # another task connected first, and may be using it
             connection.close()
             return other
+
+        connection.on_timeout = self._distrust_silent
         self._connections[key] = connection
         return connection
 
@@ -390,8 +458,11 @@ class Cluster:
 
     def _apply_metadata(self, response: MetadataResponse) -> bool:
         """Apply a response, unless it says nothing about the cluster."""
+        if _is_incomplete(response):
+            self.prefer_another_node()
         if response.error_code or not response.brokers:
             return False
+
         self.metadata.apply(response)
         self._name_first_connection()
         return True
@@ -468,11 +539,13 @@ class Cluster:
             problem = BrokerError(found.error_code, what, found.error_message)
             if not problem.is_retriable:
                 raise problem
+            self.prefer_another_node()
             await backoff.wait("finding a coordinator", problem)
 
     def forget_coordinator(self, key: str, kind: int = GROUP) -> None:
         """Look a coordinator up again before the next request."""
-        self._coordinators.pop((kind, key), None)
+        if self._coordinators.pop((kind, key), None) is not None:
+            self.prefer_another_node()
 
     async def ask_coordinator(
         self,
@@ -505,8 +578,24 @@ class Cluster:
             await backoff.wait(f"asking the coordinator of {COORDINATED[kind]} {key}", problem)
 
 
-UNKNOWN_NODE = -1
-"""A placeholder for the node behind a bootstrap address until it is known."""
-NOT_THE_COORDINATOR = frozenset(
-    {ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS}
-)
+def _is_incomplete(response: MetadataResponse) -> bool:
+    """Whether a response lacks the controller, a topic or a leader. Another node may know them."""
+    if response.error_code or not response.brokers or response.controller_id == NOBODY:
+        return True
+
+    for topic in response.topics:
+        if topic.error_code in MISSING_TOPIC or any(partition.leader_id == NOBODY for partition in topic.partitions):
+            return True
+    return False
+
+
+def _none_reached(errors: list[BaseException]) -> BaseException:
+    """Combine the errors of all addresses. An unexpected error is raised as it is."""
+    problems = []
+    for error in errors:
+        if not isinstance(error, ConnectError):
+            return error
+        problems.append(error)
+
+    # The first problem decides about a retry, and a refused login says more than a host that is off.
+    return none_reached(sorted(problems, key=lambda problem: problem.reason == ConnectError.TIMEOUT))

@@ -7,6 +7,8 @@ import logging
 import math
 import ssl
 from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from socket import gaierror
 from typing import Any, NamedTuple, cast
@@ -29,16 +31,28 @@ from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
 from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.address import address_text
-from walrusmq.runtime.dialing import dial
+from walrusmq.runtime.dialing import dial, first_to_connect, most_telling
+from walrusmq.runtime.resolver import resolve
+from walrusmq.runtime.sockets import keep_alive
+from walrusmq.runtime.system import system
 
 MAX_RESPONSE_BYTES = 256 << 20
 """No broker sends a larger frame, except with records. A peer that announces one isn't a broker."""
 WITH_RECORDS = frozenset({schema_of(FetchRequest).api_key, schema_of(ShareFetchRequest).api_key})
-"""The response to these may have a batch of any size. It doesn't time out while its bytes keep arriving."""
+"""The response to these may have a batch of any size."""
 RECEIVE_BUFFER_BYTES = 64 << 10
 """How much is read at a time, except for the rest of a long response."""
 SILENCE_S = 3.0
 """A warning is logged if a broker with a pending request is silent for this long."""
+CHECK_S = 0.5
+"""How often a connection with pending requests checks whether its bytes are moving."""
+MIN_UPLOAD_BYTES = 1024
+"""Sending less than this isn't progress: the kernel of a frozen broker still takes small requests."""
+MAX_RETRANSMISSIONS = 5
+"""The path counts as lost once TCP has sent a packet again this often. That takes at least 6 s."""
+KEEPALIVE_IDLE_S = 30
+KEEPALIVE_INTERVAL_S = 10
+"""NATs and load balancers commonly forget a connection after a few idle minutes."""
 MAX_THROTTLE_S = 600.0
 """The longest pause that a broker can ask for. A wrong number must not stop a client for days."""
 WRONG_NAME = frozenset({62, 64})
@@ -64,13 +78,18 @@ log = logging.getLogger("walrusmq.client")
 
 @dataclass(slots=True)
 class Unanswered:
-    """A request whose response a caller waits for. Its deadline is set when it is sent."""
+    """A request whose response a caller waits for."""
 
     correlation_id: int
     answer: asyncio.Future[Any]
     api_key: int
     version: int
-    deadline: float = math.inf
+    timeout_s: float
+    """How long the connection may make no progress."""
+    limit_s: float
+    """How long the request may take in all."""
+    sent_at: float = math.inf
+    """When it was written, plus the pauses that the broker has asked for since."""
 
 
 class Held(NamedTuple):
@@ -78,7 +97,6 @@ class Held(NamedTuple):
 
     request: Unanswered
     frame: bytes
-    timeout_s: float
     expects_response: bool
 
 
@@ -93,7 +111,9 @@ class ExpiringLogin(NamedTuple):
 class Connection(asyncio.BufferedProtocol):
     """A connection that pipelines requests. Brokers respond in request order.
 
-    If a response is late, the connection is closed, and all its unanswered requests fail with a ConnectError.
+    A request's timeout starts again whenever bytes arrive or an upload advances, so a slow link doesn't fail it. After
+    a timeout, the connection is closed, and all its unanswered requests fail with a ConnectError.
+
     A broker that enforces a quota asks for a pause, and reads nothing meanwhile (KIP-219). Requests are held until the
     pause ends, and the pause doesn't count against their timeouts.
     """
@@ -106,6 +126,11 @@ class Connection(asyncio.BufferedProtocol):
         """When the last pause ends, by the event loop's clock."""
         self.features: dict[str, int] = {}
         """The levels of the cluster's features when the connection was opened (KIP-584)."""
+        self.on_timeout: Callable[[Connection, float], None] = lambda connection, silent_s: None
+        """Called after a timeout has closed the connection, with the length of the silence."""
+        self.received_at = -math.inf
+        """When the broker last sent something."""
+        self._ip_address = ""
         self._held: deque[Held] = deque()
         self._pause: asyncio.TimerHandle | None = None
         self._has_reported_pause = False
@@ -123,7 +148,9 @@ class Connection(asyncio.BufferedProtocol):
         self._correlation_id = 0
         self._versions: dict[int, tuple[int, int]] = {API_VERSIONS: (0, FIRST_VERSION_WITH_A_NAME)}
         self._watch: asyncio.TimerHandle | None = None
-        self._heard_at = self._loop.time()
+        self._progressed_at = self._loop.time()
+        self._written_at = -math.inf
+        self._checked_upload_bytes = 0
         self._has_warned = False
 
     @classmethod
@@ -139,35 +166,49 @@ class Connection(asyncio.BufferedProtocol):
     ) -> Connection:
         """Connect, learn the broker's versions, and log in. Raises ConnectError."""
         address = address_text(host, port)
-        connection = cls(address, client_id)
+
+        async def greet(ip_address: str) -> Connection:
+            candidate = cls(address, client_id)
+            candidate._ip_address = ip_address
+            with candidate._closed_on_error():
+                await candidate._connect(host, port, ssl_context)
+                await candidate._learn_versions(timeout_s, has_tls=ssl_context is not None)
+            return candidate
+
         try:
+            ip_addresses = await _resolve_or_warn(host)
+
+            # A frozen broker's kernel still accepts connections, so an address only wins with an answer.
             async with asyncio.timeout(timeout_s):
-                await connection._connect(host, port, ssl_context)
-                await connection._learn_versions(timeout_s, has_tls=ssl_context is not None)
-                if login is not None:
-                    await connection._log_in(login, timeout_s)
+                connection = await first_to_connect(ip_addresses, greet, most_telling)
+
+            if login is not None:
+                with connection._closed_on_error():
+                    async with asyncio.timeout(timeout_s):
+                        await connection._log_in(login, timeout_s)
         except LoginFailed as error:
-            connection.close()
             raise _refused(error, address) from error.__cause__
         except TimeoutError:
-            connection.close()
-            message = (
-                f"no answer within {timeout_s:g} s: check that the host is up, and that no firewall drops the packets"
-            )
-            raise ConnectError(ConnectError.TIMEOUT, address, message) from None
+            advice = "check that the host is up, and that no firewall drops the packets"
+            raise ConnectError(ConnectError.TIMEOUT, address, f"no answer within {timeout_s:g} s: {advice}") from None
         except OSError as error:
             raise _explained(error, address, ssl_context) from None
-        except BaseException:
-            connection.close()
-            raise
         return connection
+
+    @contextmanager
+    def _closed_on_error(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            self.close()
+            raise
 
     async def _connect(self, host: str, port: int, ssl_context: ssl.SSLContext | None) -> None:
         try:
-            await dial(self, host, port, ssl_context)
+            await dial(self, host, port, ssl_context, addresses=[self._ip_address])
         except OSError:  # some OSErrors are ValueErrors too, and must not reach the next clause
             raise
-        except (ValueError, OverflowError):  # the resolver refuses names like a..b, and ports out of range
+        except (ValueError, OverflowError):  # such as a port out of range
             raise ConnectError(ConnectError.NAME, self.address, "that isn't a valid host name and port") from None
 
     async def _learn_versions(self, timeout_s: float, *, has_tls: bool) -> None:
@@ -220,7 +261,7 @@ class Connection(asyncio.BufferedProtocol):
     async def _renew(self, session: ExpiringLogin) -> None:
         """Re-authenticate. The broker answers pending requests first, so their remaining time extends the timeout."""
         now = self._loop.time()
-        timeout_s = session.timeout_s + max([now, *(each.deadline for each in self._unanswered)]) - now
+        timeout_s = session.timeout_s + max([now, *map(self._deadline_of, self._unanswered)]) - now
         try:
             async with asyncio.timeout(timeout_s):
                 await self._log_in(session.login, timeout_s)
@@ -257,15 +298,24 @@ class Connection(asyncio.BufferedProtocol):
         return version
 
     def send(
-        self, request: Any, timeout_s: float, *, version: int | None = None, expects_response: bool = True
+        self,
+        request: Any,
+        timeout_s: float,
+        *,
+        version: int | None = None,
+        expects_response: bool = True,
+        limit_s: float = math.inf,
     ) -> asyncio.Future[Any]:
         """Send a request. The future resolves to the decoded response, or a ConnectError.
+
+        It fails after ``timeout_s`` without progress, or after ``limit_s`` in all.
 
         Raises ConnectError if the connection is closed or the broker doesn't offer the request, and UnencodableMessage
         if the broker's version is too old for the request's fields.
         """
         if self.lost is not None or self._transport is None:
             raise self.lost or ConnectError(ConnectError.LOST, self.address, "not connected")
+
         api_key = schema_of(type(request)).api_key
         assert api_key is not None
         version = self.version(api_key, version)
@@ -273,25 +323,34 @@ class Connection(asyncio.BufferedProtocol):
         frame = encode_request(request, version, correlation_id, self._client_id)
         if api_key in WITH_RECORDS:
             self._frames.max_bytes = LARGEST_FRAME_BYTES
+
         response = self._loop.create_future()
-        unsent = Unanswered(correlation_id, response, api_key, version)
+        unsent = Unanswered(correlation_id, response, api_key, version, timeout_s, limit_s)
         if (self._pause is None and not self._awaits_login()) or api_key in (SASL_HANDSHAKE, SASL_AUTHENTICATE):
-            self._write(unsent, frame, timeout_s, expects_response)
+            self._write(unsent, frame, expects_response)
         else:
-            self._held.append(Held(unsent, frame, timeout_s, expects_response))
+            self._held.append(Held(unsent, frame, expects_response))
         return response
 
-    def _write(self, request: Unanswered, frame: bytes, timeout_s: float, expects_response: bool) -> None:
+    def _write(self, request: Unanswered, frame: bytes, expects_response: bool) -> None:
         assert self._transport is not None
         self._transport.write(frame)
-        if not expects_response and not self._is_congested:
-            request.answer.set_result(None)
-            return
+        request.sent_at = self._written_at = self._loop.time()
+
         if not self._unanswered and not self._unwritten:
-            self._hear()  # silence only counts while a request is pending
-        request.deadline = self._loop.time() + timeout_s
-        (self._unanswered if expects_response else self._unwritten).append(request)
-        self._watch_until(request.deadline)
+            self._note_progress()  # silence only counts while a request is pending
+        self._check_at(request.sent_at + min(CHECK_S, request.timeout_s, request.limit_s))
+
+        if expects_response:
+            self._unanswered.append(request)
+        elif self._is_congested:
+            self._unwritten.append(request)
+        else:
+            request.answer.set_result(None)
+
+    def is_unused_since(self, time: float) -> bool:
+        """Whether no request is pending, and none was written after this time."""
+        return self._written_at < time and not (self._unanswered or self._unwritten or self._held)
 
     def close(self, why: ConnectError | None = None) -> None:
         """Close the connection, and fail its unanswered requests.
@@ -305,9 +364,11 @@ class Connection(asyncio.BufferedProtocol):
                 self._transport.close()
             else:
                 self._transport.abort()
+
         for timer in (self._watch, self._pause, self._renewing):
             if timer is not None:
                 timer.cancel()
+
         while self._held:
             self._unwritten.append(self._held.popleft().request)
         while waiting := self._unanswered or self._unwritten:
@@ -316,38 +377,76 @@ class Connection(asyncio.BufferedProtocol):
                 response.set_exception(self.lost)
                 response.exception()  # mark it as retrieved, so that asyncio doesn't log it
 
-    def _watch_until(self, deadline: float) -> None:
-        """Check the deadlines at this time, or after SILENCE_S, whichever comes first."""
-        when = min(deadline, (self._loop.time() if self._has_warned else self._heard_at) + SILENCE_S)
-        if self._watch is None or when < self._watch.when():
-            if self._watch is not None:
-                self._watch.cancel()
-            self._watch = self._loop.call_at(when, self._check_deadlines)
+    def _check_at(self, when: float) -> None:
+        """Check the connection's progress at this time, unless an earlier check is planned."""
+        if self._watch is not None:
+            if self._watch.when() <= when:
+                return
+            self._watch.cancel()
+        self._watch = self._loop.call_at(when, self._check_progress)
 
-    def _check_deadlines(self) -> None:
+    def _check_progress(self) -> None:
         """Close the connection if a request is overdue. Warn if the broker is silent."""
         self._watch = None
-        if self._frames.is_mid_frame and self._unanswered and self._unanswered[0].api_key in WITH_RECORDS:
-            for each in self._unanswered:
-                each.deadline = max(each.deadline, self._heard_at + SILENCE_S)
-        first = min((*self._unanswered, *self._unwritten), key=lambda each: each.deadline, default=None)
+        self._check_upload()
+
+        first = min((*self._unanswered, *self._unwritten), key=self._deadline_of, default=None)
         if first is None:
+            self._check_without_acks()
             return
+
+        # On a lost path, give up early enough for a retry within the caller's own time limit.
+        now = self._loop.time()
+        silent_s = now - self._progressed_at
+        deadline = self._deadline_of(first)
         name = API_BY_KEY[first.api_key].name
-        if first.deadline <= self._loop.time():
-            message = f"no answer to {name} in time: the broker is stuck, or the network is down"
-            self.close(ConnectError(ConnectError.TIMEOUT, self.address, message))
+        if deadline <= now or (silent_s >= first.timeout_s / 2 and self._is_path_lost()):
+            self._time_out(f"no answer to {name} in time: the broker is stuck, or the network is down")
             return
-        is_silent = self._loop.time() - self._heard_at >= SILENCE_S
-        if is_silent and not self._has_warned:
+
+        if silent_s >= SILENCE_S and not self._has_warned:
             self._has_warned = True
             if first.api_key not in WAIT_FOR_OTHERS:
                 log.warning("%s has been silent for %g s, and owes an answer to %s", self.address, SILENCE_S, name)
-        self._watch_until(first.deadline)
+        self._check_at(min(deadline, now + CHECK_S))
 
-    def _hear(self) -> None:
-        """Restart the timer that warns of a silent broker. While throttled, it starts when the pause ends."""
-        self._heard_at = max(self._loop.time(), self.throttled_until)
+    def _check_upload(self) -> None:
+        """Count it as progress if fewer bytes wait for the network than at the last check."""
+        assert self._transport is not None
+        if self._transport.is_closing():
+            return
+
+        in_kernel_bytes = system.unacknowledged_bytes(self._transport.get_extra_info("socket"))
+        upload_bytes = self._transport.get_write_buffer_size() + in_kernel_bytes
+        if self._checked_upload_bytes - upload_bytes >= MIN_UPLOAD_BYTES:
+            self._note_progress()
+        self._checked_upload_bytes = upload_bytes
+
+    def _check_without_acks(self) -> None:
+        """With acks=0, no response is due, so only TCP can tell that the records don't arrive."""
+        if self._is_path_lost():
+            log.warning("%s can't be reached: the latest records with acks=0 may be lost", self.address)
+            self._time_out("no packet gets through: the host or the network is down")
+        elif self._checked_upload_bytes:
+            self._check_at(self._loop.time() + CHECK_S)
+
+    def _is_path_lost(self) -> bool:
+        """Whether packets get no reply at all. The kernel of a broker that is only busy still replies."""
+        if self._transport is None or self._transport.is_closing():
+            return False
+        return system.retransmissions(self._transport.get_extra_info("socket")) >= MAX_RETRANSMISSIONS
+
+    def _deadline_of(self, request: Unanswered) -> float:
+        progressed_at = max(request.sent_at, self._progressed_at)
+        return min(progressed_at + request.timeout_s, request.sent_at + request.limit_s)
+
+    def _time_out(self, message: str) -> None:
+        self.close(ConnectError(ConnectError.TIMEOUT, self.address, message))
+        self.on_timeout(self, self._loop.time() - self._progressed_at)
+
+    def _note_progress(self) -> None:
+        """Restart the timeouts and the warning of silence. While throttled, they start when the pause ends."""
+        self._progressed_at = max(self._loop.time(), self.throttled_until)
 
     def _throttle(self, pause_s: float) -> None:
         """Send nothing for this long, and extend the deadlines of pending requests by the same time."""
@@ -355,13 +454,16 @@ class Connection(asyncio.BufferedProtocol):
         added_s = now + pause_s - max(now, self.throttled_until)
         if added_s <= 0:
             return
+
         if pause_s >= SILENCE_S and not self._has_reported_pause:
             self._has_reported_pause = True
             log.warning("%s asks for a pause of %g s: this client is over its quota", self.address, pause_s)
+
         self.throttled_until = now + pause_s
-        self._hear()
-        for each in (*self._unanswered, *self._unwritten):
-            each.deadline += added_s
+        self._note_progress()
+        for request in (*self._unanswered, *self._unwritten):
+            request.sent_at += added_s
+
         if self._pause is not None:
             self._pause.cancel()
         self._pause = self._loop.call_at(self.throttled_until, self._end_pause)
@@ -380,13 +482,14 @@ class Connection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)  # uvloop's transports aren't subclasses
         self._transport.set_write_buffer_limits(1, 0)
+        keep_alive(transport.get_extra_info("socket"), idle_s=KEEPALIVE_IDLE_S, interval_s=KEEPALIVE_INTERVAL_S)
 
     def pause_writing(self) -> None:
         self._is_congested = True
 
     def resume_writing(self) -> None:
         self._is_congested = False
-        self._hear()
+        self._note_progress()
         while self._unwritten:
             response = self._unwritten.popleft().answer
             if not response.done():
@@ -396,8 +499,10 @@ class Connection(asyncio.BufferedProtocol):
         return self._frames.buffer()
 
     def buffer_updated(self, nbytes: int) -> None:
-        self._hear()
+        self._note_progress()
+        self.received_at = self._progressed_at
         self._has_warned = False
+
         try:
             for frame in self._frames.frames(nbytes):
                 self._handle_frame(frame)
@@ -432,6 +537,14 @@ class Connection(asyncio.BufferedProtocol):
         return ConnectError(ConnectError.NOT_KAFKA, self.address, f"the server is {what}; check the port")
 
 
+async def _resolve_or_warn(host: str) -> list[str]:
+    warning = asyncio.get_running_loop().call_later(SILENCE_S, log.warning, "still waiting for DNS to resolve %s", host)
+    try:
+        return await resolve(host)
+    finally:
+        warning.cancel()
+
+
 def _refused(error: LoginFailed, address: str) -> ConnectError:
     refusal = ConnectError(ConnectError.LOGIN, address, str(error))
     refusal.is_retriable = isinstance(error, NoToken)
@@ -463,6 +576,6 @@ def _explained(error: OSError, address: str, ssl_context: ssl.SSLContext | None)
         return ConnectError(ConnectError.TLS, address, f"{message}; or {CLIENT_CERTIFICATE}")
     if isinstance(error, ssl.SSLError):
         return ConnectError(ConnectError.TLS, address, "the port doesn't speak TLS: leave ssl_context out")
-    if isinstance(error, ConnectionRefusedError) or "Multiple exceptions" in str(error):
+    if isinstance(error, ConnectionRefusedError):
         return ConnectError(ConnectError.REFUSED, address, "nothing listens there: start the broker, or check the port")
     return ConnectError(ConnectError.OTHER, address, error.strerror or str(error))

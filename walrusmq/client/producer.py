@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from math import floor
@@ -74,7 +74,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         max_buffer_bytes: The limit for all undelivered records. If stalled partitions fill the buffer, the other
             partitions may exceed the limit by a quarter.
         delivery_timeout_ms: How long a record may take to be acknowledged, including retries, before it fails.
-        request_timeout_ms: How long to wait for the response to one request.
+        request_timeout_ms: How long a request may make no progress.
         client_id: The client's name in the brokers' logs, metrics and quotas.
         ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
         sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
@@ -232,7 +232,15 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         To send many, don't wait for each: use `enqueue`.
         """
         self._started()
-        return await (await self.enqueue(topic, value, key, partition, timestamp_ms, headers))
+        if self._loading is not None:
+            await self._load(self._loading, topic, key, value)
+
+        timestamp_ms, raw_key, raw_value, raw_headers = self._checked(
+            topic, value, key, headers, partition, timestamp_ms
+        )
+        if self._accumulator.allowance_bytes <= 0:
+            await self._wait_for_room(topic, partition, raw_key)
+        return await self._accept(topic, partition, timestamp_ms, raw_key, raw_value, raw_headers)
 
     send_and_wait = send
 
@@ -245,7 +253,10 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         timestamp_ms: int | None = None,
         headers: HeadersLike | None = None,
     ) -> Delivery:
-        """Accept a record, and wait only while the buffer is full. The delivery reports the outcome.
+        """Accept a record, and wait only if the brokers can't keep up. The delivery reports the outcome.
+
+        It waits for room in a full buffer. After accepting the record, it also waits while further records could expire
+        in the buffer. So a cancelled call may still deliver its record.
 
         >>> async with Producer("localhost:9092") as producer:
         ...     deliveries = [await producer.enqueue("logs", f"line {number}") for number in range(1000)]
@@ -272,15 +283,23 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                     return accumulator.add_keyed(topic, floor(time() * 1000.0), key, value, packed)
                 if key is None and headers is None:
                     return self._accept_keyless(topic, value)
+
         if self._loading is not None:
             await self._load(self._loading, topic, key, value)
         checked = self._checked(topic, value, key, headers, partition, timestamp_ms)
-        if accumulator.allowance_bytes <= 0:
-            await self._wait_for_room(topic, partition, checked[1])
-            delivery = self._accept(topic, partition, *checked)
-            await asyncio.sleep(0)
-            return delivery
-        return self._accept(topic, partition, *checked)
+        if accumulator.allowance_bytes > 0:
+            return self._accept(topic, partition, *checked)
+
+        await self._wait_for_room(topic, partition, checked[1])
+        delivery = self._accept(topic, partition, *checked)
+        await self._keep_pace(delivery, has_choice=partition is None and key is None)
+        await asyncio.sleep(0)
+        return delivery
+
+    def _keep_pace(self, delivery: Delivery, *, has_choice: bool) -> Awaitable[None]:
+        """See `Pacer.wait`."""
+        assert self._sender is not None, "a record was accepted"
+        return self._sender.pacer.wait(delivery, has_choice=has_choice)
 
     async def _load(self, lock: asyncio.Lock, topic: str, key: object, value: object) -> None:
         self._started()

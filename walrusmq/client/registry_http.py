@@ -11,17 +11,25 @@ from base64 import b64encode
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from time import monotonic
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
 from walrusmq.client.errors import ClientError, check_positive
-from walrusmq.runtime.dialing import dial_blocking
+from walrusmq.client.failed_paths import FailedPaths
+from walrusmq.runtime.address import address_text
+from walrusmq.runtime.dialing import dial_blocking, most_telling
+from walrusmq.runtime.resolver import resolve_blocking
 
 MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 MAX_ANSWER_BYTES = 32 << 20
 MAX_MESSAGE_CHARACTERS = 4_000
 """How much of a registry's own message an error repeats."""
-UNAUTHORIZED, NOT_FOUND, SERVER_ERROR = 401, 404, 500
+CONNECT_TIMEOUT_S = 4.0
+"""How long a silent IP address may hold up the next one of the same name."""
+UNAUTHORIZED = 401
+NOT_FOUND = 404
+SERVER_ERROR = 500
 BUSY = (408, 429)
 
 
@@ -36,7 +44,8 @@ class RegistryError(ClientError):
 
     def __init__(self, message: str, status: int = 0, code: int = 0) -> None:
         super().__init__(message)
-        self.status, self.code = status, code
+        self.status = status
+        self.code = code
 
 
 class RegistryUnavailable(RegistryError):
@@ -55,6 +64,14 @@ class Endpoint(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.scheme}://{f'[{self.host}]' if ':' in self.host else self.host}:{self.port}{self.prefix}"
+
+
+class Request(NamedTuple):
+    """What is sent to each address in turn."""
+
+    method: str
+    path: str
+    content: bytes | None
 
 
 class RegistryHttp:
@@ -76,24 +93,31 @@ class RegistryHttp:
         check_positive(request_timeout_ms=request_timeout_ms)
         if (username is None) != (password is None) or (token is not None and username is not None):
             raise ValueError("a registry's login is a username with a password, or else a token")
+
         given = re.split(r",(?=\s*(?i:https?)://)", urls) if isinstance(urls, str) else urls
         self._logins = dict(map(_endpoint_and_login, given))
         if not self._logins:
             raise ValueError("a registry needs at least one URL")
         if username is not None:
             self._logins = dict.fromkeys(self._logins, f"{username}:{password}")
+
         self._preferred = next(iter(self._logins))
-        self._token, self._ssl_context, self._timeout_s = token, ssl_context, request_timeout_ms / 1000
+        self._failed = FailedPaths()
+        self._token = token
+        self._ssl_context = ssl_context
+        self._timeout_s = request_timeout_ms / 1000
 
     def __str__(self) -> str:
         return ",".join(map(str, self._logins))
 
     def request(self, method: str, path: str, body: object = None) -> Any:
         """The JSON of the answer. ``path`` is quoted already. Raises RegistryError."""
-        content, problems = None if body is None else json.dumps(body).encode(), []
-        for endpoint in sorted(self._logins, key=self._preferred.__ne__):
+        content = None if body is None else json.dumps(body).encode()
+
+        problems = []
+        for endpoint in sorted(self._logins, key=lambda endpoint: endpoint != self._preferred):
             try:
-                answer = _answer(*self._exchange(endpoint, method, path, content))
+                answer = self._ask_any_address(endpoint, Request(method, path, content))
             except (OSError, HTTPException, RegistryUnavailable) as error:
                 problems.append(f"{endpoint}: {_why(error)}")
             else:
@@ -101,18 +125,38 @@ class RegistryHttp:
                 return answer
         raise RegistryUnavailable(f"the schema registry is unavailable: {'; '.join(problems)}")
 
-    def _exchange(self, endpoint: Endpoint, method: str, path: str, content: bytes | None) -> tuple[int, bytes]:
+    def _ask_any_address(self, endpoint: Endpoint, request: Request) -> Any:
+        """Try each IP address of a URL's host. Those that have failed come last."""
+        addresses = resolve_blocking(endpoint.host)
+        addresses.sort(key=lambda address: self._failed.rank(address_text(address, endpoint.port)))
+
+        deadline = monotonic() + self._timeout_s
+        errors: list[BaseException] = []
+        for address in addresses:
+            connect_s = self._timeout_s if address == addresses[-1] else min(self._timeout_s / 2, CONNECT_TIMEOUT_S)
+            try:
+                status, content = self._exchange(endpoint, address, request, connect_s)
+                return _answer(status, content)
+            except (OSError, HTTPException, RegistryUnavailable) as error:
+                self._failed.add(address_text(address, endpoint.port))
+                errors.append(error)
+            if monotonic() >= deadline:  # the next request begins with another address
+                break
+        raise most_telling(errors)
+
+    def _exchange(self, endpoint: Endpoint, address: str, request: Request, connect_s: float) -> tuple[int, bytes]:
         headers = {"Accept": f"{MEDIA_TYPE}, application/json", "Content-Type": MEDIA_TYPE, **self._login(endpoint)}
         with closing(self._connection(endpoint)) as connection:
-            connection.sock = self._connect(endpoint)
-            # A timer limits the whole request. The socket's timeout only limits each read, so a trickling server evades
-            # it.
+            connection.sock = self._connect(endpoint, address, connect_s)
+
+            # The socket's timeout only limits each read, so a trickling server would evade it.
             is_late = threading.Event()
             timer = threading.Timer(self._timeout_s, _cut_off, (connection.sock, is_late))
             timer.daemon = True
             timer.start()
+
             try:
-                connection.request(method, endpoint.prefix + path, content, headers)
+                connection.request(request.method, endpoint.prefix + request.path, request.content, headers)
                 with connection.getresponse() as response:
                     return response.status, response.read(MAX_ANSWER_BYTES + 1)
             finally:
@@ -126,11 +170,13 @@ class RegistryHttp:
         self._ssl_context = self._ssl_context or ssl.create_default_context()
         return HTTPSConnection(endpoint.host, endpoint.port, timeout=self._timeout_s, context=self._ssl_context)
 
-    def _connect(self, endpoint: Endpoint) -> socket.socket:
-        connected = dial_blocking(endpoint.host, endpoint.port, self._timeout_s)
+    def _connect(self, endpoint: Endpoint, address: str, connect_s: float) -> socket.socket:
+        connected = dial_blocking(address, endpoint.port, connect_s)
+        connected.settimeout(self._timeout_s)
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if endpoint.scheme == "http":
             return connected
+
         assert self._ssl_context is not None
         with connected:  # the TLS socket takes its descriptor over
             return self._ssl_context.wrap_socket(connected, server_hostname=endpoint.host)
@@ -153,14 +199,18 @@ def _endpoint_and_login(url: str) -> tuple[Endpoint, str | None]:
     )
     try:
         parts = urlsplit(url.strip())
-        host, port = (parts.hostname or "").encode("idna").decode(), parts.port
+        host = (parts.hostname or "").encode("idna").decode()
+        port = parts.port
     except ValueError:
         raise wrong from None  # the original error may quote a password
+
     if parts.scheme not in ("http", "https") or not re.fullmatch(r"[\w.:%-]+", host):
         raise wrong
     if parts.query or parts.fragment or "@" in parts.path:
         raise wrong
-    port = (443 if parts.scheme == "https" else 80) if port is None else port
+
+    if port is None:
+        port = 443 if parts.scheme == "https" else 80
     login = None if parts.username is None else f"{unquote(parts.username)}:{unquote(parts.password or '')}"
     return Endpoint(parts.scheme, host, port, quote(parts.path.rstrip("/"), safe="/%:")), login
 

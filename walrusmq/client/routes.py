@@ -190,6 +190,8 @@ class Routes:
 
     async def _identify(self) -> None:
         response = await self._cluster.ask(InitProducerIdRequest(transactional_id=None))
+        if response.error_code:
+            self._cluster.prefer_another_node()
         check(response.error_code, "getting a producer id")
         self._accumulator.identity = ProducerIdentity(response.producer_id, response.producer_epoch)
 

@@ -19,6 +19,7 @@ from walrusmq.client.cluster import Cluster
 from walrusmq.client.connection import Connection
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout, counted
 from walrusmq.client.frozen_clock import cannot_wait, is_frozen
+from walrusmq.client.pacer import Pacer
 from walrusmq.client.routes import LEADERS, TRANSACTION, UPKEEP, Routes
 from walrusmq.client.transaction_requests import PRODUCE
 from walrusmq.client.transactions import Transactions
@@ -90,6 +91,7 @@ class Sender:
     ) -> None:
         self.failure: BaseException | None = None
         """The error that stopped the sender. Nothing is accepted after it."""
+        self.pacer = Pacer(accumulator, cluster.metadata)
         self._accumulator = accumulator
         self._cluster = cluster
         self._transactions = transactions
@@ -108,9 +110,12 @@ class Sender:
         self._routes = Routes(accumulator, cluster, transactions, self._routes_changed, self._end)
         self._safe_pass = guarded(self._run_pass, "producer", self._end)
         self._change = asyncio.Event()
-        accumulator.attach(self._wake, self._routes.is_available, self._fail_transaction)
+        accumulator.attach(self._wake, self._is_available, self._fail_transaction)
         if transactions is not None:
             transactions.attach(self)
+
+    def _is_available(self, queue: PartitionQueue) -> bool:
+        return self._routes.is_available(queue) and not self.pacer.is_backlogged(queue)
 
     def _fail_transaction(self, error: BaseException) -> None:
         if self._transactions is not None:
@@ -181,7 +186,8 @@ class Sender:
         self.notify()
 
     def notify(self) -> None:
-        """Wake the tasks that wait in `change`."""
+        """Wake the tasks that wait in `change`, or for the pacer."""
+        self.pacer.recheck()
         self._change.set()
         self._change.clear()  # current waiters still wake up; later ones wait for the next change
 
@@ -303,7 +309,8 @@ class Sender:
                 version = self._transactions.requests.version(connection, PRODUCE)
             response = connection.send(
                 request,
-                min(self._request_timeout_ms / 1000 + RESPONSE_SLACK_S, max(left_s, LAST_ATTEMPT_S)),
+                timeout_s=self._request_timeout_ms / 1000 + RESPONSE_SLACK_S,
+                limit_s=max(left_s, LAST_ATTEMPT_S),
                 version=version,
                 expects_response=self._acks != 0,
             )
@@ -333,7 +340,8 @@ class Sender:
         response = answer.result()
         if response is None:
             for batch in batches:
-                self._accumulator.succeed(batch, -1, -1)
+                self.pacer.acknowledged(batch)
+                self._accumulator.succeed(batch, base_offset=-1, log_append_time=-1)
         else:
             parts = {(each.name, part.index): part for each in response.responses for part in each.partition_responses}
             for batch in batches:
@@ -344,24 +352,19 @@ class Sender:
 
     def _settle(self, batch: Batch, result: PartitionProduceResponse, response: ProduceResponse) -> None:
         """Finish a batch, or retry it."""
-        code, queue, metadata = result.error_code, batch.queue, self._cluster.metadata
+        code = result.error_code
         if not code or code == ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
-            if not code and 0 <= result.base_offset < queue.end_offset:
-                metadata.forget(queue.topic)  # offsets went backwards, so the topic may have been re-created
-            self._accumulator.succeed(batch, -1 if code else result.base_offset, result.log_append_time_ms)
+            self._succeed(batch, result, response)
             return
+
+        queue = batch.queue
+        metadata = self._cluster.metadata
         error = BrokerError(code, f"{counted(batch.count, 'record')} for {queue}", result.error_message)
+        may_start_over = not batch.may_be_stored and self._acks == ALL and self._transactions is None
+
         if error.code in CONTENT_REFUSED:
-            what = f"a record for {queue}"
-            culprits: dict[int, ClientError] = {
-                each.batch_index: BrokerError(code, what, each.batch_index_error_message or result.error_message)
-                for each in result.record_errors
-                if 0 <= each.batch_index < batch.count
-            }
-            self._refuse(batch, error, culprits)
-        elif (
-            error.code in IDENTITY_LOST and not batch.may_be_stored and self._acks == ALL and self._transactions is None
-        ):
+            self._refuse(batch, error, _record_errors(batch, result))
+        elif error.code in IDENTITY_LOST and may_start_over:
             self._accumulator.reset_sequences(queue)
             metadata.lose_leader(queue.topic, queue.partition)  # the topic may have been re-created
             batch.packed = None
@@ -377,6 +380,19 @@ class Sender:
         else:
             batch.may_be_stored = True
             self._fail(batch, error)
+
+    def _succeed(self, batch: Batch, result: PartitionProduceResponse, response: ProduceResponse) -> None:
+        queue = batch.queue
+        metadata = self._cluster.metadata
+        base_offset = -1 if result.error_code else result.base_offset  # a duplicate's offset isn't known
+
+        if response.node_endpoints:  # a former leader has forwarded a batch, and names its successor
+            metadata.follow(queue.topic, queue.partition, result.current_leader, response.node_endpoints)
+        if 0 <= base_offset < queue.end_offset:
+            metadata.forget(queue.topic)  # offsets went backwards, so the topic may have been re-created
+
+        self.pacer.acknowledged(batch)
+        self._accumulator.succeed(batch, base_offset, result.log_append_time_ms)
 
     def _refuse(self, batch: Batch, error: ClientError, culprits: dict[int, ClientError]) -> None:
         """Fail a refused batch of one record. Split a larger batch, so that only the bad records fail."""
@@ -410,3 +426,13 @@ class Sender:
         self._accumulator.fail(batch, error)
         self.notify()
         self.send_soon()
+
+
+def _record_errors(batch: Batch, result: PartitionProduceResponse) -> dict[int, ClientError]:
+    """The errors of the records that a response names, by their index in the batch."""
+    errors: dict[int, ClientError] = {}
+    for named in result.record_errors:
+        if 0 <= named.batch_index < batch.count:
+            message = named.batch_index_error_message or result.error_message
+            errors[named.batch_index] = BrokerError(result.error_code, f"a record for {batch.queue}", message)
+    return errors

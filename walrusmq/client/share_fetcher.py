@@ -18,7 +18,7 @@ from functools import partial
 from typing import Any
 
 from walrusmq.client.background_jobs import BackgroundJobs, watched
-from walrusmq.client.cluster import Cluster
+from walrusmq.client.cluster import SHARING, Cluster
 from walrusmq.client.connection import SILENCE_S
 from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Unreadable
 from walrusmq.client.frozen_clock import cannot_wait, is_frozen
@@ -35,8 +35,6 @@ from walrusmq.runtime.clock import perf_counter
 
 LEADERS = -1
 """The `BackgroundJobs` key for looking up leaders. The key for connecting to a node is that node's id."""
-SHARING = "share"
-"""The name of the separate connection that each share session uses."""
 MAX_WAIT_S = 0.25
 """How long a round of fetches waits for records. It is short, because a fetch holds up acknowledgements and closing."""
 MIN_WAIT_S = 0.02

@@ -27,8 +27,10 @@ NO_EPOCH = -1
 #: The client id and software name that a node uses to forward fetches. Such a fetch stops waiting when the next request
 #: arrives on its connection. That lets the forwarding node end its other fetches as soon as one leader has answered.
 GATEWAY_CLIENT_ID = "walrusmq-gateway"
+#: The software name of our own clients. A new leader costs them nothing, so they learn of it even if they aren't busy.
+OWN_SOFTWARE = "walrusmq"
 #: These clients read the leader from a response, and retry there without a pause or a rebalance (KIP-951).
-CLIENTS_THAT_USE_HINTS = frozenset({"apache-kafka-java", "kgo", "walrusmq"})
+CLIENTS_THAT_USE_HINTS = frozenset({"apache-kafka-java", "kgo", OWN_SOFTWARE})
 FIRST_FETCH_WITH_LEADERS = 16
 FIRST_PRODUCE_WITH_LEADERS = 10
 
@@ -108,7 +110,9 @@ def is_fetch_redirected(context: Context, leader_epoch: int) -> bool:
     connection = context.connection
     if connection.is_librdkafka:
         return leader_epoch >= 0 and not connection.stalls_at_new_leader
-    return context.api_version >= FIRST_FETCH_WITH_LEADERS and _is_worth_redirecting(context)
+    if context.api_version < FIRST_FETCH_WITH_LEADERS:
+        return False
+    return connection.software == OWN_SOFTWARE or _is_worth_redirecting(context)
 
 
 def fetches_from_both_leaders(context: Context) -> bool:
@@ -149,7 +153,9 @@ def _is_worth_redirecting(context: Context) -> bool:
 
 
 def count_forwarded(context: Context, size_bytes: int) -> bool:
-    """Count the bytes forwarded for a client, and return whether it is busy (see `ForwardedRate`)."""
+    """Count the bytes forwarded for a client, and return whether to tell it the new leader (see `ForwardedRate`)."""
     if context.forwarded_rate is None:
         context.forwarded_rate = ForwardedRate()
-    return context.forwarded_rate.add(size_bytes, context.node.clock.monotonic())
+
+    is_busy = context.forwarded_rate.add(size_bytes, context.node.clock.monotonic())
+    return is_busy or context.connection.software == OWN_SOFTWARE

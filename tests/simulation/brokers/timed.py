@@ -17,6 +17,8 @@ from simulation.brokers.machine import Machine
 from simulation.brokers.plan import Plan
 from simulation.brokers.world import STARTS, BrokerWorld
 from simulation.events import US_PER_S
+from support.nodes.embedded_clusters import voters
+from support.waiting import until
 
 from walrusmq.broker.node import Node
 
@@ -43,18 +45,28 @@ class TimedWorld(BrokerWorld):
     def now_s(self) -> float:
         return self.events.now_us / US_PER_S
 
+    async def grow_to_three_nodes(self) -> None:
+        """Start two more nodes, and wait until they vote."""
+        for _ in range(2):
+            self.events.after(0, self.add_machine().start)
+            await until(lambda: not self._not_serving())
+        await until(lambda: all(voters(machine.node) == {1, 2, 3} for machine in self.machines))
+
     def add_machine(self) -> Machine:
         machine = super().add_machine()
         machine.rate = 1
         return machine
 
     def settings(self, machine: Machine) -> dict[str, object]:
-        return {
+        given: dict[str, object] = {
             "cluster.secret": "the same on all nodes",
             "gateway.listen": f"{machine.host}:{GATEWAY_PORT}",
             "offsets.topic.num.partitions": 1,
             "transaction.state.log.num.partitions": 1,
         }
+        if machine is not self.machines[0]:
+            given["join"] = super().settings(machine)["join"]
+        return given
 
     def _found_cluster(self) -> None:
         self.add_machine().start()

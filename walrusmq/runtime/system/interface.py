@@ -114,6 +114,14 @@ class NetworkCalls:
         """False if the system knows that the peer has closed its end."""
         return True
 
+    def unacknowledged_bytes(self, connection: socket.socket) -> int:
+        """How many written bytes the peer's kernel has yet to acknowledge, or 0 if the system doesn't tell."""
+        return 0
+
+    def retransmissions(self, connection: socket.socket) -> int:
+        """How often in a row TCP has sent a packet again without a reply, or 0 if the system doesn't tell."""
+        return 0
+
     def allows_socket_buffers(self, size_bytes: int) -> bool:
         """Whether fixed buffers of this size are allowed. Smaller ones do worse than the kernel's own tuning."""
         return False

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import re
 import socket
 import sys
+import termios
 import time
 from functools import partial
 from pathlib import Path
@@ -23,6 +25,8 @@ UNPACED = b"reno"
 """A congestion control algorithm that doesn't pace. Every Linux allows it without privileges."""
 ESTABLISHED = 1
 """Linux's number for a connection that both ends hold open. The state is the first byte of TCP_INFO."""
+RETRANSMITS_AT = 2
+"""The position of the byte tcpi_retransmits in TCP_INFO."""
 LISTENING = "0A"
 """The state of a listening socket in /proc/net/tcp."""
 #: glibc's names for what ``mallopt`` sets (malloc.h).
@@ -92,6 +96,19 @@ class Linux(Posix):
 
     def is_established(self, connection: socket.socket) -> bool:
         return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == ESTABLISHED
+
+    def unacknowledged_bytes(self, connection: socket.socket) -> int:
+        try:
+            count = fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4))
+        except (OSError, ValueError):  # the socket has just been closed, or a sandbox lacks the call
+            return 0
+        return int.from_bytes(count, sys.byteorder)
+
+    def retransmissions(self, connection: socket.socket) -> int:
+        try:
+            return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, RETRANSMITS_AT + 1)[RETRANSMITS_AT]
+        except OSError:  # the socket has just been closed, or a sandbox lacks the option
+            return 0
 
     def port_holder(self, port: int) -> tuple[int, str] | None:
         sockets = {f"socket:[{inode}]" for inode in _listening_inodes(port)}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import socket
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -14,6 +15,8 @@ from walrusmq.runtime.system.posix import Posix
 
 F_FULLFSYNC = 51
 """From bsd/sys/fcntl.h."""
+SO_NWRITE = 0x1024
+"""From bsd/sys/socket.h: the number of bytes in a socket's send buffer."""
 NOT_SUPPORTED = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
 OPEN_MAX = 10_240
 """The lowest default of kern.maxfilesperproc (bsd/sys/syslimits.h)."""
@@ -29,6 +32,12 @@ class MacOS(Posix):
         super().__init__()
         self._batches: dict[int, dict[int, int]] = {}
         """For each thread in a `sync_batch`, a descriptor on each device that it has yet to flush."""
+
+    def unacknowledged_bytes(self, connection: socket.socket) -> int:
+        try:
+            return connection.getsockopt(socket.SOL_SOCKET, SO_NWRITE)
+        except OSError:  # the socket has just been closed
+            return 0
 
     def sync(self, fd: int, /) -> None:
         """Flush the drive now, or at the end of a `sync_batch`. A plain fsync only reaches its cache (fsync(2))."""
