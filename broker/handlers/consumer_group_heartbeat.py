@@ -12,7 +12,7 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, READ, TOPIC, on_group
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.server.handling import handles
-from walrusmq.protocol.errors import KafkaError, NotCoordinator, UnsupportedVersion
+from walrusmq.protocol.errors import FencedMemberEpoch, KafkaError, NotCoordinator, UnsupportedVersion
 from walrusmq.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
@@ -48,6 +48,11 @@ async def consumer_group_heartbeat(
             group = coordinator.consumer_group(request.group_id)
     except KafkaError as error:
         return refused_heartbeat(error)
+
+    if request.member_epoch > JOIN_EPOCH and coordinator.was_removed_by_reset(group.group_id, request.member_id):
+        # After UNKNOWN_MEMBER_ID, @platformatic/kafka would repeat its heartbeat forever.
+        return refused_heartbeat(FencedMemberEpoch(f"group {group.group_id} has been reset"))
+
     activity = context.connection.activity
     (activity.note_leave if request.member_epoch < JOIN_EPOCH else activity.note_group)(group.group_id)
     if is_joining and activity.comes_back_to(group.group_id):

@@ -144,6 +144,8 @@ async def test_a_member_that_comes_back_with_the_same_id_cannot_use_its_old_epoc
             0,
             UNKNOWN,
         ]
+        beat = ConsumerGroupHeartbeatRequest(group_id="g", member_id="m", member_epoch=2)
+        assert (await wire.ask(beat, 1)).error_code == ErrorCode.FENCED_MEMBER_EPOCH
         new = await join_consumer(wire, "m")
         assert await commit(wire, "g", 9, **old) == ErrorCode.STALE_MEMBER_EPOCH
         assert await committed(wire, "g") == (2, "")
