@@ -523,6 +523,7 @@ class Admin(Blocking[client.Admin]):
     group_offsets = waiting(client.Admin.group_offsets)
     reset_group = waiting(client.Admin.reset_group)
     delete_group = waiting(client.Admin.delete_group)
+    delete_group_offsets = waiting(client.Admin.delete_group_offsets)
     share_group_offsets = waiting(client.Admin.share_group_offsets)
     reset_share_group = waiting(client.Admin.reset_share_group)
     delete_share_group_offsets = waiting(client.Admin.delete_share_group_offsets)

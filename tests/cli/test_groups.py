@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import re
@@ -15,8 +16,9 @@ from support.wire.raw_client import RawClient
 
 from walrusmq.blocking import Consumer, Producer, ShareConsumer
 from walrusmq.broker.handlers import api_versions, offset_commit
+from walrusmq.broker.monitoring import clients, unmoved_offsets
 from walrusmq.broker.monitoring.clients import CLOSED_ONE_RECORD_CONNECTIONS
-from walrusmq.cli import main
+from walrusmq.cli import group_lags, main
 from walrusmq.client import TopicPartition
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.testing import Broker
@@ -129,6 +131,7 @@ def test_a_reset_says_how_it_reads_a_number_that_is_no_offset(
         for age_s in (200, 100, 0):
             producer.send("timed", "x", timestamp_ms=(now_s - age_s) * 1000)
     for to, offset, note in (
+        (3, 3, "There was no group timely"),
         (2, 2, ""),
         (99, 3, "out of range in timed-0"),
         *(((now_s - 150) * ticks, 1, "taken as a timestamp") for ticks in (1, 10**3, 10**6, 10**9)),
@@ -330,3 +333,36 @@ def test_a_running_group_is_reset_only_with_live_and_a_dry_run_leaves_it_alone(b
         ] == ["joined"]
         said(capsys, *reset, "--live")
         assert consumer.getone().value == b"a"
+
+
+def test_describe_names_the_partitions_whose_old_records_wait_at_an_unmoved_offset(capsys, monkeypatch) -> None:
+    monkeypatch.setattr(clients, "UNMOVED_MS", 0)
+    monkeypatch.setattr(unmoved_offsets, "UNMOVED_MS", 0)
+    with LocalBroker() as local, Producer(local.bootstrap_servers) as producer:
+        monkeypatch.setenv("WALRUS_BOOTSTRAP", local.bootstrap_servers)
+        local.create_topic("t", partitions=2)
+        producer.send("t", "bad", partition=1, timestamp_ms=int(time.time() - 600) * 1000)
+        said(capsys, "groups", "reset", "g", "-t", "t", "--to", "0")
+
+        with Consumer(local.bootstrap_servers, "t", group="g", enable_auto_commit=False) as consumer:
+            consumer.getone()
+            assert main(["groups", "describe", "g"]) == 0
+            out, err = capsys.readouterr()
+
+    assert "Stuck for a minute or more: t-1. `walrusmq groups skip g`" in err
+    assert " 127.0.0.1" in out
+
+
+async def test_the_offsets_of_many_groups_are_not_asked_for_at_once() -> None:
+    waiting = set()
+
+    async def count_waiting(name: str) -> int:
+        waiting.add(name)
+        await asyncio.sleep(0)
+        number = len(waiting)
+        waiting.remove(name)
+        return number
+
+    found = await group_lags.offsets_of_groups(count_waiting, [str(number) for number in range(1050)])
+    assert len(found) == 1050
+    assert max(found.values()) == group_lags.OFFSET_FETCHES_AT_ONCE

@@ -204,3 +204,59 @@ def test_a_topic_without_letters_gets_no_cursor(broker, run):
     assert "dlq.mistaken may be no dead-letter topic" in run("mistaken", code=1).err
     with Admin(broker.bootstrap_servers) as admin:
         assert "dlq.mistaken" not in {where.topic for where in admin.group_offsets(redrive.CURSOR)}
+
+
+def test_a_compacted_topic_keeps_its_newer_values_and_deletions_unless_that_is_allowed(broker, run):
+    broker.create_topic("table", cleanup_policy="compact")
+    with Producer(broker.bootstrap_servers) as producer:
+        for key in ("moved", "erased", "same"):
+            producer.send("table", "old", key=key)
+        producer.send("table", "new", key="moved")
+        producer.send("table", None, key="erased")
+
+        for offset, key in (("1", "erased"), ("0", "moved"), ("0", "compacted away"), ("2", "same")):
+            origin = {"dead-letter-topic": "table", "dead-letter-partition": "0", "dead-letter-offset": offset}
+            for topic in ("dlq.table", "dlq.table-again"):
+                producer.send(topic, "old", key=key, headers=origin)
+
+    assert "--overwrite" in run("table", "--dry-run", code=1).err
+    assert run("table", code=1).out == "sent no letters\n"
+    assert run("table", "--skip").out == "sent 1 letter to table, passing over 3\n"
+    latest = {record.key: record.value for record in broker.records("table")}
+    assert latest == {b"moved": b"new", b"erased": None, b"same": b"old"}
+
+    assert run("table-again", "--overwrite").out == "sent 4 letters to table\n"
+
+
+def test_the_letters_of_spring_and_connect_return_and_the_groups_that_get_them_are_named(broker, run):
+    spring = {
+        "kafka_dlt-exception-message": "no",
+        "kafka_dlt-original-topic": "java",
+        "kafka_dlt-original-partition": (1).to_bytes(4),
+        "kafka_dlt-original-offset": (7).to_bytes(8),
+    }
+    connect = {
+        "__connect.errors.topic": "java",
+        "__connect.errors.partition": "2",
+        "__connect.errors.offset": "7",
+        "__connect.errors.stage": "VALUE_CONVERTER",
+    }
+    broker.create_topic("java", partitions=3)
+    with Producer(broker.bootstrap_servers) as producer, Admin(broker.bootstrap_servers) as admin:
+        producer.send("dlq.java", "spring", headers={"trace": "1", **spring})
+        producer.send("dlq.java", "connect", headers=connect)
+        admin.reset_group("sink", "earliest", "java")
+
+    assert "Groups with offsets in java: sink." in run("java").err
+    assert contents(broker, "java") == [(1, None, b"spring", (("trace", b"1"),)), (2, None, b"connect", ())]
+
+
+def test_letters_go_to_another_topic_even_if_their_origin_is_gone_or_unknown(broker, run):
+    write_letters(broker, "former", "a")
+    broker.send("dlq.former", "b")
+    assert "there is no topic retries" in run("former", "--to", "retries", code=1).err
+    assert "another topic" in run("former", "--to", "dlq.former", code=2).err
+
+    broker.create_topic("retries")
+    assert run("former", "--to", "retries").out == "sent 2 letters to retries\n"
+    assert contents(broker, "retries") == [(0, None, b"a", ()), (0, None, b"b", ())]

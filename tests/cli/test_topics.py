@@ -34,7 +34,8 @@ def test_a_topic_is_created_listed_described_changed_and_deleted(capsys: pytest.
         *(f"{number}          node 1  1         1        0      0" for number in range(3)),
         "cleanup.policy=compact",
     ]
-    assert err == ""
+    (warning,) = err.splitlines()
+    assert warning.startswith("orders now deletes all but the last record of each key.")
     assert listed()
     assert main(["topics", "delete", "orders", "--yes"]) == 0
     assert capsys.readouterr().out == "deleted orders\n"

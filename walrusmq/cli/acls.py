@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from walrusmq.cli.bootstrap import bootstrap_option
+from walrusmq.cli.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, tell
 from walrusmq.cli.tables import show_table
 from walrusmq.protocol.acls import (
@@ -144,7 +144,7 @@ async def add(as_json: bool, bootstrap: str, **given: Any) -> None:
 @rule_options
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def remove(yes: bool, as_json: bool, bootstrap: str, **given: Any) -> None:
     """Remove the rules that `add` makes with these options. If you name no operations, all rules of the user or
     resource are removed.

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
 
 import click
 from click.core import ParameterSource
 
-from walrusmq.cli.commands import Failed, Option
+from walrusmq.cli.commands import TARGET, Failed, Option, tell
 from walrusmq.runtime.saved_text import UnreadableText, expand_path, unquoted
 
 BOOTSTRAP_VARIABLE = "WALRUS_BOOTSTRAP"
@@ -43,6 +44,8 @@ IS_NAMED = "is_named"
 
 These ignore credentials in environment variables, which may be meant for the other cluster.
 """
+IDENTIFY_TIMEOUT_MS = 5000
+"""How long to wait for a cluster's id, when a file and a variable have different addresses."""
 LOGIN_OPTIONS = frozenset({"user", "password_file", "mechanism", "token_file"})
 #: The property that each of these options overrides.
 PROPERTIES = {
@@ -54,8 +57,31 @@ PROPERTIES = {
 }
 
 
+class Conflict(NamedTuple):
+    """WALRUS_BOOTSTRAP and a properties file have no address in common."""
+
+    in_variable: str
+    """These addresses carry the login and TLS."""
+    in_file: str
+    path: str
+
+    def __str__(self) -> str:
+        return f"{BOOTSTRAP_VARIABLE} names {self.in_variable}, but {self.path} names {self.in_file}"
+
+
 def bootstrap_option(function: Callable[..., Any], *other_flags: str) -> Callable[..., Any]:
     """Add ``--bootstrap``. The command receives the addresses as one string, which also carries the login and TLS."""
+    return _add_options(function, other_flags, on_conflict=_warn_of_conflict)
+
+
+def destructive_bootstrap_option(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add ``--bootstrap`` to a command that deletes, skips or overwrites. It refuses to guess between two clusters."""
+    return _add_options(function, (), on_conflict=_refuse_other_cluster)
+
+
+def _add_options(
+    function: Callable[..., Any], other_flags: tuple[str, ...], on_conflict: Callable[[Conflict], None]
+) -> Callable[..., Any]:
     for flag, details in reversed(SECURITY_OPTIONS.items()):
         function = click.option(
             flag,
@@ -71,7 +97,7 @@ def bootstrap_option(function: Callable[..., Any], *other_flags: str) -> Callabl
         "--bootstrap",
         *other_flags,
         envvar=BOOTSTRAP_VARIABLE,
-        callback=_checked,
+        callback=partial(_checked, on_conflict),
         metavar="HOST:PORT,...",
         help=f"Addresses of one or more brokers. Default: {BOOTSTRAP_VARIABLE}, or the cluster that was started in "
         "this folder, or the one on this machine.",
@@ -114,17 +140,66 @@ def _store_in_context(ctx: click.Context, option: click.Parameter, value: str | 
         ctx.meta.setdefault(SECURITY, {})[option.name] = text
 
 
-def _checked(ctx: click.Context, _: click.Parameter, text: str | None) -> str:
+def _checked(on_conflict: Callable[[Conflict], None], ctx: click.Context, _: click.Parameter, text: str | None) -> str:
     if ctx.resilient_parsing:  # during shell completion
         return text or ""
+
     options: dict[str, str] = ctx.meta.get(SECURITY, {})
     properties = _properties(options["command_config"]) if "command_config" in options else {}
     if ctx.get_parameter_source("command_config") is ParameterSource.COMMANDLINE:
         # The file wins over variables. Otherwise a leftover WALRUS_USER would silently change the command's user.
         options = {name: value for name, value in options.items() if not _yields(ctx, name, properties)}
+
     if text:
         text = unquoted(text) or None
-    return _servers(text, properties, options)
+    servers = _servers(text, properties, options)
+    ctx.meta[TARGET] = servers
+
+    in_file = properties.get("bootstrap.servers")
+    is_from_variable = ctx.get_parameter_source("bootstrap") is ParameterSource.ENVIRONMENT
+    if in_file and is_from_variable and not _share_an_address(servers, in_file):
+        on_conflict(Conflict(in_variable=servers, in_file=in_file, path=options["command_config"]))
+
+    return servers
+
+
+def _share_an_address(servers: str, others: str) -> bool:
+    from walrusmq.client.addresses import parse_addresses
+
+    try:
+        addresses = parse_addresses(others)
+    except ValueError:
+        return False
+    return any(str(address._replace(scheme="")) in servers.split(",") for address in addresses)
+
+
+def _warn_of_conflict(conflict: Conflict) -> None:
+    tell(f"{conflict}. The variable is used, unless you unset it or add --bootstrap.", err=True)
+
+
+def _refuse_other_cluster(conflict: Conflict) -> None:
+    """Raise Failed unless both addresses lead to one cluster, as two of its nodes or two names of a host do."""
+    import asyncio
+
+    from walrusmq.client import Admin, ClientError
+    from walrusmq.client.login import SecuredServers
+
+    async def cluster_id(servers: str) -> str | None:
+        async with Admin(servers, request_timeout_ms=IDENTIFY_TIMEOUT_MS) as admin:
+            return (await admin.describe_cluster()).cluster_id
+
+    in_variable = conflict.in_variable
+    assert isinstance(in_variable, SecuredServers), "a properties file was read"
+    in_file = SecuredServers(conflict.in_file, in_variable.ssl_context, in_variable.login)
+    advice = "Nothing was changed: unset the variable, or choose with --bootstrap"
+
+    try:
+        is_same = asyncio.run(cluster_id(in_file)) == asyncio.run(cluster_id(in_variable))
+    except (ClientError, ValueError) as error:
+        raise Failed(f"{conflict}, which may be another cluster ({error}). {advice}") from None
+
+    if not is_same:
+        raise Failed(f"{conflict}, which is another cluster. {advice}")
 
 
 def _servers(text: str | None, properties: dict[str, str], options: dict[str, str]) -> str:

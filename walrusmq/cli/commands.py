@@ -16,6 +16,7 @@ from click.exceptions import Exit, NoArgsIsHelpError
 
 from walrusmq.cli.terminal import SIGNALLED, at_stop_signals, interrupt, printable
 from walrusmq.findings.wording import count as count
+from walrusmq.findings.wording import some_of
 
 HELP_COLUMNS = 100
 ECHO_S = 1.0
@@ -28,6 +29,10 @@ Without a delay the task might not run between the two cancellations, and asynci
 OPTIONS = "Options"
 SHOWS_ALL = "walrusmq.shows_all"
 """The key in the context's ``meta`` that ``--help-all`` sets."""
+TARGET = "walrusmq.target"
+"""The key in the context's ``meta`` for the addresses of the command's cluster."""
+MAX_LISTED = 10
+"""How many names a message lists. The rest are counted."""
 
 
 class Failed(click.ClickException):
@@ -161,11 +166,22 @@ def tell(line: str, *, err: bool = False) -> None:
 
 
 def confirm(question: str) -> None:
-    """Raise Abort unless the user confirms."""
+    """Raise Abort unless the user confirms. The question names the cluster."""
     if sys.stdin is None or not sys.stdin.isatty():
         raise Failed("can't ask you to confirm, since the input isn't a terminal: add --yes")
+
+    context = click.get_current_context(silent=True)
+    if context is not None and TARGET in context.meta:
+        tell(f"Cluster: {context.meta[TARGET]}", err=True)
+
     with at_stop_signals(interrupt):  # the prompt blocks the event loop
         click.confirm(printable(question), abort=True, err=True)
+
+
+def listed(things: Iterable[Any]) -> str:
+    """Format names or partitions in their order, such as ``a, b and 12 more``."""
+    names = [str(thing) for thing in sorted(things)]
+    return some_of(names[:MAX_LISTED], total=len(names))
 
 
 def report(error: click.ClickException) -> None:

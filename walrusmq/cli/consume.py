@@ -12,10 +12,11 @@ import click
 
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, Option, command, report
+from walrusmq.cli.commands import Failed, Option, command, count, report, tell
+from walrusmq.cli.moments import END_WORDS, FIRST_WORDS, parse_moment
 from walrusmq.cli.moments import EXAMPLES as MOMENTS
-from walrusmq.cli.moments import parse_moment
-from walrusmq.cli.record_lines import FIELDS, Line, formatted, json_line
+from walrusmq.cli.record_filter import RecordFilter
+from walrusmq.cli.record_lines import FIELDS, Line, formatted, json_line, visible
 from walrusmq.cli.record_output import LEAVING_READER_S, Printer, is_terminal, usual_line
 from walrusmq.cli.record_schemas import DecodingLine
 from walrusmq.cli.registries import has_registry_options, needed_registry, registry_options
@@ -38,8 +39,9 @@ NEW_PARTITIONS_S = 5.0
 """With --follow: how often to look for partitions that were added."""
 UNREACHABLE_TIMEOUT_MS = 30_000
 """Without --follow: how long the command waits for unreachable brokers."""
+MAX_EXAMPLE_BYTES = 40
+"""How much of a key a message shows."""
 MAX_OFFSET = 2**63 - 1
-FIRST_WORDS, END_WORDS = ("beginning", "start", "earliest", "oldest"), ("end", "latest", "newest")
 BEGIN, OUTPUT = "Where to begin", "What to print"
 EXAMPLES = """
     walrusmq consume orders                          # all records, then stop
@@ -57,20 +59,6 @@ class Start(NamedTuple):
 
     offset: int | None = None
     last: int | None = None
-
-
-class Wanted(NamedTuple):
-    """The records to print: those with this key, and with all these headers. A header without a value may have any."""
-
-    key: bytes | None = None
-    headers: tuple[tuple[str, bytes | None], ...] = ()
-
-    def matches(self, record: Record) -> bool:
-        """Whether to print a record."""
-        return self.key in (None, record.key) and all(
-            any(name == wanted and content in (None, value) for name, value in record.headers)
-            for wanted, content in self.headers
-        )
 
 
 def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> tuple[tuple[str, bytes | None], ...]:
@@ -143,7 +131,7 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
 @click.option(
     "--until", cls=Option, section=OUTPUT, callback=_since, metavar="TIME", help="Stop each partition at this time."
 )
-@click.option("-k", "--key", cls=Option, section=OUTPUT, help="Print only the records with exactly this key.")
+@click.option("-k", "--key", cls=Option, section=OUTPUT, help="Print only the records with this key, as it is printed.")
 @click.option(
     "-H",
     "--header",
@@ -209,8 +197,8 @@ async def consume(
 
     if formats := [topic for topic in topics if "%" in topic or "{" in topic]:
         raise click.UsageError(f"{formats[0]!r} isn't a topic: -f means --follow here, and a format needs --format")
-    wanted = None if key is None and not headers else Wanted(None if key is None else os.fsencode(key), headers)
-    if (wanted is not None or until is not None) and (group is not None or share_group is not None):
+    is_filtered = key is not None or bool(headers)
+    if (is_filtered or until is not None) and (group is not None or share_group is not None):
         raise click.UsageError("a group reads every record: --until, --key and --header work only without one")
     if until is not None and follow:
         raise click.UsageError("choose one: --until or --follow")
@@ -248,6 +236,12 @@ async def consume(
     start = start or Start()
     if last is not None and (start.last is None or last < start.last):
         start = start._replace(last=last)
+
+    wanted = None
+    if is_filtered:
+        decoder = line if isinstance(line, DecodingLine) else DecodingLine(line, bootstrap, None)
+        wanted = RecordFilter(key, headers, decoder=None if decode is False else decoder)
+
     printer = Printer(line, group)
     isolation: IsolationLevel = "read_uncommitted" if uncommitted else "read_committed"
     settings: dict[str, Any] = {"auto_offset_reset": since or "earliest", "isolation_level": isolation}
@@ -271,7 +265,22 @@ async def consume(
             raise
         if not (follow or uncommitted or partitions.is_incomplete) and most is None and until is None:
             await partitions.report_held_back(ends)
+
+    if wanted is not None and not follow:
+        _explain_matches(wanted, start.last)
     return FAILED if partitions.is_incomplete and not follow else 0
+
+
+def _explain_matches(wanted: RecordFilter, last: int | None) -> None:
+    """Say why a filter may have found less than the user expects."""
+    if last and wanted.matched < last:
+        searched = f"the last {count(last, 'record')} of each partition"
+        tell(f"The search covered only {searched}. To search all, leave out --last.", err=True)
+
+    if not wanted.matched and wanted.binary_key is not None:
+        example = visible(wanted.binary_key[:MAX_EXAMPLE_BYTES])
+        advice = "Give such a key in that form, or add --schema-registry if it has a schema"
+        tell(f"No key matches. Some aren't text, such as {example}. {advice}.", err=True)
 
 
 class Partitions:
@@ -436,7 +445,7 @@ class Reading:
         """Without --follow: where the reading of each partition stops."""
         return self._ends
 
-    async def run(self, maximum: int | None, wanted: Wanted | None = None) -> None:
+    async def run(self, maximum: int | None, wanted: RecordFilter | None = None) -> None:
         """Print up to this many records, of those that are ``wanted``."""
         try:
             if not self._is_in_group:
@@ -458,11 +467,11 @@ class Reading:
             await self._printer.output.wait_for_reader()
             self._printer.output.check_reader(LEAVING_READER_S)
 
-    async def _print(self, left: int | None, wanted: Wanted | None) -> None:
+    async def _print(self, left: int | None, wanted: RecordFilter | None) -> None:
         most = left if wanted is None else None
         batches = self._consumer.batches(None if most is None else 1) if self._follows else self._until_end(most)
         async for found in batches:
-            records = found if wanted is None else [*filter(wanted.matches, found)][:left]
+            records = found if wanted is None else (await wanted.pick(found))[:left]
             await self._printer.print(records)
             if left is not None and (left := left - len(records)) <= 0:
                 return

@@ -1,16 +1,44 @@
 """Finds the record behind a dead letter, for ``walrusmq redrive``.
 
-`Consumer.process` writes a whole copy of the record, and adds headers that say where it came from. A share group's
-letter has only such headers, and sometimes the key and value. So its record is read again from the topic.
+`Consumer.process`, ``groups skip``, Spring and Kafka Connect write a whole copy of the record, and add headers that say
+where it came from. A share group's letter has only such headers, and sometimes the key and value. So its record is read
+again from the topic.
 """
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
+from walrusmq.cli.commands import tell
+from walrusmq.cli.latest_values import LatestValues
+from walrusmq.cli.topic_changes import is_compacted, readable_configs
 from walrusmq.client import Admin, BrokerError, Consumer, Record, TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
 
-OF_PROCESS, OF_SHARE_GROUP = "dead-letter-", "__dlq.errors."
-"""How the headers of each kind of letter begin."""
+
+class LetterKind(NamedTuple):
+    """How one writer of dead letters names its headers."""
+
+    prefix: str
+    """All of its headers begin with this."""
+    origin: str = ""
+    """What follows the prefix in the headers about the record's origin."""
+
+    def header(self, field: str) -> str:
+        """The name of the header for the origin's ``topic``, ``partition`` or ``offset``."""
+        return f"{self.prefix}{self.origin}{field}"
+
+
+OF_PROCESS = LetterKind("dead-letter-")
+OF_SHARE_GROUP = LetterKind("__dlq.errors.")
+OF_CONNECT = LetterKind("__connect.errors.")
+OF_SPRING = LetterKind("kafka_dlt-", origin="original-")
+KINDS = {kind.header("topic"): kind for kind in (OF_PROCESS, OF_SHARE_GROUP, OF_CONNECT, OF_SPRING)}
+SPRING_NUMBER_BYTES = {"partition": 4, "offset": 8}
+"""Spring writes big-endian numbers. The others write digits."""
+ANY_PARTITION = -1
+CODEC = "gzip"
+"""Every client reads gzip. Our usual lz4 would stop kafkajs, and the Python clients that lack their extra."""
 MAX_CLOCK_LEAD_MS = 60_000
 """A record that is later than its letter by more than this belongs to a new topic of the same name."""
 MAX_DIGITS = 19
@@ -29,35 +57,73 @@ class NotNow(Undeliverable):
 class Origins:
     """Turns letters into the records that they stand for. ``consumer`` is used only for reading those records."""
 
-    def __init__(self, admin: Admin, consumer: Consumer) -> None:
-        self._admin, self._consumer = admin, consumer
+    def __init__(self, admin: Admin, consumer: Consumer, *, to: str | None, may_overwrite: bool) -> None:
+        self._admin = admin
+        self._consumer = consumer
+        self._to = to
+        self._may_overwrite = may_overwrite
+        self._latest = LatestValues(admin, consumer)
+        self._compacted: dict[str, bool] = {}
         self._partition_counts: dict[str, int] = {}
         self._read: dict[tuple[str, int, int], Record] = {}
         """The records of the last read, by topic, partition and offset. The next letters probably name them."""
 
     async def record_of(self, letter: Record) -> Record:
-        """The record as it was in its topic, with partition -1 if the topic has fewer by now. Raises Undeliverable."""
-        names = [name for name, _ in letter.headers]
-        kind = next((each for each in (OF_PROCESS, OF_SHARE_GROUP) if f"{each}topic" in names), None)
-        if kind is None:
-            raise Undeliverable(f"no header says where it came from, so {letter.topic} may be no dead-letter topic")
-        topic = (letter.header(f"{kind}topic") or b"").decode(errors="replace")
-        partition, offset = _number(letter, f"{kind}partition"), _number(letter, f"{kind}offset")
-        if topic == letter.topic:
+        """The record to send, with its topic and its partition or `ANY_PARTITION`. Raises Undeliverable."""
+        record = await self._original(letter)
+        if self._to is not None and self._to != record.topic:
+            record = record._replace(topic=self._to, partition=ANY_PARTITION)
+
+        if record.topic == letter.topic:
             raise Undeliverable("it names its own topic as its origin")
-        count = await self._partition_count(topic)
+        if record.partition >= await self._partition_count(record.topic):
+            record = record._replace(partition=ANY_PARTITION)
+
+        if not self._may_overwrite and record.key is not None and await self._is_compacted(record.topic):
+            await self._check_is_latest(record)
+        return record
+
+    async def _original(self, letter: Record) -> Record:
+        kinds = [KINDS[name] for name, _ in letter.headers if name in KINDS]
+        if not kinds and self._to is not None:
+            return letter
+        if not kinds:
+            raise Undeliverable(
+                f"no header says where it came from, so {letter.topic} may be no dead-letter topic (see --to)"
+            )
+
         # If a letter was itself set aside, only the last set of headers is this letter's own.
-        own = len(names) - 1 - names[::-1].index(f"{kind}topic")
-        headers = tuple(each for at, each in enumerate(letter.headers) if at < own or not each[0].startswith(kind))
-        copy = letter._replace(topic=topic, partition=partition if partition < count else -1, headers=headers)
-        if kind == OF_PROCESS:
+        kind = kinds[-1]
+        copy = _copy_in(letter, kind)
+        if kind != OF_SHARE_GROUP:
             return copy
-        found = await self._find(TopicPartition(topic, partition), offset) if partition < count else None
+
+        where = TopicPartition(copy.topic, copy.partition)
+        exists = where.partition < await self._partition_count(where.topic)
+        found = await self._find(where, copy.offset) if exists else None
+
         if letter.key is not None or letter.value is not None:
             return found if found and (found.key, found.value) == (letter.key, letter.value) else copy
         if found is None or found.timestamp > letter.timestamp + MAX_CLOCK_LEAD_MS:
-            raise Undeliverable(f"it has no copy of its record, and offset {offset} of {topic}-{partition} is gone")
+            raise Undeliverable(f"it has no copy of its record, and offset {copy.offset} of {where} is gone")
         return found
+
+    async def _is_compacted(self, topic: str) -> bool:
+        if topic not in self._compacted:
+            configs = await readable_configs(self._admin, topic)
+            self._compacted[topic] = is_compacted(configs)
+            if not configs:
+                reason = "Checking that needs the right DESCRIBE_CONFIGS"
+                tell(f"If {topic} is compacted, these records replace newer values. {reason}.", err=True)
+
+        return self._compacted[topic]
+
+    async def _check_is_latest(self, record: Record) -> None:
+        advice = "--overwrite sends it anyway"
+        if record.partition == ANY_PARTITION:
+            raise NotNow(f"{record.topic} is compacted, and may have a newer value for its key ({advice})")
+        if not await self._latest.is_latest(record):
+            raise Undeliverable(f"{record.topic} is compacted, and the key has a newer value or was deleted ({advice})")
 
     async def _partition_count(self, topic: str) -> int:
         if topic not in self._partition_counts:
@@ -93,8 +159,27 @@ class Origins:
         return []
 
 
-def _number(letter: Record, header: str) -> int:
+def _copy_in(letter: Record, kind: LetterKind) -> Record:
+    """A letter's key and value at the place that its headers name, without those headers."""
+    first_own = max(index for index, (name, _) in enumerate(letter.headers) if name == kind.header("topic"))
+    if kind == OF_SPRING:  # its headers about the exception may come first
+        first_own = 0
+    others = [header for header in letter.headers[first_own:] if not header[0].startswith(kind.prefix)]
+
+    return letter._replace(
+        topic=(letter.header(kind.header("topic")) or b"").decode(errors="replace"),
+        partition=_number(letter, kind, "partition"),
+        offset=_number(letter, kind, "offset"),
+        headers=(*letter.headers[:first_own], *others),
+    )
+
+
+def _number(letter: Record, kind: LetterKind, field: str) -> int:
+    header = kind.header(field)
     text = letter.header(header) or b""
+    if kind == OF_SPRING and len(text) == SPRING_NUMBER_BYTES[field]:
+        return int.from_bytes(text)
+
     if not (text.isdigit() and len(text) <= MAX_DIGITS):
         raise Undeliverable(f"its header {header} isn't a number")
     return int(text)

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Group, confirm, count, json_option, show_result, tell
+from walrusmq.cli.bootstrap import bootstrap_option, destructive_bootstrap_option
+from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.cli.group_history import (
     behind_text,
     lag_seconds,
@@ -26,8 +26,10 @@ from walrusmq.cli.group_lags import (
     partition_lags,
     topics_of,
 )
-from walrusmq.cli.group_reset import reset
+from walrusmq.cli.group_reset import offsets_of, reset
+from walrusmq.cli.group_skip import skip
 from walrusmq.cli.share_groups import SHARE, describe_share_group, total
+from walrusmq.cli.stuck_partitions import long_stuck, show_long_stuck
 from walrusmq.client.errors import BrokerError
 from walrusmq.protocol.error_codes import ErrorCode
 
@@ -117,6 +119,8 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         lags = await partition_lags(admin, offsets, ends)
         ages = await lag_seconds(admin, offsets, lags, len(lags))
         rebalances = await admin.list_rebalances(name)
+        stuck = await long_stuck(admin, group, ages)
+
     listed = sorted({*offsets, *readers})
     partitions = [
         {
@@ -128,6 +132,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
             "lag_seconds": ages.get(where),
             "member": readers[where].member_id if where in readers else None,
             "host": readers[where].host if where in readers else None,
+            "stuck": where in stuck,
         }
         for where in listed
     ]
@@ -151,19 +156,29 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         tell(f"protocol: {group.protocol}" + (f", assignor: {group.assignor}" if group.assignor else ""))
     if partitions:
         columns = ("topic", "partition", "committed", "end", "lag", "member", "host")
-        rows = [tuple("-" if each[column] is None else str(each[column]) for column in columns) for each in partitions]
+        rows = [[_cell(column, partition[column]) for column in columns] for partition in partitions]
         show_with_ages([column.upper() for column in columns], rows, list(map(ages.get, listed)), key_columns=2)
+
+    show_long_stuck(name, stuck)
     show_rebalances(rebalances)
 
 
+def _cell(column: str, value: object) -> str:
+    """Brokers put a slash before a host, as Java prints it."""
+    if value is None:
+        return "-"
+    return str(value).removeprefix("/") if column == "host" else str(value)
+
+
 groups.add_command(reset)
+groups.add_command(skip)
 
 
 @groups.command("delete")
 @click.argument("names", metavar="GROUP...", nargs=-1, required=True)
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: str) -> None:
     """Delete groups with their committed offsets."""
     from walrusmq.client.admin import Admin
@@ -177,6 +192,38 @@ async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: st
         for name in names:
             await admin.delete_group(name)
             show_result(as_json, {"group": name, "deleted": True}, f"deleted {name}")
+
+
+@groups.command("delete-offsets")
+@click.argument("name", metavar="GROUP")
+@click.option("-t", "--topic", "topics", multiple=True, required=True, metavar="TOPIC", help="May be repeated.")
+@click.option("-y", "--yes", is_flag=True, expose_value=False, help="Has no effect: this command doesn't ask.")
+@json_option
+@destructive_bootstrap_option
+async def delete_offsets(name: str, topics: tuple[str, ...], as_json: bool, bootstrap: str) -> None:
+    """Delete a group's offsets of a topic that it no longer reads.
+
+    A consumer group may keep running, unless a member subscribes to the topic. A share group must be stopped first.
+    """
+    from walrusmq.client.admin import Admin
+
+    topics = tuple(dict.fromkeys(topics))
+    async with Admin(bootstrap) as admin:
+        _, group = await _group(admin, name)
+        is_shared = group is not None and group.protocol == SHARE
+        offsets = await offsets_of(admin, name, is_shared=is_shared)
+        if missing := [topic for topic in topics if topic not in topics_of(offsets)]:
+            raise Failed(f"group {name} has no offsets in {', '.join(missing)}. Nothing was deleted")
+
+        remove = admin.delete_share_group_offsets if is_shared else admin.delete_group_offsets
+        for topic in topics:
+            await remove(name, topic)
+
+            deleted = {where: offset for where, offset in sorted(offsets.items()) if where.topic == topic}
+            partitions = [{"partition": where.partition, "offset": offset} for where, offset in deleted.items()]
+            places = ", ".join(f"{where} at {offset}" for where, offset in deleted.items())
+            result = {"group": name, "topic": topic, "deleted": True, "partitions": partitions}
+            show_result(as_json, result, f"deleted the offsets of {name}: {places}")
 
 
 async def _group(admin: Admin, name: str) -> tuple[str, GroupDescription | None]:

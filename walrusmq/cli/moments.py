@@ -9,6 +9,8 @@ from walrusmq.findings.wording import duration_text as duration_text
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 """Earlier times are clamped to this, because negative timestamps have special meanings in Kafka."""
+FIRST_WORDS = ("beginning", "start", "earliest", "oldest")
+END_WORDS = ("end", "latest", "newest")
 EXAMPLES = "10m, 1h30m, 21:00, yesterday or 2026-01-31T12:00"
 MAX_CHARACTERS = 100
 """No valid input is longer. This bounds the work of the regular expressions."""
@@ -21,6 +23,8 @@ Since 2001, timestamps have 10 digits in seconds, and 13 in ms. A number with ei
 """
 
 _CLOCK = re.compile(r"(?:(today|yesterday) ?)?(?:([0-9]{1,2})(:[0-9]{2}(?::[0-9]{2})?))?", re.IGNORECASE)
+_ISO_DURATION = re.compile(r"P([0-9]+D)?(?:T((?:[0-9.]+[HMS])+))?", re.IGNORECASE)
+"""As Kafka's ``--by-duration`` takes it. An M before the T would mean months."""
 _DAY_AND_MONTH = re.compile(r"[0-9]{1,2}[./-][0-9]{1,2}[./-][0-9]{2}")
 
 
@@ -55,6 +59,9 @@ def _moment(text: str, now: datetime) -> datetime:
         return EPOCH + timedelta(milliseconds=int(text) * MS_PER_UNIT_BY_DIGITS[len(text)])
     if _DAY_AND_MONTH.match(text):
         raise WrongValue("countries differ in the order of day and month: begin with the year")
+    if duration := _ISO_DURATION.fullmatch(text):
+        age = "".join(duration.groups(default="")).lower()
+        return now - timedelta(milliseconds=parse_duration(age))
     if text[-1].isalpha() and ":" not in text:
         age = text.removeprefix("-").removesuffix(" ago")
         return now - timedelta(milliseconds=parse_duration(age))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from walrusmq.cli.bootstrap import bootstrap_option
+from walrusmq.cli.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.commands import Failed, Group, json_option, show_result, tell
 from walrusmq.cli.explanations import refusal
 from walrusmq.cli.nodes import walrusmq_nodes
@@ -24,6 +24,7 @@ RESPONSE_TIMEOUT_MS = 45_000
 RETRY_S = 1.0
 """How often to ask for the progress of a removal."""
 VERSION = 0
+DELETING_SETTINGS = ("log.retention.ms", "log.retention.bytes", "log.cleanup.policy")
 SET_EXAMPLES = """
     walrusmq node set slow.request.ms 100
     walrusmq node set log.retention.ms 7d
@@ -61,7 +62,7 @@ def node() -> None:
 @click.argument("value", required=False, callback=_no_option)
 @click.option("--reset", is_flag=True, help="Go back to the value that each node was started with.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def set_(setting: str, value: str | None, reset: bool, as_json: bool, bootstrap: str) -> None:
     """Change a setting of all nodes while they run.
 
@@ -84,6 +85,9 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
     value = HIDDEN if value is not None and is_secret_name(setting) else value
     show_result(as_json, {setting: value}, f"reset {setting}" if reset else f"set {setting} to {value}")
 
+    if setting in DELETING_SETTINGS:
+        tell("This also decides which records existing topics delete, unless they have their own setting.", err=True)
+
 
 @node.command("drain")
 @node_id
@@ -97,7 +101,7 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
     help="When to give up. Default: 300.",
 )
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, bootstrap: str) -> None:
     """Move a node's partitions to other nodes.
 
@@ -118,7 +122,7 @@ async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, boots
 )
 @click.option("--force", is_flag=True, expose_value=False, help="Has no effect: a live node can be removed without it.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def remove(node_id: int, lose_records: bool, as_json: bool, bootstrap: str) -> None:
     """Remove a node from its cluster for good.
 

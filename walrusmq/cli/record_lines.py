@@ -50,8 +50,8 @@ def shown_line(record: Record) -> bytes:
     """For a terminal: partition and offset, key, value, headers."""
     parts = [click.style(f"{record.partition}:{record.offset}", dim=True)]
     if record.key is not None:
-        parts.append(click.style(_visible(record.key), fg="cyan"))
-    parts.append(click.style("null", dim=True) if record.value is None else _visible(record.value))
+        parts.append(click.style(visible(record.key), fg="cyan"))
+    parts.append(click.style("null", dim=True) if record.value is None else visible(record.value))
     if record.headers:
         parts.append(click.style(_headers(record), fg="green"))
     line = "  ".join(parts)
@@ -90,7 +90,7 @@ def formatted(template: str, *, is_for_terminal: bool = False) -> Line:
     if template == "json":
         return json_line
     braces = _with_braces(unescaped(template))
-    text = _visible if is_for_terminal else _text
+    text = visible if is_for_terminal else _text
 
     def line(record: Record) -> bytes:
         fields = {
@@ -142,7 +142,7 @@ def _time(record: Record) -> str:
 
 
 def _headers(record: Record) -> str:
-    return ",".join(f"{_visible(_name_bytes(name))}={_visible(value or b'')}" for name, value in record.headers)
+    return ",".join(f"{visible(_name_bytes(name))}={visible(value or b'')}" for name, value in record.headers)
 
 
 def _name_bytes(name: str) -> bytes:
@@ -153,5 +153,6 @@ def _text(value: bytes) -> str:
     return value.decode("utf-8", "surrogateescape")
 
 
-def _visible(value: bytes) -> str:
+def visible(value: bytes) -> str:
+    """Bytes as a terminal gets them, with escapes for what is not printable text."""
     return printable(value.decode("utf-8", "backslashreplace"))

@@ -41,6 +41,11 @@ class DecodingLine:
                 if named not in self._loaded and not self._is_off:
                     await self._load(named, record)
 
+    async def prepare_keys(self, records: Sequence[Record]) -> None:
+        """Fetch only the schemas of the records' keys."""
+        may_name = (record for record in records if record.key and (record.headers or record.key[0] == 0))
+        await self.prepare([record._replace(value=None) for record in may_name])
+
     async def _load(self, named: object, record: Record) -> None:
         from walrusmq.client import ClientError
         from walrusmq.schemas.formats import MissingExtra
@@ -68,19 +73,34 @@ class DecodingLine:
     def __call__(self, record: Record) -> bytes:
         if self._deserializer is None:
             return self._format_line(record)
-        decoded: dict[str, Any] = {}
-        for part, data, named in _framed(record):
-            if named in self._loaded:
-                try:
-                    value = self._deserializer(data, record.headers, is_key=part == "key", as_json=True)
-                except ValueError as error:
-                    self._warn_once(named, record, f"its {part} seems to name schema {named}, but: {error}")
-                else:
-                    decoded[part] = json_text(value)
+
+        decoded = self.decoded_parts(record)
         if self._format_line is json_line:
             more = (b', "%s_decoded": %s' % (part.encode(), text) for part, text in decoded.items())
             return json_line(record)[:-1] + b"".join(more) + b"}"
         return self._format_line(record._replace(**decoded))
+
+    def decoded_parts(self, record: Record) -> dict[str, Any]:
+        """The JSON text of a prepared record's ``key`` and ``value``, as far as they can be decoded."""
+        decoded: dict[str, Any] = {}
+        for part, data, named in _framed(record):
+            if self._deserializer is None or named not in self._loaded:
+                continue
+
+            try:
+                value = self._deserializer(data, record.headers, is_key=part == "key", as_json=True)
+            except ValueError as error:
+                self._warn_once(named, record, f"its {part} seems to name schema {named}, but: {error}")
+            else:
+                decoded[part] = json_text(value)
+
+        return decoded
+
+    def decoded_key(self, record: Record) -> bytes | None:
+        """The JSON text of a prepared record's key, if it can be decoded."""
+        if self._deserializer is None:
+            return None
+        return self.decoded_parts(record._replace(value=None)).get("key")
 
     def _warn_once(self, kind: object, record: Record, why: str) -> None:
         if kind not in self._told and (len(self._told) < MAX_NOTES or kind == "many"):

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING
 import click
 
 from walrusmq.cli import FAILED
-from walrusmq.cli.bootstrap import bootstrap_option
+from walrusmq.cli.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.commands import Failed, command, count, json_option, report, show_result, tell
 from walrusmq.cli.consume import UNREACHABLE_TIMEOUT_MS
-from walrusmq.cli.dead_letters import WAIT_MS, NotNow, Origins, Undeliverable
+from walrusmq.cli.dead_letters import CODEC, WAIT_MS, NotNow, Origins, Undeliverable
+from walrusmq.cli.topic_readers import TopicReaders
 from walrusmq.cli.topics import existing
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition
 from walrusmq.client.cluster import Cluster
@@ -45,18 +46,35 @@ EXAMPLES = """
 @click.option("--dry-run", is_flag=True, help="Say what would be sent, and change nothing.")
 @click.option("-n", "--max", "most", type=click.IntRange(1), metavar="N", help="Stop after N letters.")
 @click.option("--skip", is_flag=True, help="Pass over the letters that can't be sent back, instead of stopping there.")
+@click.option("--to", metavar="TOPIC", help="Send the records to this topic instead.")
+@click.option("--overwrite", is_flag=True, help="In a compacted topic, also replace newer values and deletions.")
 @json_option
-@bootstrap_option
-async def redrive(topic: str, dry_run: bool, most: int | None, skip: bool, as_json: bool, bootstrap: str) -> int:
+@destructive_bootstrap_option
+async def redrive(
+    topic: str,
+    dry_run: bool,
+    most: int | None,
+    skip: bool,
+    to: str | None,
+    overwrite: bool,
+    as_json: bool,
+    bootstrap: str,
+) -> int:
     """Send dead letters back to the topics that they came from.
 
     They arrive as new records, so every group that reads those topics gets them again. The command stops at the end
     that TOPIC had when it began. The letters stay in TOPIC, and the next run continues after the last one that was
     sent. The group walrusmq-redrive keeps that position, so `walrusmq groups reset` moves it.
     """
+    if to == topic:
+        raise click.UsageError("--to must name another topic")
+
     async with contextlib.AsyncExitStack() as stack:
         admin = await stack.enter_async_context(Admin(bootstrap))
         await existing(admin, topic)
+        if to is not None:
+            await existing(admin, to)
+
         letters, records = [
             await stack.enter_async_context(Consumer(bootstrap, unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS))
             for _ in range(2)
@@ -66,14 +84,18 @@ async def redrive(topic: str, dry_run: bool, most: int | None, skip: bool, as_js
             cursor = Cluster(bootstrap, client_id="walrusmq", request_timeout_ms=COMMIT_TIMEOUT_MS, ssl_context=None)
             stack.push_async_callback(cursor.close)
             await cursor.start()
-            sending = await stack.enter_async_context(Producer(bootstrap)), cursor
-        run = Redrive(letters, Origins(admin, records), sending, most, skips=skip)
+            sending = await stack.enter_async_context(Producer(bootstrap, compression_type=CODEC)), cursor
+
+        origins = Origins(admin, records, to=to, may_overwrite=overwrite)
+        run = Redrive(letters, origins, readers=TopicReaders(admin), sending=sending, most=most, skips=skip)
+
         done = await admin.group_offsets(CURSOR)  # first, since another run may move it past our ends
         ends = await admin.find_offsets(topic, isolation_level="read_committed")
         firsts, lasts = await admin.find_offsets(topic, "earliest"), await admin.find_offsets(topic)
         for where, end in sorted(ends.items()):
             start = done.get(where, 0)
             await run.send_partition(where, start if firsts[where] <= start <= lasts[where] else firsts[where], end)
+
     result = {
         "topic": topic,
         "dry_run": dry_run,
@@ -91,12 +113,22 @@ class Redrive:
     """One run of the command. The cursor passes a letter only once its record is stored, or it has been skipped."""
 
     def __init__(
-        self, letters: Consumer, origins: Origins, sending: tuple[Producer, Cluster] | None, most: int | None, *,
+        self,
+        letters: Consumer,
+        origins: Origins,
+        *,
+        readers: TopicReaders,
+        sending: tuple[Producer, Cluster] | None,
+        most: int | None,
         skips: bool,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """``sending`` is None in a dry run. Its cluster commits the cursor."""
-        self._letters, self._origins, self._sending = letters, origins, sending
-        self._left, self._skips = most, skips
+        self._letters = letters
+        self._origins = origins
+        self._readers = readers
+        self._sending = sending
+        self._left = most
+        self._skips = skips
         self._announced: set[str] = set()
         self._can_commit = False
         self.sent: Counter[str] = Counter()
@@ -156,6 +188,8 @@ class Redrive:
                 f"Every group that reads {record.topic} gets these records again, not only the one that failed.",
                 err=True,
             )
+            await self._readers.tell(record.topic)
+
         if self._sending is None:
             return None
         partition = record.partition if record.partition >= 0 else None

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from walrusmq.cli.bootstrap import bootstrap_option
+from walrusmq.cli.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.cli.replicas import AUTO, Replicas, Replication, find_replication, replicas_option, what_happens_next
 from walrusmq.cli.tables import show_table
+from walrusmq.cli.topic_changes import alter_configs, readable_configs
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
@@ -124,6 +125,11 @@ async def create(
         (made,) = await admin.describe_topics(name)
         if is_new and replicas == AUTO and (await find_replication(admin, [made]))[name].requested > 0:
             await admin.alter_replicas(name, AUTO)  # the broker has a default of its own
+
+    if partitions not in (None, len(made.partitions)):
+        has = count(len(made.partitions), "partition")
+        tell(f"{name} keeps its {has}, although you asked for {partitions}.", err=True)
+
     if is_new or as_json:
         result = {"topic": name, "partitions": len(made.partitions), "created": is_new}
         show_result(as_json, result, f"created {name} with {count(len(made.partitions), 'partition')}")
@@ -260,7 +266,7 @@ def _show(details: dict[str, Any], record_count: int, replication: Replication) 
 @config_option
 @click.option("--reset", multiple=True, metavar="NAME", help="Reset a setting to the broker's value.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def alter(
     name: str | None,
     more: tuple[str, ...],
@@ -292,12 +298,8 @@ async def alter(
         )
         for topic in found:
             result = {"topic": topic.name, "partitions": partitions or len(topic.partitions), "configs": changes}
-            if changes:
-                await admin.alter_configs(topic.name, changes)
-            if partitions is not None:
-                await admin.add_partitions(topic.name, partitions)
+            await _alter(admin, topic.name, changes, partitions, replicas)
             if replicas is not None:
-                await admin.alter_replicas(topic.name, replicas)
                 result["replicas"] = replicas
             show_result(as_json, result, f"changed {topic.name}")
         if not found:
@@ -306,22 +308,39 @@ async def alter(
             tell(what_happens_next(await find_replication(admin, found)))
 
 
+async def _alter(
+    admin: Admin, name: str, changes: dict[str, str | None], partitions: int | None, replicas: Replicas | None
+) -> None:
+    """Each kind of change is a request of its own. If one is refused, say which were made."""
+    done = []
+    try:
+        if changes:
+            await alter_configs(admin, name, changes)
+            done.append("settings")
+
+        if partitions is not None:
+            await admin.add_partitions(name, partitions)
+            done.append("partitions")
+
+        if replicas is not None:
+            await admin.alter_replicas(name, replicas)
+    except BrokerError:
+        if done:
+            tell(f"Only the {' and '.join(done)} of {name} were changed.", err=True)
+        raise
+
+
 async def _is_protected(admin: Admin, name: str) -> bool:
     """False if the user may not read the topic's settings. The broker still refuses the deletion then."""
-    try:
-        setting = (await admin.describe_configs(name)).get(PROTECTION)
-    except BrokerError as error:
-        if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            raise
-        return False
-    return setting is not None and (setting.value or "").strip().lower() == "true"
+    configs = await readable_configs(admin, name)
+    return configs.get(PROTECTION, "").strip().lower() == "true"
 
 
 @topics.command("delete")
 @click.argument("names", metavar="TOPIC...", nargs=-1, required=True)
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: str) -> None:
     """Delete topics with all their records."""
     from walrusmq.client.admin import Admin

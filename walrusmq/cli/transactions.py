@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from walrusmq.cli.bootstrap import bootstrap_option
+from walrusmq.cli.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.cli.explanations import explained
 from walrusmq.cli.tables import show_table
@@ -90,7 +90,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
 @click.argument("name", metavar="TRANSACTIONAL_ID")
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def abort(name: str, yes: bool, as_json: bool, bootstrap: str) -> None:
     """Abort an open transaction, so that readers can continue.
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from walrusmq.cli.bootstrap import bootstrap_option
+from walrusmq.cli.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.commands import Failed, Group, confirm, json_option, show_result, tell
 from walrusmq.cli.tables import show_table
 from walrusmq.protocol.acls import USER_PREFIX, WILDCARD
@@ -89,7 +89,7 @@ async def add(name: str, if_missing: bool, as_json: bool, bootstrap: str, **pass
 @click.argument("name")
 @_password_options
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def change_password(name: str, as_json: bool, bootstrap: str, **password: Any) -> None:
     """Change a user's password. This closes the user's other connections."""
     if not await _exists(name, bootstrap):
@@ -101,7 +101,7 @@ async def change_password(name: str, as_json: bool, bootstrap: str, **password: 
 @click.argument("name")
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def delete(name: str, yes: bool, as_json: bool, bootstrap: str) -> None:
     """Delete a user, and close its connections. Its ACLs and quotas stay."""
     from walrusmq.client.admin import Admin

@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from walrusmq.client import access, admin_clients, admin_shares, admin_transactions, users
 from walrusmq.client.cluster import Cluster, bounded
-from walrusmq.client.committed import commit, fetch_committed, reset_live
+from walrusmq.client.committed import commit, delete_committed, fetch_committed, reset_live
 from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
 from walrusmq.client.descriptions import ClientDescription as ClientDescription
 from walrusmq.client.descriptions import ClusterDescription as ClusterDescription
@@ -422,6 +422,24 @@ class Admin(AsyncioOnly):
         )
         result = the_one(response.results, f"deleting group {group}")
         check(result.error_code, f"deleting group {group}", result.error_message)
+
+    @bounded
+    async def delete_group_offsets(self, group: str, *topics: str) -> None:
+        """Delete a consumer group's offsets of these topics. Raises BrokerError if a member subscribes to one.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("faxes", partitions=1)
+        ...     await admin.reset_group("office", "earliest", "faxes")
+        ...     await admin.delete_group_offsets("office", "faxes")
+        ...     print(await admin.group_offsets("office"))
+        {}
+        """
+        if not topics:
+            raise ValueError("name the topics whose offsets to delete")
+
+        described = await self.describe_topics(*topics)
+        partitions = [TopicPartition(topic.name, part.partition) for topic in described for part in topic.partitions]
+        await delete_committed(self._cluster, group, partitions)
 
     @bounded
     async def set_user(self, name: str, password: str, *, iterations: int = 4096) -> None:

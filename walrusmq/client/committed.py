@@ -23,6 +23,12 @@ from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequestTopic,
     OffsetCommitResponse,
 )
+from walrusmq.protocol.messages.offset_delete import (
+    OffsetDeleteRequest,
+    OffsetDeleteRequestPartition,
+    OffsetDeleteRequestTopic,
+    OffsetDeleteResponse,
+)
 from walrusmq.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -110,6 +116,26 @@ async def commit(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, 
     codes = await send_commit(cluster, OffsetCommitRequest(group_id=group, is_reset=True), commits, None)
     for where, code in zip(offsets, codes, strict=True):
         check(code, f"committing for group {group} in {TopicPartition(*where)}")
+
+
+async def delete_committed(cluster: Cluster, group: str, partitions: Iterable[TopicPartition]) -> None:
+    """Delete a group's offsets of these partitions. Raises a ClientError."""
+    request = OffsetDeleteRequest(group_id=group)
+    for name, numbers in by_topic(partitions).items():
+        parts = [OffsetDeleteRequestPartition(partition_index=number) for number in numbers]
+        request.topics.append(OffsetDeleteRequestTopic(name=name, partitions=parts))
+
+    def codes(response: OffsetDeleteResponse) -> list[int]:
+        return [response.error_code, *(part.error_code for topic in response.topics for part in topic.partitions)]
+
+    what = f"deleting offsets of group {group}"
+    response = await cluster.ask_coordinator(group, request, codes)
+    check(response.error_code, what)
+
+    for topic in response.topics:
+        for part in topic.partitions:
+            is_read = part.error_code == ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
+            check(part.error_code, f"{what} in {topic.name}", "a member still subscribes to it" if is_read else None)
 
 
 async def reset_live(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, int]) -> None:

@@ -79,6 +79,7 @@ CALLS: dict[type, dict[str, Callable[[Any], Awaitable[object]]]] = {
             )
         },
         **{name: getattr(Admin, name) for name in ("list_transactions", "list_users", "list_acls", "list_quotas")},
+        "delete_group_offsets": lambda admin: admin.delete_group_offsets("g", "t"),
         "list_clients": Admin.list_clients,
         "list_rebalances": lambda admin: admin.list_rebalances("g"),
         "find_times": lambda admin: admin.find_times({WHERE: (0, 1)}),
