@@ -1,6 +1,7 @@
 """Lines into a topic, or a topic into lines, with a client's own defaults: ``BOOTSTRAP produce|consume TOPIC CLIENT``.
 
-See ``rotation.py``.
+See ``rotation.py``. A consumer fails at the record "bad". Options follow in the variable PIPE_OPTIONS: ``consumer``
+chooses that group protocol, and ``commits`` makes the clients use the group's offsets that otherwise wouldn't.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ def lines() -> Iterator[bytes]:
 
 
 def show(value: bytes) -> None:
+    if value == b"bad":
+        raise ValueError("a bad record")
     print(value.decode(), flush=True)
 
 
@@ -34,7 +37,11 @@ def produce_with_confluent_kafka() -> None:
 def consume_with_confluent_kafka() -> None:
     from confluent_kafka import Consumer
 
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": topic, "auto.offset.reset": "earliest"})
+    config = {"bootstrap.servers": bootstrap, "group.id": topic, "auto.offset.reset": "earliest"}
+    if "consumer" in os.environ.get("PIPE_OPTIONS", ""):
+        config["group.protocol"] = "consumer"
+
+    consumer = Consumer(config)
     consumer.subscribe([topic])
     while True:
         message = consumer.poll()

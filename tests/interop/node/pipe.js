@@ -1,7 +1,8 @@
 // Lines into a topic, or a topic into lines, with a client's own defaults: pipe BOOTSTRAP produce|consume TOPIC CLIENT.
-// See compat/rotation.py.
+// See compat/rotation.py, and compat/pipe.py for the options.
 
 const [bootstrap, mode, topic, client] = process.argv.slice(2)
+const options = process.env.PIPE_OPTIONS ?? ''
 
 /** The whole lines of each piece of the input. */
 async function* lines() {
@@ -11,6 +12,11 @@ async function* lines() {
     rest = found.pop()
     if (found.length) yield found
   }
+}
+
+function show(value) {
+  if (String(value) === 'bad') throw new Error('a bad record')
+  console.log(String(value))
 }
 
 async function kafkajs() {
@@ -32,7 +38,7 @@ const PROGRAMS = {
     const consumer = (await kafkajs()).consumer({ groupId: topic })
     await consumer.connect()
     await consumer.subscribe({ topic, fromBeginning: true })
-    await consumer.run({ eachMessage: async ({ message }) => console.log(String(message.value)) })
+    await consumer.run({ eachMessage: async ({ message }) => show(message.value) })
   },
 
   async 'produce @platformatic/kafka'() {
@@ -46,9 +52,11 @@ const PROGRAMS = {
 
   async 'consume @platformatic/kafka'() {
     const { Consumer } = await import('@platformatic/kafka')
-    const consumer = new Consumer({ clientId: 'pipe', groupId: topic, bootstrapBrokers: [bootstrap] })
-    for await (const message of await consumer.consume({ topics: [topic], mode: 'earliest' })) {
-      console.log(String(message.value))
+    const protocol = options.includes('consumer') ? { groupProtocol: 'consumer' } : {}
+    const start = options.includes('commits') ? { mode: 'committed', fallbackMode: 'earliest' } : { mode: 'earliest' }
+    const consumer = new Consumer({ clientId: 'pipe', groupId: topic, bootstrapBrokers: [bootstrap], ...protocol })
+    for await (const message of await consumer.consume({ topics: [topic], ...start })) {
+      show(message.value)
     }
   },
 }

@@ -1,13 +1,15 @@
 // Lines into a topic, or a topic into lines, with a client's own defaults: pipe BOOTSTRAP produce|consume TOPIC CLIENT.
-// See compat/rotation.py.
+// See compat/rotation.py, and compat/pipe.py for the options.
 package main
 
 import (
 	"bufio"
 	"compat/scenarios"
 	"context"
+	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/IBM/sarama"
 	kafkago "github.com/segmentio/kafka-go"
@@ -18,6 +20,17 @@ import (
 const kafkaGoBatchSize = 100
 
 var forever = context.Background()
+
+func hasOption(name string) bool {
+	return strings.Contains(os.Getenv("PIPE_OPTIONS"), name)
+}
+
+func show(value []byte) {
+	if string(value) == "bad" {
+		panic("a bad record")
+	}
+	fmt.Println(string(value))
+}
 
 func eachLine(send func(line []byte)) {
 	lines := bufio.NewScanner(os.Stdin)
@@ -35,11 +48,18 @@ func produceWithFranz(bootstrap, topic string) {
 }
 
 func consumeWithFranz(bootstrap, topic string) {
-	consumer := scenarios.Got(kgo.NewClient(kgo.SeedBrokers(bootstrap), kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic)))
+	options := []kgo.Opt{kgo.SeedBrokers(bootstrap), kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic)}
+	if hasOption("consumer") {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	consumer := scenarios.Got(kgo.NewClient(options...))
 	for {
 		fetches := consumer.PollFetches(forever)
-		scenarios.Must(fetches.Err())
-		fetches.EachRecord(func(record *kgo.Record) { fmt.Println(string(record.Value)) })
+		var lost *kgo.ErrGroupSession
+		if !hasOption("commits") || !errors.As(fetches.Err(), &lost) {
+			scenarios.Must(fetches.Err())
+		}
+		fetches.EachRecord(func(record *kgo.Record) { show(record.Value) })
 	}
 }
 
@@ -61,7 +81,7 @@ func (printer) Setup(sarama.ConsumerGroupSession) error   { return nil }
 func (printer) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 func (printer) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	for message := range claim.Messages() {
-		fmt.Println(string(message.Value))
+		show(message.Value)
 		session.MarkMessage(message, "")
 	}
 	return nil
@@ -93,7 +113,14 @@ func consumeWithKafkaGo(bootstrap, topic string) {
 	reader := kafkago.NewReader(kafkago.ReaderConfig{Brokers: []string{bootstrap}, GroupID: topic, Topic: topic})
 	for {
 		// ReadMessage would wait for a commit of each record.
-		fmt.Println(string(scenarios.Got(reader.FetchMessage(forever)).Value))
+		message := scenarios.Got(reader.FetchMessage(forever))
+		show(message.Value)
+		if !hasOption("commits") {
+			continue
+		}
+		if err := reader.CommitMessages(forever, message); err != nil {
+			fmt.Fprintln(os.Stderr, err) // as in any rebalance
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
@@ -28,7 +29,10 @@ final class Pipe {
 
     static void consume(String bootstrap, String topic) {
         Map<String, Object> settings =
-                Map.of("bootstrap.servers", bootstrap, "group.id", topic, "auto.offset.reset", "earliest");
+                new HashMap<>(Map.of("bootstrap.servers", bootstrap, "group.id", topic, "auto.offset.reset", "earliest"));
+        if (System.getenv().getOrDefault("PIPE_OPTIONS", "").contains("consumer")) {
+            settings.put("group.protocol", "consumer");
+        }
         var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
         consumer.subscribe(List.of(topic));
         while (true) {
