@@ -12,13 +12,17 @@ async def charge(payment: Record[bytes, int]) -> None:
     print("charged", payment.value)
 
 
+async def charge_payments() -> None:
+    async with Consumer(BROKER, "payments", group="cashier", value_deserializer=int) as consumer:
+        await consumer.process(charge, concurrency=8, retries=1, dead_letter="dlq.payments", until="end")
+
+
 async def main() -> None:
     async with Producer(BROKER) as producer:
         for amount in ("10", "plenty", "30"):
             await producer.send("payments", amount, key="customer-7")
 
-    async with Consumer(BROKER, "payments", group="cashier", value_deserializer=int) as consumer:
-        await consumer.process(charge, concurrency=8, retries=1, dead_letter="dlq.payments", until="end")
+    await charge_payments()
 
     async with Consumer(BROKER, "dlq.payments") as consumer:
         async for letter in consumer.read(until="end"):

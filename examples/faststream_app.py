@@ -11,7 +11,7 @@ broker = WalrusBroker(os.environ.get("KAFKA_BOOTSTRAP_SERVERS", "localhost:9092"
 app = FastStream(broker, logger=None)
 
 
-@broker.subscriber("sign-ups", group_id="greeter")
+@broker.subscriber("sign-ups", group_id="greeter", auto_offset_reset="earliest")
 @broker.publisher("welcomes")
 async def greet(user: dict[str, str]) -> str:
     return f"Welcome, {user['name']}!"

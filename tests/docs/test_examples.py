@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from support.clients.crash_tests import side_by_side, verdict
 
 from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
+IN_THE_README = "billing.py"
+"""It runs forever. The README's crash test runs it."""
 PRINTED = {
     "dead_letters.py": "charged 10\ncharged 30\nset aside b'plenty' from offset b'1'\n",
     "exactly_once.py": "trying again: the price list didn't answer\n"
@@ -39,10 +43,54 @@ def python(*arguments: str, **environment: str) -> str:
     return done.stdout
 
 
-@pytest.mark.parametrize("name", sorted(each.name for each in EXAMPLES.glob("*.py")))
+@pytest.mark.parametrize("name", sorted({path.name for path in EXAMPLES.glob("*.py")} - {IN_THE_README}))
 def test_the_program_prints_what_it_should(name: str, walrus: Broker) -> None:
     assert python(name, KAFKA_BOOTSTRAP_SERVERS=walrus.bootstrap_servers) == PRINTED[name]
 
 
 def test_the_fastapi_service_passes_its_tests(tmp_path: Path) -> None:
     assert "3 passed" in python("-m", "pytest", "-p", "no:cacheprovider", f"--basetemp={tmp_path}", "fastapi_service")
+
+
+#: These examples end when their input does. Each program keeps one's consumer running, and makes its results durable.
+AS_SERVICES = {
+    "dead_letters": """
+sys.stdout = open("results.txt", "a", buffering=1)
+while True:
+    asyncio.run(example.charge_payments())
+""",
+    "exactly_once": """
+while True:
+    asyncio.run(example.write_invoices())
+""",
+    "faststream_app": """
+example.app.exit = lambda: None
+asyncio.run(example.app.run())
+""",
+    "job_queue": """
+file = open("results.txt", "a", buffering=1)
+example.outcomes = types.SimpleNamespace(append=lambda outcome: print(outcome, file=file))
+while True:
+    asyncio.run(example.work())
+""",
+}
+
+
+def test_each_example_with_a_group_and_results_survives_crashes() -> None:
+    arguments = {
+        "dead_letters": {"group": "cashier", "topic": "payments"},
+        "exactly_once": {"group": "invoicing", "duplicates": False},
+        "faststream_app": {
+            "group": "greeter",
+            "topic": "sign-ups",
+            "output": "welcomes",
+            "record": lambda n: json.dumps({"name": str(n)}),
+        },
+        "job_queue": {"group": "resizers", "topic": "pictures", "record": lambda n: json.dumps([n, 640])},
+    }
+
+    def crash(name: str) -> str | None:
+        program = f"import asyncio, sys, types, {name} as example\n{AS_SERVICES[name]}"
+        return verdict([sys.executable, "-c", program], env={"PYTHONPATH": EXAMPLES}, **arguments[name])
+
+    assert side_by_side(crash, AS_SERVICES) == dict.fromkeys(AS_SERVICES)

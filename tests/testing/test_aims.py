@@ -8,6 +8,9 @@ from kafka import KafkaConsumer, KafkaProducer
 from kafka.errors import KafkaError as PythonError
 from support.waiting import PATIENCE_S, eventually, until
 
+from walrusmq import blocking
+from walrusmq.testing import Broker
+
 pytestmark = pytest.mark.slow
 
 PLACES = [("orders", 0), ("orders", 1), ("audit", 0), ("audit", 1)]
@@ -33,6 +36,7 @@ def consumer_of(walrus, group, **config):
         ({"client_id": "other", "topic": "audit"}, []),
     ],
 )
+@pytest.mark.filterwarnings("ignore:.* has hit no request")
 def test_the_other_batches_of_a_produce_request_are_stored(walrus, aim, failing):
     fault = walrus.fail("Produce", error="INVALID_RECORD", times=None, **aim)
     producer = KafkaProducer(
@@ -130,6 +134,7 @@ def test_requests_for_whole_topics_fail_for_one_of_them(walrus):
     assert admin.list_topics("orders", PATIENCE_S).topics["orders"].error is None
 
 
+@pytest.mark.filterwarnings("ignore:.* has hit no request")
 def test_delays_and_lost_connections_are_aimed_too(walrus):
     missed = [walrus.delay("Produce", 100, topic="audit"), walrus.drop_connection(client_id="other")]
     hit = walrus.drop_connection(topic="orders", partition=1)
@@ -147,3 +152,20 @@ def test_an_aim_that_could_never_hit_is_refused(walrus):
         walrus.drop_connection("Heartbeat", topic="orders")
     with pytest.raises(TypeError, match="topic must be text"):
         walrus.drop_connection(topic=["orders"])
+
+
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_a_fault_for_a_misspelt_topic_gets_a_warning(is_reset, recwarn):
+    with Broker() as broker:
+        broker.delay("Produce", 0.01, topic="invoices")
+        broker.delay("Produce", 0.01, topic="invioces")
+        broker.delay("Fetch", 0.01)
+
+        with blocking.Producer(broker.bootstrap_servers) as producer:
+            producer.send("invoices", b"42")
+        if is_reset:
+            broker.reset()
+
+    (warning,) = [warning for warning in recwarn if warning.category is UserWarning]
+    assert "topic='invioces') has hit no request" in str(warning.message)
+    assert warning.filename == __file__

@@ -2,10 +2,10 @@
 
 import asyncio
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from kafka import KafkaProducer
 from support.clients.kit import values_in
 from support.clients.services import AUTO_COMMIT, Service, running_service
@@ -16,7 +16,7 @@ from walrusmq.testing import Broker
 from walrusmq.testing.commit_check import CommitCheck
 from walrusmq.testing.local_broker import LocalBroker
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:the group .* starts at the end")]
 
 SHORT_S = 0.3
 TRANSACTIONAL = {"transactional.id": "billing-1"}
@@ -33,9 +33,10 @@ def with_topics(broker):
     return broker
 
 
-def check(broker, **arguments):
+def check(broker, count=1, **arguments):
     with broker.assert_at_least_once("billing", **{"hold_for": SHORT_S, **arguments}):
-        broker.send("orders", b"42", partition=1)
+        for _ in range(count):
+            broker.send("orders", b"42", partition=1)
 
 
 def loss(broker, **arguments):
@@ -328,3 +329,40 @@ def test_a_hold_does_not_count_while_a_rebalance_stops_the_commits(broker):
     failing = pytest.raises(AssertionError, match=r"nothing was checked.*was in a rebalance")
     with running_service(broker, handle, {"enable.auto.commit": True, "auto.commit.interval.ms": 60_000}), failing:
         check(broker)
+
+
+def test_output_after_the_last_commit_is_a_loss(broker):
+    def commits_the_whole_batch(service, record):
+        waits(service, record)
+        service.consumer.commit(offsets=[TopicPartition("orders", 1, 3)], asynchronous=False)
+
+    failing = pytest.raises(AssertionError, match=r"(?s)without an outbox, it loses records.*after the whole batch")
+    with running_service(broker, commits_the_whole_batch), failing:
+        check(broker, count=3)
+
+
+def test_a_commit_after_each_output_passes_for_several_records(broker):
+    with running_service(broker, waits_and_commits):
+        check(broker, count=3)
+
+
+@pytest.mark.parametrize("start", ["earliest", "latest"])
+def test_a_new_group_that_starts_at_the_end_gets_a_warning(broker, start, recwarn):
+    with running_service(broker, waits_and_commits, {"auto.offset.reset": start}):
+        broker.wait_until_reading("billing", timeout=PATIENCE_S)
+        check(broker)
+
+    places = [warning.filename for warning in recwarn if "auto.offset.reset" in str(warning.message)]
+    assert places == ([__file__] if start == "latest" else [])
+
+
+def test_a_service_that_uses_assign_is_sent_to_the_crash_test(broker):
+    config = {"bootstrap.servers": broker.bootstrap_servers, "group.id": "billing", "fetch.wait.max.ms": 50}
+    broker.send("orders", b"42", partition=0)
+
+    with closing(Consumer({**config, "enable.auto.commit": False})) as consumer:
+        consumer.assign([TopicPartition("orders", 0, 0)])
+        assert consumer.poll(PATIENCE_S).value() == b"42"
+
+        with pytest.raises(AssertionError, match=r"reads 'orders' with assign\(\).*assert_survives_crashes"):
+            check(broker, timeout=2)

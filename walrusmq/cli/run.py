@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.broker.settings import SETTINGS, SettingError
-from walrusmq.broker.settings.sources import BOOTSTRAP_VARIABLE, named
+from walrusmq.broker.settings.sources import named
 from walrusmq.cli.commands import Failed, command, report
 from walrusmq.cli.dev import MAX_NODES
 from walrusmq.cli.dev_addresses import LOOPBACK, MAX_PORT, STEP
 from walrusmq.cli.registries import URL_VARIABLE
 from walrusmq.cli.terminal import SIGNALLED
-from walrusmq.runtime.address import REGISTRY_PORT
+from walrusmq.runtime.address import BOOTSTRAP_VARIABLES, REGISTRY_PORT
 from walrusmq.runtime.guarded_command import run_guarded
 
 if TYPE_CHECKING:
@@ -31,14 +31,6 @@ EXAMPLES = """
     walrusmq run --topic orders:3 -- go test ./...  # with a topic of three partitions
     walrusmq run --nodes 3 --schema-registry -- make test
 """
-#: The variables in which programs usually look for their brokers.
-BOOTSTRAP_VARIABLES = (
-    "KAFKA_BOOTSTRAP_SERVERS",
-    "KAFKA_BROKERS",
-    "BOOTSTRAP_SERVERS",
-    "SPRING_KAFKA_BOOTSTRAP_SERVERS",
-    BOOTSTRAP_VARIABLE,
-)
 TOPIC = re.compile(r"\A([\w.-]+)(?::([1-9][0-9]{0,8}))?\Z", re.ASCII)
 SETTING = re.compile(r"\A([\w.-]+)=(.*)\Z", re.ASCII | re.DOTALL)
 VARIABLE = re.compile(r"\A([\w.]+)\Z", re.ASCII)

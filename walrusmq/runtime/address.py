@@ -12,6 +12,14 @@ MAX_PORT = 65_535
 REGISTRY_PORT = 8081
 
 HostPort = tuple[str, int]
+#: The variables in which programs usually look for their brokers.
+BOOTSTRAP_VARIABLES = (
+    "KAFKA_BOOTSTRAP_SERVERS",
+    "KAFKA_BROKERS",
+    "BOOTSTRAP_SERVERS",
+    "SPRING_KAFKA_BOOTSTRAP_SERVERS",
+    "WALRUS_BOOTSTRAP",
+)
 
 
 class Address(NamedTuple):

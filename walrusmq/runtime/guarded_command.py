@@ -10,13 +10,14 @@ is in that group too. It does two things that this process can't:
 
 from __future__ import annotations
 
+import logging
 import os
 import signal
 import subprocess
 import sys
 from collections import deque
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 
 from walrusmq.runtime.system import system
 
@@ -50,6 +51,19 @@ def run_guarded(words: Sequence[str], environment: Mapping[str, str]) -> int:
                 command.wait(POLL_S)
         _ask(guard, "watch", 0)  # stop watching, because another process may reuse the pid
         return command.returncode
+
+
+@contextmanager
+def guarding() -> Iterator[Callable[[int], None]]:
+    """Start only a guard. The function takes the id of a process that must not outlive this one, or 0 for none."""
+
+    def watch(pid: int) -> None:
+        if not _ask(guard, "watch", pid) and pid:
+            logging.getLogger("walrusmq").warning("process %d has no guard, and stays if this one is killed", pid)
+
+    with _start_guard() as guard:
+        watch(0)  # its answer shows that it is ready
+        yield watch
 
 
 def _start_guard() -> subprocess.Popen[bytes]:

@@ -16,10 +16,13 @@ In the child process:
 - ``local_broker``, ``local_cluster``, ``local_controls`` and ``contents`` implement the public methods.
 - ``host`` runs one node, using ``broker_thread``, ``disk``, ``clock`` and ``reserved_ports``. ``network`` cuts the
   links between nodes, ``security`` sets up users, TLS and ACLs, and ``logs`` hides expected warnings.
-- ``commit_check`` does the work of ``assert_at_least_once``. It uses ``readers``, which knows who fetches what, and
-  ``held_output``.
+- ``commit_check`` does the work of ``assert_at_least_once``. It uses ``readers``, which knows who fetches what,
+  ``held_output``, ``late_output`` and ``offset_lookups``.
 - These modules run on a node's event loop: ``faults``, ``aims``, ``refusals``, ``records``, ``topics``, ``groups``,
   ``shares``, ``transactions``, ``maintenance`` and ``replicas``.
+
+``crashes`` has both processes' parts of ``assert_survives_crashes``. Like ``commit_check``, it recognizes commits with
+``commits``, and takes its advice from ``fixes``.
 
 ``existing`` and ``wire`` inspect a broker that the kit hasn't started, through the Kafka protocol.
 ``container`` runs a node in Docker instead, and ``without_docker`` lets testcontainers' classes run without Docker.

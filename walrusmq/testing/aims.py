@@ -70,7 +70,7 @@ class Aim(NamedTuple):
         """Whether it is aimed at any part of this request."""
         return (
             self.client_id in (None, context.client_id)
-            and (self.group is None or self.group in _groups_of(request))
+            and (self.group is None or self.group in groups_of(request))
             and (not self.is_for_parts or any(self.chooses(*each) for each in partitions_of(request, context)))
         )
 
@@ -145,7 +145,8 @@ def _index(partition: Any) -> int:
     return index
 
 
-def _groups_of(request: Any) -> list[str]:
+def groups_of(request: Any) -> list[str]:
+    """The groups that a request names. Its type must be in `WITH_GROUPS`."""
     if api_name(request) == "FindCoordinator":
         return (request.coordinator_keys or [request.key]) if request.key_type == GROUP_KEY_TYPE else []
     return [each.group_id for each in getattr(request, "groups", None) or [request]]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import operator
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
@@ -42,6 +43,12 @@ def checked_password(name: object, password: object) -> str:
     if not (isinstance(name, str) and isinstance(password, str) and name and password):
         raise ValueError(f"the name and the password of the user {name!r} must be text that isn't empty")
     return password
+
+
+def check_seconds(name: str, seconds: object) -> None:
+    """Raise ValueError unless an argument is a usable duration."""
+    if not isinstance(seconds, int | float) or not 0 < seconds < math.inf:
+        raise ValueError(f"{name} must be a positive number of seconds, not {seconds!r}")
 
 
 def checked_acls(rules: Iterable[Any] | None) -> list[Acl] | None:

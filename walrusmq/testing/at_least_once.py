@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import warnings
+
 from walrusmq.testing.handles import Handle
 from walrusmq.testing.unpatched import InThread, running_library
 
@@ -26,6 +28,7 @@ class AtLeastOnce:
         try:
             if error is None:
                 self._step("finish")
+                self._warn()
         finally:
             self._end(error)
 
@@ -40,6 +43,7 @@ class AtLeastOnce:
         try:
             if error is None:
                 await InThread(self._step, "finish")
+                self._warn()
         finally:
             self._end(error)
 
@@ -50,6 +54,10 @@ class AtLeastOnce:
         except AssertionError as error:
             advice = "\nThis check blocked the event loop: in a coroutine, use `async with`."
             raise AssertionError(f"{error}{advice if running_library() else ''}") from None
+
+    def _warn(self) -> None:
+        if warning := self._handle.get("warning"):
+            warnings.warn(warning, stacklevel=3)
 
     def _end(self, error: BaseException | None) -> None:
         if isinstance(error, Exception):

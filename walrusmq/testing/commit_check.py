@@ -1,7 +1,7 @@
 """Checks that a group commits a record only after its output is stored, for ``assert_at_least_once``.
 
 The check passes only after it has seen each step: the group reads, the test sends records, the service writes output,
-nothing is committed while that is held back, the output is stored, and the records are committed.
+nothing is committed while that is held back, the output is stored, the records are committed, and no output follows.
 """
 
 from __future__ import annotations
@@ -11,12 +11,17 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 
+from walrusmq.broker.handlers.list_offsets import EARLIEST, LATEST
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.testing.arguments import check_seconds
+from walrusmq.testing.fixes import COMMIT_WHOLE_BATCHES, PAGE, START_AT_EARLIEST, Fix, early_commit_fix, library_of
 from walrusmq.testing.held_output import HeldOutput, Output
+from walrusmq.testing.late_output import LateOutput
+from walrusmq.testing.offset_lookups import Lookup
 from walrusmq.testing.readers import Readers, Watchable
 from walrusmq.testing.results import Group
 
@@ -30,17 +35,8 @@ LATE_OUTPUT_S = 2.0
 PROMPT_S = 2.0
 """A service without a timer commits within this long after its output is stored."""
 NEXT_OUTPUT_S = 0.2
-"""How long the check waits after the commit for output to another topic, which may still linger in the producer."""
+"""How long the check waits after the commit for more output, which may still linger in the producer."""
 SHOWN_BYTES = 60
-PAGE = "docs/at-least-once.md"
-#: The libraries that the page covers, by a word in their client id or their software's name, and the fix in short.
-FIXES = {
-    "faststream": ("FastStream", "give the subscriber ack_policy=AckPolicy.NACK_ON_ERROR"),
-    "aiokafka": ("aiokafka", "set enable_auto_commit=False, and commit after send_and_wait()"),
-    "kafka-python": ("kafka-python", "set enable_auto_commit=False, and commit after send(...).get()"),
-    "confluent-kafka": ("confluent-kafka", "set enable.auto.commit=false, and commit after the delivery has succeeded"),
-}
-GENERAL_FIX = "commit a record only after the broker has acknowledged its output"
 
 
 class CommitCheck:
@@ -49,21 +45,26 @@ class CommitCheck:
     def __init__(
         self, controls: Watchable, group: str, topics: list[str] | None, hold_s: float, timeout_s: float
     ) -> None:
-        for name, seconds in (("hold_for", hold_s), ("timeout", timeout_s)):
-            if not isinstance(seconds, int | float) or not 0 < seconds < math.inf:
-                raise ValueError(f"{name} must be a positive number of seconds, not {seconds!r}")
-        if topics is not None and not (topics and all(isinstance(each, str) for each in topics)):
+        check_seconds("hold_for", hold_s)
+        check_seconds("timeout", timeout_s)
+        if topics is not None and not (topics and all(isinstance(topic, str) for topic in topics)):
             raise ValueError(f"topics must name at least one topic, or be None for all, not {topics!r}")
+
         self._controls = controls
         self._name = group
         self._topics = topics
         self._hold_s = hold_s
         self._timeout_s = timeout_s
+
+        self.warning = ""
+        """A risk that doesn't fail the check. `begin` sets it."""
         self._readers = Readers(controls, group)
         self._cleanup = ExitStack()
-        self._has_begun = self._is_cancelled = False
+        self._has_begun = False
+        self._is_cancelled = False
         self._alive_at_s = math.inf
         """When the service was last seen with a connection."""
+
         self._group: Group
         """The group as it was when the check began."""
         self._output: HeldOutput
@@ -75,17 +76,22 @@ class CommitCheck:
         if self._has_begun:
             raise RuntimeError("a check can be used once: call assert_at_least_once again")
         self._has_begun = True
-        if self._controls._is_checking:
-            raise RuntimeError("checks would hold back each other's output: run them one after the other")
-        self._controls._is_checking = True
-        self._cleanup.callback(setattr, self._controls, "_is_checking", False)
+
+        self._cleanup.enter_context(self._controls._only_check())
         self._cleanup.enter_context(self._controls._watching(self._readers))
         try:
             self._group = self._readers.wait(self._timeout_s, lambda: self._is_cancelled)
+            if self._has_started_at_end():
+                self.warning = (
+                    f"the group {self._name!r} starts at the end of its topics, so it skips records if it crashes "
+                    f"before its first commit: {START_AT_EARLIEST}"
+                )
+
             # The output for an earlier record could keep the service from ever reaching the test's records. The wait
             # may end in vain, because a group that began at the end never commits what came before.
             self._until(lambda: not self._controls._why_behind(self._name), self._hold_s)
-            inputs = {where.topic for member in self._group.members for where in member.partitions}
+
+            inputs = {partition.topic for member in self._group.members for partition in member.partitions}
             self._output = HeldOutput(inputs, self._topics, self._hold_s)
             self._cleanup.callback(self._output.release)
             self._cleanup.enter_context(self._controls._watching(self._output))
@@ -97,24 +103,69 @@ class CommitCheck:
     def finish(self) -> None:
         """Give the verdict, and let the output through. Raises AssertionError."""
         records = self._sent_records()
-        self._until(lambda: self._is_dead() or not self._unwritten() or self._committed(records), self._timeout_s)
-        if not self._until(lambda: not self._unwritten(), LATE_OUTPUT_S if self._committed(records) else 0):
-            raise AssertionError(self._why_no_output(records))
-        outputs = list(self._output.first.copy().values())
-        is_outwaited = self._hold(records, max(each.at_s for each in outputs))
-        if committed := self._committed(records):
-            raise AssertionError(self._loss(committed[0], outputs[0]))
-        if self._is_dead() or (not is_outwaited and self._is_disconnected()):
-            raise AssertionError(self._why_no_commit(records, 0))
-        if not is_outwaited:
-            advice = "Begin the check after all members have joined"
-            raise AssertionError(self._unchecked(f"was in a rebalance, which stops automatic commits. {advice}"))
-        self._output.release()
-        self._wait_for_commits(records, outputs)
-        if self._topics is None and self._until(lambda: len(self._output.written) > 1, NEXT_OUTPUT_S):
+        outputs = self._wait_for_output(records)
+        self._check_hold(records, outputs)
+
+        inputs = self._all_inputs()
+        committed = {record[:3] for record in self._committed(inputs)}
+        uncommitted = [record for record in inputs if record[:3] not in committed]
+        late_output = LateOutput(self._name, uncommitted, outputs)
+
+        with self._controls._watching(late_output):
+            self._output.release()
+            self._wait_for_commits(records, outputs)
+
+            # Unless each record has one output, the service may still be working on a record.
+            output_count = min(len(self._new_records(output.topic)) for output in outputs)
+            may_be_working = len(records) > 1 and output_count != len(records)
+            wait_s = LATE_OUTPUT_S if may_be_working else NEXT_OUTPUT_S
+            self._until(lambda: late_output.first or self._has_several_outputs(), wait_s)
+
+        # If more input has come meanwhile, the output may belong to that.
+        if late_output.first is not None and self._all_inputs() == inputs:
+            raise AssertionError(self._loss(records[-1], late_output.first, COMMIT_WHOLE_BATCHES))
+
+        if self._has_several_outputs():
             topics = sorted(self._output.written.copy())
             what = f"writes to {_either(topics, 'and')}, and may wait for only one of them"
             raise AssertionError(self._unchecked(f"{what}. Check each on its own, as with topics={topics[0]!r}"))
+
+    def _has_started_at_end(self) -> bool:
+        """Whether a member has looked up only the end of a partition without a commit. Lag monitors ask for both."""
+        lookups = self._controls._offset_lookups()
+        for member in self._group.members:
+            for topic, partition in set(member.partitions) - self._group.offsets.keys():
+                knows_end = Lookup(member.client_id, topic, partition, LATEST) in lookups
+                knows_start = Lookup(member.client_id, topic, partition, EARLIEST) in lookups
+                if knows_end and not knows_start:
+                    return True
+        return False
+
+    def _all_inputs(self) -> list[Record]:
+        return [record for topic in sorted(self._output.inputs) for record in self._controls.records(topic)]
+
+    def _has_several_outputs(self) -> bool:
+        return self._topics is None and len(self._output.written) > 1
+
+    def _wait_for_output(self, records: list[Record]) -> list[Output]:
+        self._until(lambda: self._is_dead() or not self._unwritten() or self._committed(records), self._timeout_s)
+
+        wait_s = LATE_OUTPUT_S if self._committed(records) else 0
+        if not self._until(lambda: not self._unwritten(), wait_s):
+            raise AssertionError(self._why_no_output(records))
+        return list(self._output.first.copy().values())
+
+    def _check_hold(self, records: list[Record], outputs: list[Output]) -> None:
+        """Raise AssertionError unless the service lives through a whole hold without a commit."""
+        has_ended = self._hold(records, since_s=max(output.at_s for output in outputs))
+
+        if committed := self._committed(records):
+            raise AssertionError(self._loss(committed[0], outputs[0]))
+        if self._is_dead() or (not has_ended and self._is_disconnected()):
+            raise AssertionError(self._why_no_commit(records, waited_s=0))
+        if not has_ended:
+            advice = "Begin the check after all members have joined"
+            raise AssertionError(self._unchecked(f"was in a rebalance, which stops automatic commits. {advice}"))
 
     def _hold(self, records: list[Record], since_s: float) -> bool:
         """Wait for a commit, a death or a whole hold. A rebalance starts the hold again. False if that doesn't end."""
@@ -124,23 +175,27 @@ class CommitCheck:
             nonlocal members, since_s
             group = self._controls.groups.get(self._name)
             if group is None or group.state != "Stable" or group.members != members:
-                members, since_s = group.members if group else (), perf_counter()
+                members = group.members if group else ()
+                since_s = perf_counter()
                 return False
             return perf_counter() > since_s + self._hold_s
 
-        patience_s = 2 * self._hold_s + PROMPT_S
-        return self._until(lambda: self._is_dead() or self._committed(records) or is_over(), patience_s)
+        timeout_s = 2 * self._hold_s + PROMPT_S
+        return self._until(lambda: self._is_dead() or self._committed(records) or is_over(), timeout_s)
 
     def _wait_for_commits(self, records: list[Record], outputs: list[Output]) -> None:
         self._until(lambda: self._is_dead() or self._committed(records) or not self._unstored(outputs), self._timeout_s)
-        # A commit that takes longer comes from a timer that the hold hasn't outwaited.
-        patience_s = max(self._hold_s, PROMPT_S)
-        self._until(lambda: self._is_dead() or self._committed(records), patience_s)
+
+        # A commit that takes longer comes from a timer whose interval is longer than the hold.
+        timeout_s = max(self._hold_s, PROMPT_S)
+        self._until(lambda: self._is_dead() or self._committed(records), timeout_s)
+
         if self._committed(records):
-            patience_s += self._timeout_s
-            self._until(lambda: self._is_dead() or self._committed(records) == records, patience_s)
+            timeout_s += self._timeout_s
+            self._until(lambda: self._is_dead() or self._committed(records) == records, timeout_s)
         if self._committed(records) != records:
-            raise AssertionError(self._why_no_commit(records, patience_s))
+            raise AssertionError(self._why_no_commit(records, timeout_s))
+
         # The commit may be the service's answer to an error, after it has given up on the output.
         if not self._until(lambda: not self._unstored(outputs), LATE_OUTPUT_S):
             raise AssertionError(self._loss(records[0], self._unstored(outputs)[0]))
@@ -165,7 +220,7 @@ class CommitCheck:
 
     def _new_records(self, topic: str) -> list[Record]:
         records = self._controls.records(topic)
-        return [each for each in records if each.offset >= self._ends.get(TopicPartition(*each[:2]), 0)]
+        return [record for record in records if record.offset >= self._ends.get(_partition_of(record), 0)]
 
     def _sent_records(self) -> list[Record]:
         """The records that the test's block has sent. Its producer may still be sending the first."""
@@ -191,12 +246,14 @@ class CommitCheck:
 
     def _unstored(self, outputs: list[Output]) -> list[Output]:
         ends = self._current_ends()
-        grown = {where.topic for where, end in ends.items() if end > self._ends.get(where, 0)}
-        return [
-            each
-            for each in outputs
-            if each.topic not in grown or (each.transactional_id is not None and not self._new_records(each.topic))
-        ]
+        grown = {partition.topic for partition, end in ends.items() if end > self._ends.get(partition, 0)}
+
+        def is_stored(output: Output) -> bool:
+            if output.topic not in grown:
+                return False
+            return output.transactional_id is None or bool(self._new_records(output.topic))
+
+        return [output for output in outputs if not is_stored(output)]
 
     def _offsets(self) -> dict[TopicPartition, int]:
         group = self._controls.groups.get(self._name)
@@ -206,13 +263,15 @@ class CommitCheck:
         """Those of the records that the group wouldn't get again after a crash."""
         if not self._group.is_share_group:
             offsets = self._offsets()
-            return [each for each in records if each.offset < offsets.get(TopicPartition(*each[:2]), 0)]
+            return [record for record in records if record.offset < offsets.get(_partition_of(record), 0)]
+
         states = self._controls._share_states(self._name)
-        return [
-            each
-            for each in records
-            if (state := states.get(TopicPartition(*each[:2]))) and not state.lag(each.offset, each.offset + 1)
-        ]
+        finished = []
+        for record in records:
+            state = states.get(_partition_of(record))
+            if state is not None and state.lag(record.offset, record.offset + 1) == 0:
+                finished.append(record)
+        return finished
 
     def _is_dead(self) -> bool:
         if not self._is_disconnected() or self._alive_at_s == math.inf:
@@ -222,30 +281,39 @@ class CommitCheck:
     def _is_disconnected(self) -> bool:
         return all(connection.is_closing for connection in self._readers.of(self._group))
 
-    def _loss(self, record: Record, output: Output) -> str:
-        commit = f"offset {self._offsets().get(TopicPartition(*record[:2]))} of {TopicPartition(*record[:2])}"
-        sender = repr(output.client_id) + (", in a transaction that is still open" if output.transactional_id else "")
-        library, fix, anchor = self._library()
+    def _loss(self, record: Record, output: Output, fix: Fix | None = None) -> str:
+        if self._group.is_share_group:
+            commit = "the record was acknowledged"
+        else:
+            commit = f"offset {self._offsets().get(_partition_of(record))} of {_partition_of(record)}"
+
+        sender = repr(output.client_id)
+        if output.transactional_id:
+            sender += ", in a transaction that is still open"
+
+        library = self._library()
+        if fix is None:
+            is_transactional = any(held.transactional_id for held in self._output.first.copy().values())
+            fix = early_commit_fix(
+                library, is_share_group=self._group.is_share_group, is_transactional=is_transactional
+            )
+
         return (
-            f"the group {self._name!r} loses records if it crashes: it commits before its output is stored\n"
+            f"the group {self._name!r} commits before its output is stored: without an outbox, "
+            "it loses records if it crashes\n"
             f"  record:     {_shown(record)}\n"
-            f"  commit:     {'the record was acknowledged' if self._group.is_share_group else commit}\n"
+            f"  commit:     {commit}\n"
             f"  not stored: {_first_value(output.batch)} for {output.topic!r}, from {sender}\n"
             f"  library:    {library}\n"
-            f"  fix:        {fix}. See {PAGE}#{anchor}"
+            f"  fix:        {fix}\n"
+            "  outbox:     this check can't see one. If your service has one, use assert_survives_crashes"
         )
 
-    def _library(self) -> tuple[str, str, str]:
-        """The consumer's library, its fix, and the section of the page."""
-        reader = next(iter(self._readers.of(self._group).values()), None)
-        client_id, software = ("", "") if reader is None else (reader.client_id, reader.software)
-        word = next((word for word in FIXES for name in (client_id, software) if name.startswith(word)), None)
-        library = FIXES[word][0] if word else software or "one that doesn't tell its name, such as aiokafka"
-        if self._group.is_share_group:
-            return library, "accept a record only after its output is stored", "transactions-and-share-groups"
-        if any(each.transactional_id for each in self._output.first.copy().values()):
-            return library, "turn automatic commits off, and commit in the transaction", "transactions-and-share-groups"
-        return (library, FIXES[word][1], word) if word else (library, GENERAL_FIX, "other-libraries")
+    def _library(self) -> str:
+        for reader in self._readers.of(self._group).values():
+            if library := library_of(reader.client_id, reader.software):
+                return library
+        return "one that doesn't tell its name, such as aiokafka"
 
     def _why_no_output(self, records: list[Record]) -> str:
         missing = f"wrote nothing to {' or '.join(self._unwritten())}"
@@ -261,7 +329,7 @@ class CommitCheck:
             what += f". It may wait for its output to {_either(held)} first: check each topic on its own"
         if passed := sorted(self._output.passed):
             return self._unchecked(f"{what}. Other output went to {_either(passed, 'and')}")
-        return self._unchecked(f"{what}. The check sees only output that goes to Kafka")
+        return self._unchecked(f"{what}. The check sees only output that goes to Kafka: try assert_survives_crashes")
 
     def _why_no_commit(self, records: list[Record], waited_s: float) -> str:
         committed = self._committed(records)
@@ -282,7 +350,11 @@ def _either(topics: list[str], word: str = "or") -> str:
 
 
 def _shown(record: Record) -> str:
-    return f"{_value(record.value)} at offset {record.offset} of {TopicPartition(*record[:2])}"
+    return f"{_value(record.value)} at offset {record.offset} of {_partition_of(record)}"
+
+
+def _partition_of(record: Record) -> TopicPartition:
+    return TopicPartition(record.topic, record.partition)
 
 
 def _value(value: bytes | None) -> str:

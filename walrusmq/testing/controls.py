@@ -6,8 +6,9 @@ from __future__ import annotations
 
 import logging
 import os
+import warnings
 from abc import abstractmethod
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, Self, overload
@@ -15,6 +16,8 @@ from typing import TYPE_CHECKING, Any, Literal, Self, overload
 from walrusmq.client.records import HeadersLike, Record, encode_headers
 from walrusmq.testing.at_least_once import AtLeastOnce
 from walrusmq.testing.child import LOG
+from walrusmq.testing.crashes.crash_test import CrashTest
+from walrusmq.testing.crashes.options import Options, checked_command
 from walrusmq.testing.errors import ProcessDied
 from walrusmq.testing.handles import Handle, RemoteClock, RemoteFault, RemoteUndo
 from walrusmq.testing.planned_fault import Fault, Request
@@ -50,12 +53,23 @@ class Controls(Waits):
         return self
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        self.stop()
+        has_failed = error_type is not None
+        try:
+            missed_faults = [] if has_failed else self._missed_faults()
+        finally:
+            self.stop()
+
         if self._handle.is_reachable:
-            self._handle.call("check_faults", has_failed=error_type is not None)
-        checks, self._checks = self._checks, []
-        if error_type is None and not all(each.was_entered for each in checks):
+            self._handle.call("check_faults", has_failed=has_failed)
+        _warn_of_missed_faults(missed_faults)
+
+        has_unused_check = not all(check.was_entered for check in self._checks)
+        self._checks = []
+        if has_unused_check and not has_failed:
             raise AssertionError("nothing was checked: assert_at_least_once needs a `with` block that sends a record")
+
+    def _missed_faults(self) -> list[str]:
+        return self._handle.get("missed_faults") if self._handle.is_reachable else []
 
     async def __aenter__(self) -> Self:
         starting = InThread(self.start)
@@ -204,10 +218,71 @@ class Controls(Waits):
         """Like ``wait_until_reading``, but the event loop keeps running."""
         await InThread(partial(self.wait_until_reading, group, timeout=timeout))
 
+    def assert_survives_crashes(
+        self,
+        command: Sequence[str | os.PathLike[str]],
+        *,
+        group: str | None,
+        topic: str,
+        record: Callable[[int], bytes | str],
+        results: Callable[[], Iterable[object]],
+        key: Callable[[int], bytes | str | None] | None = None,
+        headers: Callable[[int], HeadersLike] | None = None,
+        stall: Callable[[], AbstractContextManager[object]] | None = None,
+        duplicates: bool = True,
+        cwd: str | os.PathLike[str] | None = None,
+        env: Mapping[str, str] | None = None,
+        stall_for: float = 12,
+        grace: float = 30,
+        timeout: float = 45,
+    ) -> None:
+        """Start a service, keep it busy, kill it at the worst moments, and check that each input gets a result.
+
+        Raises AssertionError if an input is lost, or if the service doesn't start, read, write or commit.
+
+        Args:
+            command: Starts the service, which finds the broker in the variables that ``walrusmq run`` sets, such as
+                ``KAFKA_BOOTSTRAP_SERVERS``.
+            group: The service's consumer group or share group, or None if it has none.
+            topic: The topic that it reads. It must be empty, and is created if it doesn't exist.
+            record: Returns the value of input n, for n = 1, 2, 3 and so on.
+            results: Returns the n of each result that is stored so far, with repeats.
+            key: Returns the key of input n.
+            headers: Returns the headers of input n.
+            stall: Returns a context manager in which no result can be stored, such as a lock on a table. Output to
+                Kafka is stalled without it.
+            duplicates: If false, a repeated result fails the test too.
+            cwd: The service's working directory.
+            env: Variables for the service, on top of the test's.
+            stall_for: How many seconds a stall lasts. It must be longer than the service's commit interval.
+            grace: How many seconds a result may come after the results of later inputs.
+            timeout: How many seconds the service may take to begin reading, to store a result, or to commit.
+        """
+        options = Options(
+            group=group,
+            topic=topic,
+            record=record,
+            key=key,
+            headers=headers,
+            results=results,
+            stall=stall,
+            allows_duplicates=duplicates,
+            stall_s=stall_for,
+            grace_s=grace,
+            timeout_s=timeout,
+        )
+        service = checked_command(command, cwd=cwd, env=env, bootstrap_servers=self.bootstrap_servers)
+
+        test = CrashTest(self._handle.call("supervisor", service, group=group, topic=topic), options)
+        test.run()
+
+        for warning in test.warnings:
+            warnings.warn(warning, stacklevel=2)
+
     def assert_at_least_once(
         self, group: str, *, topics: str | Iterable[str] | None = None, hold_for: float = HOLD_S, timeout: float = 30
     ) -> AtLeastOnce:
-        """Check that a service commits its input only after its output is stored. Use ``with`` or ``async with``.
+        """Check quickly that a service waits for its Kafka output before it commits. Use ``with`` or ``async with``.
 
         >>> with broker.assert_at_least_once("billing"):
         ...     broker.send("orders", b"42")
@@ -216,8 +291,9 @@ class Controls(Waits):
         held back for ``hold_for`` seconds, which must be longer than the service's commit interval, and then let
         through. ``topics`` chooses the output. A service that writes to several topics needs a check for each.
 
-        Raises AssertionError if the group commits meanwhile. It also does if the service takes more than ``timeout``
-        seconds to begin reading or to write its output, or doesn't commit afterwards.
+        Raises AssertionError if the group commits meanwhile, or if output follows its last commit. It also does if the
+        service takes more than ``timeout`` seconds to begin reading or to write its output, or doesn't commit
+        afterwards. A service can pass, and still lose records: `assert_survives_crashes` finds more.
         """
         if topics is not None:
             topics = [topics] if isinstance(topics, str) else list(topics)
@@ -323,7 +399,9 @@ class Controls(Waits):
 
         Clients stay connected. They may remember schemas by their ids, so old schema ids aren't reused.
         """
+        missed_faults = self._missed_faults()
         self._handle.call("reset")
+        _warn_of_missed_faults(missed_faults)
 
     def fail(
         self,
@@ -455,6 +533,11 @@ def warn_of_data_dir(settings: Mapping[str, object]) -> None:
     """Warn that the setting ``data_dir`` is ignored, if the test has passed it."""
     if "data_dir" in settings or "data.dir" in settings:
         logger.warning("data_dir is ignored: a test broker has a temporary folder. `walrusmq serve` keeps its data")
+
+
+def _warn_of_missed_faults(calls: list[str]) -> None:
+    for call in calls:
+        warnings.warn(f"{call} has hit no request: check the names that it is aimed at", stacklevel=3)
 
 
 def _past_the_proxy(url: str) -> str:

@@ -136,6 +136,7 @@ def lost_commit_response(times: int | None, aim: Aim) -> Fault:
 def _aimed(fault: Fault, aim: Aim) -> Fault:
     aim.check(API_BY_KEY[fault.api_key].name)
     fault._is_aimed_at = aim.hits
+    fault._has_aim = aim != Aim()
     return fault
 
 

@@ -45,6 +45,21 @@ class Output(NamedTuple):
     at_s: float
 
 
+def outputs_in(request: Any, context: Context) -> list[Output]:
+    """The first batch for each topic of a Produce request."""
+    return [
+        Output(
+            topic=topic_name(topic, context),
+            batch=bytes(topic.partition_data[0].records or b""),
+            client_id=context.client_id or "",
+            transactional_id=request.transactional_id,
+            at_s=perf_counter(),
+        )
+        for topic in request.topic_data
+        if topic.partition_data
+    ]
+
+
 class HeldOutput:
     """A `Watcher` that holds back output, from the first record for the ``inputs`` until `release`.
 
@@ -59,12 +74,14 @@ class HeldOutput:
         self.passed: set[str] = set()
         """The other topics that were written meanwhile."""
         self.inputs = inputs
+        self.has_input = False
+        """Whether the hold has begun."""
         self._topics = topics
         self._max_wait_s = WAIT_SHARE * hold_s
         self._freed: dict[int, float] = {}
         """When each connection's last wait has ended, by its ``sender``."""
         self._transactions: set[str] = set()
-        self._has_input = self._is_released = False
+        self._is_released = False
 
     def release(self) -> None:
         """Let all output through."""
@@ -73,33 +90,42 @@ class HeldOutput:
     def __call__(self, serve: Handler, request: Any, context: Context) -> Any:
         kind = api_name(request)
         if self._is_released:
-            writers = {each.client_id for each in self.first.copy().values()}
+            writers = {output.client_id for output in self.first.copy().values()}
             if kind == "Produce" and (context.client_id or "") in writers:
                 self.written.update(topic for topic, _ in partitions_of(request, context) if self._is_output(topic))
             return serve(request, context)
+
         if kind == "EndTxn" and request.committed and request.transactional_id in self._transactions:
             return self._held(serve, request, context)
-        return self._produce(serve, request, context) if kind == "Produce" else serve(request, context)
+        if kind == "Produce":
+            return self._produce(serve, request, context)
+        return serve(request, context)
 
     def _produce(self, serve: Handler, request: Any, context: Context) -> Any:
         written = {topic for topic, _ in partitions_of(request, context)}
-        if not self._has_input or context.client_id == OWN_CLIENT_ID:  # this can't be the output for the test's records
-            self._has_input |= not written.isdisjoint(self.inputs)
+        if not self.has_input or context.client_id == OWN_CLIENT_ID:  # this can't be the output for the test's records
+            if not written.isdisjoint(self.inputs):
+                self.has_input = True
             return serve(request, context)
+
         self.passed |= {topic for topic in written if not self._is_output(topic) and topic not in self.inputs}
-        if (output := part_of(request, context, self._is_output)) is None:
+        held_part = part_of(request, context, self._is_output)
+        if held_part is None:
             return serve(request, context)
-        for topic in output.topic_data:
-            name, batch = topic_name(topic, context), bytes(topic.partition_data[0].records or b"")
-            held = Output(name, batch, context.client_id or "", request.transactional_id, perf_counter())
-            self.first.setdefault(name, held)
-            self.written.add(name)
+
+        for output in outputs_in(held_part, context):
+            self.first.setdefault(output.topic, output)
+            self.written.add(output.topic)
+
         if request.transactional_id is not None:
             self._transactions.add(request.transactional_id)
             return serve(request, context)
+
         is_freeing = perf_counter() < self._freed.get(context.connection.sender, -math.inf) + FREEING_S
-        if request.acks and (self._topics is not None or is_freeing or not all(map(self._is_output, written))):
+        has_other_topics = not all(map(self._is_output, written))
+        if request.acks and (self._topics is not None or is_freeing or has_other_topics):
             return self._refuse(serve, request, context)
+
         copy_batches(request)
         is_blocking = asyncio.Event()
         if request.acks:

@@ -17,6 +17,7 @@ from walrusmq.testing.clock import Clock
 from walrusmq.testing.disk import TemporaryDisk, TemporaryFolder
 from walrusmq.testing.errors import NOT_RUNNING, Forked
 from walrusmq.testing.faults import FaultPlan
+from walrusmq.testing.offset_lookups import OffsetLookups
 from walrusmq.testing.reserved_ports import ReservedPorts
 from walrusmq.testing.security import OWN_LISTENER, Security
 
@@ -67,6 +68,8 @@ class Host:
             self.settings.setdefault("schema.registry.listen", ANY_PORT)
         self.clock = clock
         self.plan = FaultPlan()
+        self.offset_lookups = OffsetLookups()
+        self.plan.watchers.append(self.offset_lookups)
         self.security = security
         self.thread: BrokerThread | None = None
         self.folder: TemporaryFolder | None = None

@@ -11,6 +11,7 @@ from typing import Any
 
 from walrusmq.testing.clock import Clock
 from walrusmq.testing.commit_check import CommitCheck
+from walrusmq.testing.crashes.supervisor import Supervisor
 from walrusmq.testing.local_broker import LocalBroker
 from walrusmq.testing.local_controls import LocalControls, Undo
 from walrusmq.testing.messages import Reference, Surroundings
@@ -77,7 +78,7 @@ class Hosted:
     def _with_references(self, result: object) -> object:
         if type(result) is tuple:
             return tuple(map(self._with_references, result))
-        if not isinstance(result, LocalControls | Fault | Undo | CommitCheck):
+        if not isinstance(result, LocalControls | Fault | Undo | CommitCheck | Supervisor):
             return result
         known = (number for number, each in self._objects.copy().items() if each is result)
         number = next(itertools.chain(known, self._numbers))

@@ -31,9 +31,12 @@ from walrusmq.testing import faults, maintenance, shares
 from walrusmq.testing.aims import Aim
 from walrusmq.testing.commit_check import CommitCheck
 from walrusmq.testing.contents import OWN_CLIENT_ID, Span, View, no_group
+from walrusmq.testing.crashes.status import Command
+from walrusmq.testing.crashes.supervisor import Supervisor
 from walrusmq.testing.groups import delete_group_configs, delete_groups, expire_session, groups_in, rebalance
 from walrusmq.testing.host import Host
 from walrusmq.testing.network import Network, at_once
+from walrusmq.testing.offset_lookups import Lookup
 from walrusmq.testing.planned_fault import Fault, Request
 from walrusmq.testing.readers import Readers, Watchable
 from walrusmq.testing.records import records_in, span_of
@@ -81,6 +84,12 @@ class LocalControls(Watchable):
     @abstractmethod
     def check_faults(self, *, has_failed: bool) -> None:
         """Drop the planned faults. With ``assert_faults_used``, raise for unused faults unless the test has failed."""
+
+    @property
+    def missed_faults(self) -> list[str]:
+        """The calls that have aimed a fault at a topic, partition, group or client, and have never hit a request."""
+        planned = dict.fromkeys(fault for host in self._hosts for fault in host.plan.faults)
+        return [fault._text for fault in planned if fault._has_aim and not fault.used]
 
     @property
     def is_open(self) -> bool:
@@ -236,6 +245,10 @@ class LocalControls(Watchable):
         """The check behind ``assert_at_least_once``. It hasn't begun yet."""
         return CommitCheck(self, group, topics, hold_for, timeout)
 
+    def supervisor(self, command: Command, *, group: str | None, topic: str) -> Supervisor:
+        """This process's part of ``assert_survives_crashes``. It isn't open yet."""
+        return Supervisor(self, command, group=group, topic=topic)
+
     @contextmanager
     def _watching(self, watcher: faults.Watcher) -> Iterator[None]:
         hosts = self._open_hosts()
@@ -257,6 +270,9 @@ class LocalControls(Watchable):
                 fetch.end()
 
         self._ask_each(end)
+
+    def _offset_lookups(self) -> set[Lookup]:
+        return {lookup for host in self._open_hosts() for lookup in host.offset_lookups.seen.copy()}
 
     def expire_session(self, member: Member) -> None:
         self._ask_coordinator(member.group, lambda node, _: expire_session(node, member))

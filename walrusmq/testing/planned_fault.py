@@ -47,6 +47,7 @@ class Fault:
         self.effect = effect
         self._applies = applies
         self._is_aimed_at: Callable[[Any, Any], bool] = lambda _request, _context: True
+        self._has_aim = False
         self._is_cancelled = False
         self._claims = itertools.count()
 

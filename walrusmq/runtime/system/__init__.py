@@ -3,6 +3,7 @@
 ``interface`` says what a system provides, and `system` is the one that this process runs on: ``linux`` or ``macos``,
 which share ``posix``, or ``windows``, whose C functions are in ``win32``.
 The test kit runs its brokers in a ``piped_process``, which avoids `os` because a test may have mocked it.
+Its crash test runs a service in a ``process_tree``.
 
 No real Mac or Windows has run this code, so each fact about them names its source. The tests imitate those facts on
 Linux: see tests/support/profiles.

@@ -117,7 +117,8 @@ class Posix(System):
                     break
                 found |= generation
         finally:
-            _send(found, signal.SIGKILL)
+            # An orphan is nobody's child, but it stays in its process group. A negative id names a leader's group.
+            _send(found | {-leader for leader in found}, signal.SIGKILL)
 
     def parent_ids(self) -> dict[int, int]:
         """The parent of each process (POSIX, "ps")."""

@@ -27,9 +27,13 @@ if sys.platform == "win32":  # elsewhere this module is empty
     #: From mstcpip.h: the control code, and its parameters for an unspecified round trip and no retransmissions.
     SIO_TCP_INITIAL_RTO, NO_SYN_RETRANSMISSIONS = 0x98000011, struct.pack("HBx", 0xFFFF, 0xFE)
     ENABLE_VIRTUAL_TERMINAL_PROCESSING = 4
+    #: From winnt.h: JOBOBJECT_EXTENDED_LIMIT_INFORMATION's class, and a value with JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE.
+    JOB_LIMITS = 9
+    KILL_ON_JOB_CLOSE = struct.pack("2qI2NIN2I6Q4N", 0, 0, 0x2000, *[0] * 16)
     _winsock = ctypes.WinDLL("ws2_32")
     _kernel = ctypes.WinDLL("kernel32", use_last_error=True)
     _kernel.CreateFileW.restype = HANDLE
+    _kernel.CreateJobObjectW.restype = HANDLE
 
     class _Overlapped(ctypes.Structure):
         _fields_ = (("internal", HANDLE * 2), ("position", ctypes.c_uint64), ("event", HANDLE))
@@ -110,6 +114,34 @@ if sys.platform == "win32":  # elsewhere this module is empty
             return winreg.QueryInfoKey(key.value)[2]
         finally:
             winreg.CloseKey(key.value)
+
+    def resume_in_job(pid: int) -> int:
+        """Put a suspended process into a new job object, and let it run. Returns the job's handle.
+
+        Its descendants belong to the job too, and all die when the handle closes (Microsoft, "Job Objects").
+        """
+        process = _winapi.OpenProcess(_winapi.PROCESS_ALL_ACCESS, False, pid)
+        job: int = _kernel.CreateJobObjectW(None, None)
+        try:
+            if not _kernel.SetInformationJobObject(HANDLE(job), JOB_LIMITS, KILL_ON_JOB_CLOSE, len(KILL_ON_JOB_CLOSE)):
+                raise ctypes.WinError(ctypes.get_last_error())
+            if not _kernel.AssignProcessToJobObject(HANDLE(job), HANDLE(process)):
+                raise ctypes.WinError(ctypes.get_last_error())
+
+            # ResumeThread would need the handle that `subprocess` has closed.
+            if status := ctypes.WinDLL("ntdll").NtResumeProcess(HANDLE(process)):
+                raise OSError(f"can't resume process {pid}: status {status}")
+        except OSError:
+            _kernel.CloseHandle(HANDLE(job))
+            raise
+        finally:
+            _winapi.CloseHandle(process)
+        return job
+
+    def kill_job(job: int) -> None:
+        """Kill the processes of a job, and close its handle."""
+        _kernel.TerminateJobObject(HANDLE(job), 1)
+        _winapi.CloseHandle(job)
 
     def enable_escape_sequences(console: int) -> bool:
         handle, mode = HANDLE(msvcrt.get_osfhandle(console)), DWORD()

@@ -1,0 +1,29 @@
+"""A kill reaches all processes that a command has started."""
+
+import os
+import sys
+
+import pytest
+
+from walrusmq.runtime.system.process_tree import ProcessTree
+
+WORKER = "import time; print('ready', flush=True); time.sleep(600)"
+PARENT = """
+import subprocess, sys
+command = [sys.executable, "-c", sys.argv[1]]
+worker = subprocess.Popen(command, stdout=sys.stdout, start_new_session="session" in sys.argv)
+if "orphan" not in sys.argv:
+    worker.wait()
+"""
+
+
+@pytest.mark.parametrize("kind", ["child", "orphan", "session"])
+def test_a_kill_ends_the_worker_of_a_command(kind, tmp_path):
+    tree = ProcessTree([sys.executable, "-c", PARENT, WORKER, kind], cwd=str(tmp_path), environment=os.environ)
+    with tree.root as parent:
+        assert parent.stdout.readline().strip() == b"ready"
+        if kind == "orphan":
+            parent.wait()
+
+        tree.kill()
+        assert parent.stdout.read() == b""  # the pipe ends with the last process that has it

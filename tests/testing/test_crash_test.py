@@ -1,0 +1,198 @@
+"""``assert_survives_crashes`` tells losing services from safe ones, never passes in vain, and leaves no process."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+from collections import Counter
+from contextlib import nullcontext
+
+import psutil
+import pytest
+from support.clients.crash_tests import service, side_by_side, verdict
+from support.waiting import eventually
+
+from walrusmq.testing import Cluster
+from walrusmq.testing.crashes.inputs import MIN_BACKLOG, Inputs
+from walrusmq.testing.crashes.status import Position
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+ARGUMENTS = {"group": "billing", "topic": "orders", "record": str, "results": list}
+
+
+def python(program):
+    return [sys.executable, "-c", program]
+
+
+def assert_match(failures, patterns):
+    unexpected = [name for name in patterns if not re.search(patterns[name], str(failures[name]), re.DOTALL)]
+    assert not unexpected, "\n".join(f"{name}: {failures[name]}" for name in unexpected)
+
+
+def test_safe_services_pass():
+    arguments = {
+        "with_new_protocol": {},
+        "in_transactions": {"duplicates": False},
+        "in_share_group": {},
+        "assigned_with_commits": {},
+        "with_own_offsets": {"group": None},
+        "with_slow_outbox": {},
+    }
+    failures = side_by_side(lambda name: verdict(service(name), **arguments[name]), arguments)
+    assert failures == dict.fromkeys(arguments)
+
+
+def test_a_loss_is_reported_with_its_inputs_its_kill_and_its_fix():
+    patterns = {
+        "starts_at_the_end": r"number 1, before its first commit.*auto\.offset\.reset",
+        "commits_first": r"lost: +input \d+,.*number 2, at a commit.*#confluent-kafka.*billing has started",
+        "marks_as_seen_first": "after the restart, and skipped it.*mark a record as seen only after",
+        "gives_up_on_one_output": "was committed before its result was stored",
+        "truncates_its_results": "loses records",
+        "accepts_first": "accept a record only after",
+        "saves_its_offset_first": "save an offset only with its result",
+    }
+    failures = side_by_side(lambda name: verdict(service(name), grace=2, stall_for=4), patterns)
+    assert_match(failures, patterns)
+
+
+def test_a_repeated_result_fails_if_duplicates_are_forbidden():
+    assert re.search(r"duplicates results.*\n +repeated: inputs? \d", verdict(service("safe"), duplicates=False))
+
+
+def test_it_never_passes_in_vain():
+    def no_table():
+        raise LookupError("no such table")
+
+    cases = {
+        "can't be started.*no-such-program": (["no-such-program"], {}),
+        "has exited with status 1.*no settings": (python("raise SystemExit('no settings')"), {}),
+        "didn't read 'orders' within 1 s": (python("input()"), {"timeout": 1}),
+        "reads as the group 'billing', not 'biling'": (service("safe"), {"group": "biling"}),
+        "stored no result for inputs 1, 2": (service("writes_nothing"), {"timeout": 10}),
+        "raises LookupError.*no such table": (service("writes_nothing"), {"timeout": 10, "results": no_table}),
+        "committed nothing": (service("never_commits"), {"timeout": 10}),
+        "even without a crash": (service("filters"), {"grace": 2}),
+        "names input 7, which this test hasn't sent": (service("safe"), {"results": lambda: [7]}),
+    }
+
+    def crash(reason):
+        command, arguments = cases[reason]
+        return verdict(command, **arguments)
+
+    assert_match(side_by_side(crash, cases), {reason: f"has no verdict: .*{reason}" for reason in cases})
+
+
+@pytest.mark.soak
+def test_a_cluster_gives_both_verdicts():
+    assert verdict(service("in_transactions"), new_broker=Cluster, duplicates=False) is None
+    assert "loses records" in verdict(service("commits_first"), new_broker=Cluster, grace=2)
+
+
+@pytest.mark.soak
+def test_a_stall_that_blocks_nothing_gets_a_warning():
+    with pytest.warns(UserWarning, match="stall had no effect"):
+        assert verdict(service("assigned_with_commits"), stall=nullcontext, stall_for=5) is None
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        {"command": "python billing.py"},
+        {"record": lambda n: {"id": n}},
+        {"results": []},
+        {"results": lambda: [(1,)]},
+        {"stall": nullcontext()},
+        {"env": {"PORT": 80}},
+        {"grace": 0},
+    ],
+)
+def test_a_wrong_argument_is_named(walrus, wrong):
+    with pytest.raises((TypeError, ValueError), match=f"^{next(iter(wrong))}.* must"):
+        walrus.assert_survives_crashes(**{"command": service("safe"), **ARGUMENTS, **wrong})
+
+
+def test_a_topic_with_records_is_refused(walrus):
+    walrus.send("orders", b"1")
+    with pytest.raises(ValueError, match="must be empty"):
+        walrus.assert_survives_crashes(service("safe"), **ARGUMENTS)
+
+
+def test_a_copy_of_the_environment_does_not_replace_the_brokers_address(walrus, monkeypatch, tmp_path):
+    monkeypatch.setenv("KAFKA_BROKERS", "another cluster")
+    command = python("import json, os; json.dump(dict(os.environ), open('variables', 'w'))")
+
+    with pytest.raises(AssertionError, match="has exited"):
+        walrus.assert_survives_crashes(command, cwd=tmp_path, env={**os.environ, "REGION": "north"}, **ARGUMENTS)
+
+    variables = json.loads((tmp_path / "variables").read_text())
+    assert variables["KAFKA_BROKERS"] == walrus.bootstrap_servers
+    assert variables["REGION"] == "north"
+
+
+def has_ended(pid):
+    try:
+        return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
+
+
+def wait_for_end_of_service(folder):
+    service_pid, worker_pid = map(int, (folder / "pids").read_text().split())
+    eventually(lambda: has_ended(service_pid) and has_ended(worker_pid))
+
+
+def test_ctrl_c_leaves_no_process(walrus, tmp_path):
+    def interrupt():
+        if walrus.records("orders"):
+            raise KeyboardInterrupt
+        return []
+
+    arguments = ARGUMENTS | {"results": interrupt, "key": str, "headers": lambda n: {"number": str(n)}}
+    with pytest.raises(KeyboardInterrupt):
+        walrus.assert_survives_crashes(service("with_worker_process"), cwd=tmp_path, **arguments)
+
+    wait_for_end_of_service(tmp_path)
+    first = walrus.records("orders")[0]
+    assert first.key == first.header("number") == b"1"
+
+
+def test_a_test_that_dies_leaves_no_process(tmp_path):
+    program = """
+import os, sys
+from walrusmq.testing import Broker
+
+with Broker() as broker:
+    broker.assert_survives_crashes(
+        sys.argv[1:], group="billing", topic="orders", record=lambda n: os._exit(7), results=list
+    )
+"""
+    assert subprocess.call([*python(program), *service("with_worker_process")], cwd=tmp_path) == 7
+    wait_for_end_of_service(tmp_path)
+
+
+def test_only_a_newer_result_in_its_own_partition_overtakes_an_input():
+    inputs = Inputs()
+    inputs.add([Position(0, 0), Position(0, 1)])
+    inputs.begin_run(now_s=0)
+    inputs.add([Position(1, 0), Position(0, 2)])
+
+    inputs.update(Counter([2, 3]), now_s=1)
+    assert inputs.overtaken_by(1) == set()
+
+    inputs.update(Counter([2, 3, 4]), now_s=2)
+    assert inputs.overtaken_by(1) == set()
+    assert inputs.overtaken_by(2) == {1}
+
+
+def test_a_service_that_waits_for_a_full_batch_gets_one_and_the_next_at_once():
+    inputs = Inputs()
+    inputs.begin_run(now_s=0)
+    assert inputs.shortfall(now_s=0) == MIN_BACKLOG
+    assert inputs.shortfall(now_s=16) >= 500
+
+    inputs.add(Position(0, offset) for offset in range(500))
+    inputs.update(Counter(range(1, 501)), now_s=16)
+    assert inputs.shortfall(now_s=16) == 500

@@ -1,0 +1,329 @@
+"""The sequence of kills in ``assert_survives_crashes``. It runs in the test's thread, and calls the test's functions.
+
+After each kill, the service starts again, and all earlier inputs must get results before the next kill. So a loss is
+blamed on the right kill.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from random import Random
+
+from walrusmq.runtime.clock import perf_counter
+from walrusmq.testing.crashes import failures
+from walrusmq.testing.crashes.failures import Failure, Kill, NoVerdict, listed
+from walrusmq.testing.crashes.inputs import BATCH_RECORDS, Inputs, whole_batches
+from walrusmq.testing.crashes.options import Options, input_number
+from walrusmq.testing.crashes.status import Moment, Status
+from walrusmq.testing.errors import Unreachable
+from walrusmq.testing.handles import Handle
+from walrusmq.testing.unpatched import running_library, sleep
+
+__tracebackhide__ = True
+
+POLL_S = 0.05
+GRACE_POLLS = 30
+"""How often the results are read during the grace period."""
+FIRST_RUN_S = 1.0
+"""How long the first run reads, unless it has a result or commits before."""
+MAX_RANDOM_S = 0.3
+MORE_COMMIT_KILLS = 4
+"""One kill at a commit finds most mistakes. But threads that finish out of order can be lucky."""
+COMMIT_TIMER_S = 1.0
+"""A commit that takes this long comes from a timer, whose mistakes a stall has already shown."""
+MAX_OUTPUT_TOPICS = 3
+"""Up to this many output topics get their own kills."""
+MISTAKES_IN_RESULTS = (TypeError, NameError, AttributeError, Unreachable)
+"""These errors of ``results`` end the test. Others may pass, as when the service hasn't created its table yet."""
+
+
+class CrashTest:
+    """One crash test. ``supervisor`` refers to the `Supervisor` in the brokers' process."""
+
+    def __init__(self, supervisor: Handle, options: Options) -> None:
+        self.warnings: list[str] = []
+        """What a pass hasn't covered."""
+        self._supervisor = supervisor
+        self._options = options
+        self._inputs = Inputs()
+        self._kills: list[Kill] = []
+        self._results_error: Exception | None = None
+        """The error of the latest call of ``results``."""
+        self._resumes_without_commits = False
+        self._read_partitions: set[int] = set()
+        self._status: Status
+
+    def run(self) -> None:
+        """Carry out all kills. Raises AssertionError."""
+        try:
+            partition_count = self._supervisor.call("open")
+            self._read_results()
+            self._crash_at_each_moment()
+        except Failure as failure:
+            self._supervisor.call("kill")  # this waits for the rest of the output
+            message = failures.with_output(failure, self._supervisor.call("output"))
+            raise AssertionError(message) from self._results_error
+        finally:
+            self._supervisor.clean_up("close")
+
+        if unread := sorted(set(range(partition_count)) - self._read_partitions):
+            self.warnings.append(f"the service doesn't read the partitions {unread} of {self._options.topic!r}")
+
+    def _crash_at_each_moment(self) -> None:
+        # The kills that find the most come first, because a loss costs a whole grace period on top.
+        self._crash_before_first_commit()
+        self._crash_at_commit()
+
+        output_topics = sorted(self._status.behaviour.output_topics)
+        self._crash_in_stalls(output_topics)
+        has_stalled = bool(output_topics) or self._options.stall is not None
+
+        for _ in range(MORE_COMMIT_KILLS):
+            waited_s = self._crash_at_commit()
+            if has_stalled and waited_s > COMMIT_TIMER_S:
+                break
+
+        for topic in output_topics[:MAX_OUTPUT_TOPICS]:
+            self._crash_at_produce(topic)
+        self._crash_at_random()
+
+    def _crash_before_first_commit(self) -> None:
+        self._start(kill_moment=Moment.BEFORE_COMMIT)
+
+        # To cause a duplicate, the kill must come between a result and its commit.
+        limit_s = FIRST_RUN_S if self._options.allows_duplicates else self._options.timeout_s
+        self._feed_until(lambda: self._status.is_killed or bool(self._inputs.result_counts), limit_s)
+        self._kill_and_recover(Moment.BEFORE_COMMIT)
+
+    def _crash_at_commit(self) -> float:
+        """Returns how many seconds it has waited for the commit."""
+        has_waited_in_vain = any(kill.moment is Moment.RANDOM for kill in self._kills)
+        if self._keeps_own_offsets() and has_waited_in_vain:
+            self._crash_at_random()
+            return 0.0
+
+        # A service with offsets of its own gets the time to save them once.
+        limit_s = self._options.stall_s if self._keeps_own_offsets() else self._options.timeout_s
+        began_s = perf_counter()
+        self._supervisor.call("kill_at", Moment.AT_COMMIT)
+        has_committed = self._feed_until(lambda: self._status.is_killed, limit_s)
+        waited_s = perf_counter() - began_s
+
+        self._kill_and_recover(Moment.AT_COMMIT if has_committed else Moment.RANDOM)
+        if not has_committed and not self._keeps_own_offsets():
+            raise self._timed_out(f"committed nothing as the group {self._options.group!r}")
+        return waited_s
+
+    def _keeps_own_offsets(self) -> bool:
+        """Whether the service doesn't commit, and finds its position without the group's offsets."""
+        behaviour = self._status.behaviour
+        if behaviour.commit_offsets:
+            return False
+        return self._resumes_without_commits or not behaviour.groups
+
+    def _crash_at_produce(self, topic: str) -> None:
+        self._supervisor.call("kill_at", Moment.AT_PRODUCE, topic)
+        first_new = len(self._inputs.positions) + self._inputs.usual_backlog
+
+        # Results for newer inputs show that the service rarely writes to this topic.
+        def is_over() -> bool:
+            return self._status.is_killed or max(self._inputs.result_counts, default=0) > first_new
+
+        self._feed_until(is_over, self._options.timeout_s)
+        self._kill_and_recover(Moment.AT_PRODUCE if self._status.is_killed else Moment.RANDOM)
+
+    def _crash_in_stalls(self, output_topics: list[str]) -> None:
+        """Stall one output at a time, because a service that waits for one may not wait for another."""
+        if self._options.stall is not None:
+            self._crash_in_own_stall(self._options.stall)
+
+        if 1 < len(output_topics) <= MAX_OUTPUT_TOPICS:
+            for topic in output_topics:
+                self._crash_in_kafka_stall([topic])
+        elif output_topics:
+            self._crash_in_kafka_stall(None)
+
+    def _crash_in_kafka_stall(self, topics: list[str] | None) -> None:
+        self._supervisor.call("stall", topics, self._options.stall_s)
+        self._wait_in_stall()
+        self._kill_and_recover(Moment.STALLED)
+
+    def _crash_in_own_stall(self, stall: Callable[[], AbstractContextManager[object]]) -> None:
+        with stall():
+            self._wait_in_stall()
+            self._supervisor.call("kill")
+
+        self._read_results()
+        if not self._inputs.missing:
+            self.warnings.append("stall had no effect: all inputs that were sent during it got their results")
+        self._kill_and_recover(Moment.STALLED)
+
+    def _wait_in_stall(self) -> None:
+        """Give the service time to commit what it can't store. The results aren't read, because they may be locked."""
+        self._send(whole_batches(self._inputs.usual_backlog))
+
+        # A service may exit when its output fails. That is as good as a kill.
+        ends_s = perf_counter() + self._options.stall_s
+        while perf_counter() < ends_s and self._supervisor.call("status").exit_status is None:
+            sleep(POLL_S)
+
+    def _crash_at_random(self) -> None:
+        random = Random()
+        self._feed_until(lambda: False, random.uniform(0, MAX_RANDOM_S))
+
+        self._send(BATCH_RECORDS)
+        sleep(random.uniform(0, POLL_S))
+        self._kill_and_recover(Moment.RANDOM)
+
+    def _kill_and_recover(self, moment: Moment) -> None:
+        """Kill the service unless a request has done that, start it again, and judge the results."""
+        self._supervisor.call("kill")
+        kill = Kill(
+            number=len(self._kills) + 1,
+            moment=moment,
+            committed_offsets=self._supervisor.call("committed_offsets"),
+            stored_results=self._inputs.result_counts,
+        )
+        self._kills.append(kill)
+
+        self._send(BATCH_RECORDS)  # input goes on while a service is down
+        self._start()
+        self._wait_for_results(kill)
+
+        if not self._options.allows_duplicates and (repeated := self._inputs.repeated()):
+            raise failures.repeats(repeated, kill)
+        if any(self._status.start_offsets.values()) and not any(kill.committed_offsets.values()):
+            self._resumes_without_commits = True
+
+    def _start(self, kill_moment: Moment | None = None) -> None:
+        """Start the service, and wait until it reads."""
+        try:
+            self._supervisor.call("start", kill_moment)
+        except OSError as error:
+            raise NoVerdict(f"the service can't be started: {error}") from None
+
+        ends_s = perf_counter() + self._options.timeout_s
+        self._refresh_status()
+        while not self._status.start_offsets:
+            if perf_counter() > ends_s:
+                raise self._timed_out(f"didn't read {self._options.topic!r}")
+            sleep(POLL_S)
+            self._refresh_status()
+
+        self._inputs.begin_run(perf_counter())
+
+    def _wait_for_results(self, kill: Kill) -> None:
+        """Wait until the inputs from before the restart have results. Each of those results renews the time limits."""
+        inputs = self._inputs
+        options = self._options
+        fewest_missing = len(inputs.missing_from_earlier_runs())
+        progress_s = perf_counter()
+        pause_s = POLL_S
+
+        while True:
+            now_s = perf_counter()  # before the results are read, which may take long
+            self._feed(pause_s)
+            missing = inputs.missing_from_earlier_runs()
+            if not missing and self._has_new_results():
+                return
+
+            if len(missing) < fewest_missing:
+                fewest_missing = len(missing)
+                progress_s = perf_counter()
+
+            limit_s = options.timeout_s
+            if missing and missing <= inputs.overtaken_by(now_s):
+                limit_s += options.grace_s
+                pause_s = max(POLL_S, options.grace_s / GRACE_POLLS)
+                if now_s > progress_s + options.grace_s:
+                    self._fail_if_lost(missing, kill, now_s)
+
+            if now_s > progress_s + limit_s:
+                raise self._timed_out(f"stored no result for {listed(missing or inputs.missing)}")
+
+    def _has_new_results(self) -> bool:
+        """Whether this run has got beyond the records that it may repeat."""
+        if self._options.allows_duplicates:
+            return bool(self._inputs.newest_results)
+        return self._inputs.newest_results.keys() >= self._status.start_offsets.keys()
+
+    def _fail_if_lost(self, missing: set[int], kill: Kill, now_s: float) -> None:
+        """Raise if the service has left all these inputs behind, a whole grace period ago."""
+        grace_s = self._options.grace_s
+        if self._results_error is not None or not missing <= self._inputs.overtaken_by(now_s - grace_s):
+            return
+
+        lost = {number: self._inputs.positions[number] for number in missing}
+        committed = self._supervisor.call("committed_offsets")
+        for partition, offset in lost.values():
+            is_skipped = offset < self._status.start_offsets.get(partition, 0)
+            if not (is_skipped or offset < committed.get(partition, 0) or self._keeps_own_offsets()):
+                return  # another restart would bring it back
+
+        if without_crash := self._inputs.overtaken_by(now_s - grace_s / 2) - missing:
+            raise NoVerdict(f"even without a crash, there is no result for {listed(without_crash)}")
+        raise failures.loss(lost, kill, self._status, grace_s)
+
+    def _feed_until(self, condition: Callable[[], bool], limit_s: float) -> bool:
+        ends_s = perf_counter() + limit_s
+        while not condition():
+            if perf_counter() > ends_s:
+                return False
+            self._feed(POLL_S)
+        return True
+
+    def _feed(self, pause_s: float) -> None:
+        """Top up the backlog, let the service work, and look at what it has done."""
+        self._send(self._inputs.shortfall(perf_counter()))
+        sleep(pause_s)
+        self._read_results()
+        self._refresh_status()
+
+    def _send(self, count: int) -> None:
+        planned = self._inputs.plan(count, sorted(self._status.start_offsets))
+        records = [self._options.build_input(number, partition) for number, partition in planned.items()]
+        if records:
+            self._inputs.add(self._supervisor.call("send", records))
+
+    def _read_results(self) -> None:
+        try:
+            results = list(self._options.results())
+        except MISTAKES_IN_RESULTS:
+            raise
+        except Exception as error:
+            self._results_error = error
+            return
+        self._results_error = None
+
+        result_counts = Counter(map(input_number, results))
+        if unsent := result_counts.keys() - self._inputs.positions.keys():
+            raise NoVerdict(f"results() names {listed(unsent)}, which this test hasn't sent")
+        self._inputs.update(result_counts, perf_counter())
+
+    def _refresh_status(self) -> None:
+        self._status = self._supervisor.call("status")
+        self._read_partitions.update(self._status.start_offsets)
+        if self._status.exit_status is not None and not self._status.is_killed:
+            raise NoVerdict(f"the service has exited with status {self._status.exit_status}{self._after_kill()}")
+
+        behaviour = self._status.behaviour
+        if behaviour.has_survived:
+            raise NoVerdict("the service has survived its kill, as a container or a daemon does")
+        if behaviour.groups and self._options.group not in behaviour.groups:
+            raise NoVerdict(f"the service reads as the group {min(behaviour.groups)!r}, not {self._options.group!r}")
+
+    def _timed_out(self, what: str) -> NoVerdict:
+        reason = f"the service {what} within {self._options.timeout_s:g} s{self._after_kill()}"
+        if self._results_error is not None:
+            reason += f". results() raises {self._results_error!r}"
+        if running_library() is not None:
+            reason += ". This call blocked the event loop: if the service needs that, use asyncio.to_thread"
+        return NoVerdict(reason)
+
+    def _after_kill(self) -> str:
+        """Names the last kill, unless the service has never worked."""
+        if self._kills and self._inputs.result_counts:
+            return f" (the last kill was {self._kills[-1]})"
+        return ""

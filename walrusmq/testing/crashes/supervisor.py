@@ -1,0 +1,239 @@
+"""Runs the service of a crash test from the brokers' process, and sends its inputs."""
+
+from __future__ import annotations
+
+import copy
+import os
+import shutil
+import threading
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from typing import IO, TYPE_CHECKING, Any
+
+from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.server.connection import Connection
+from walrusmq.runtime.guarded_command import guarding
+from walrusmq.runtime.system import system
+from walrusmq.runtime.system.process_tree import ProcessTree
+from walrusmq.testing.contents import OWN_CLIENT_ID
+from walrusmq.testing.crashes.service_run import ServiceRun
+from walrusmq.testing.crashes.status import Behaviour, Command, Moment, Position, Status
+from walrusmq.testing.faults import Handler
+from walrusmq.testing.held_output import HeldOutput
+
+if TYPE_CHECKING:
+    from walrusmq.client import Producer
+    from walrusmq.testing.local_controls import LocalControls
+
+__tracebackhide__ = True
+
+MAX_OUTPUT_BYTES = 4000
+"""How much of the end of the service's output is kept."""
+EXIT_S = 30.0
+"""How long a killed process may take to disappear."""
+OUTPUT_END_S = 2.0
+"""How long to wait for the end of the output after that. A process that has escaped the kill keeps the pipe open."""
+
+
+class Supervisor:
+    """The test's process calls `open` first, and always `close`. After Ctrl-C, that may overlap with another call."""
+
+    def __init__(self, controls: LocalControls, command: Command, *, group: str | None, topic: str) -> None:
+        self._controls = controls
+        self._command = command
+        self._group = group
+        self._topic = topic
+
+        self._behaviour = Behaviour()
+        self._run: ServiceRun | None = None
+        self._runs_by_connection: dict[Connection, ServiceRun] = {}
+        self._killed_member_ids: set[str] = set()
+        self._lock = threading.RLock()
+        """Guards what the nodes' threads use. Its holder must not wait for a node."""
+
+        self._output = b""
+        self._cleanup = ExitStack()
+        self._is_closed = False
+        self._output_reader: threading.Thread
+        self._producer: Producer
+        self._guard: Callable[[int], None]
+
+    def open(self) -> int:
+        """Begin to watch the nodes. Returns the number of partitions of the topic, which is created if necessary."""
+        from walrusmq.client import Producer
+
+        controls = self._controls
+        with ExitStack() as cleanup:
+            cleanup.enter_context(controls._only_check())
+            cleanup.enter_context(controls._watching(self._watch))
+            partition_count = self._prepare_topic()
+
+            servers = controls._servers_for(self._topic)
+            self._producer = Producer(servers, client_id=OWN_CLIENT_ID, compression_type=None)
+            controls._run(self._producer.start)
+            cleanup.callback(controls._run, self._producer.close)
+
+            self._guard = cleanup.enter_context(guarding())
+            with self._lock:
+                self._check_is_open()
+                self._cleanup = cleanup.pop_all()
+        return partition_count
+
+    def close(self) -> None:
+        """Kill the service, and stop watching."""
+        with self._lock:
+            self._is_closed = True
+
+        with self._cleanup:
+            self.kill()
+
+    def start(self, kill_moment: Moment | None = None) -> None:
+        """Start the service. Raises OSError."""
+        words, cwd, environment = self._command
+        with self._lock:
+            self._check_is_open()
+            processes = ProcessTree([_find_program(self._command), *words[1:]], cwd=cwd, environment=environment)
+            self._guard(processes.root.pid)
+
+            self._run = ServiceRun(
+                processes, group=self._group, topic=self._topic, behaviour=self._behaviour, lock=self._lock
+            )
+            self._run.kill_moment = kill_moment
+
+            self._output_reader = threading.Thread(target=self._read_output, args=[processes.root.stdout], daemon=True)
+            self._output_reader.start()
+
+    def kill_at(self, moment: Moment, topic: str | None = None) -> None:
+        """Have the service killed by its next request of this kind."""
+        assert self._run is not None
+        self._run.kill_topic = topic
+        self._run.kill_moment = moment
+
+    def stall(self, topics: list[str] | None, seconds: float) -> None:
+        """Hold back the output to these topics, or with None to all, until the kill in about ``seconds``."""
+        assert self._run is not None
+        self._run.held_output = HeldOutput([self._topic], topics, seconds)
+        self._run.held_output.has_input = True
+
+    def kill(self) -> None:
+        """Kill the service unless it is dead, and do at once what the broker's timeouts would do within a minute."""
+        if self._run is None:
+            return
+
+        self._run.kill()
+        self._run.processes.root.wait(EXIT_S)
+        self._output_reader.join(OUTPUT_END_S)
+        self._guard(0)
+
+        self._expire_sessions()
+        self._abort_transactions()
+
+    def send(self, records: list[dict[str, Any]]) -> list[Position]:
+        """Send inputs, given as arguments of `Producer.enqueue`."""
+
+        async def send_all() -> list[Position]:
+            now_ms = system.real_now_ms()
+            deliveries = [
+                await self._producer.enqueue(self._topic, timestamp_ms=now_ms, **record) for record in records
+            ]
+            stored = [await delivery for delivery in deliveries]
+            return [Position(record.partition, record.offset) for record in stored]
+
+        return self._controls._run(send_all)
+
+    def status(self) -> Status:
+        """The state of the latest run."""
+        assert self._run is not None
+        with self._lock:
+            self._forget_closed_connections()
+            status = Status(
+                is_killed=self._run.is_killed,
+                exit_status=self._run.processes.root.poll(),
+                start_offsets=dict(self._run.start_offsets),
+                behaviour=copy.deepcopy(self._behaviour),
+            )
+
+        # A new share group skips what is sent before its start offset is stored.
+        if status.behaviour.is_share_group:
+            for partition in status.start_offsets.keys() - self.committed_offsets().keys():
+                del status.start_offsets[partition]
+        return status
+
+    def committed_offsets(self) -> dict[int, int]:
+        """The group's offsets in the topic, by partition."""
+        group = self._controls.groups.get(self._group or "")
+        if group is None:
+            return {}
+        return {partition: offset for (topic, partition), offset in group.offsets.items() if topic == self._topic}
+
+    def output(self) -> str:
+        """The end of what the service has printed, in all its runs."""
+        return self._output.decode(errors="replace")
+
+    def _check_is_open(self) -> None:
+        if self._is_closed:
+            raise RuntimeError("this crash test was cancelled")
+
+    def _prepare_topic(self) -> int:
+        group = self._controls.groups.get(self._group or "")
+        if group is not None and group.members:
+            raise ValueError(f"the group {self._group!r} has members: stop your service, because the test starts it")
+
+        if not self._end_offsets():
+            self._controls.create_topic(self._topic)
+
+        end_offsets = self._end_offsets()
+        if any(end_offsets):
+            raise ValueError(f"the topic {self._topic!r} must be empty: use a new broker, or call reset()")
+        return len(end_offsets)
+
+    def _end_offsets(self) -> list[int]:
+        return [span.end for partition, span in self._controls._spans().items() if partition.topic == self._topic]
+
+    def _watch(self, serve: Handler, request: Any, context: Context) -> Any:
+        """Show a request to the run during which its connection was opened."""
+        if context.client_id == OWN_CLIENT_ID or self._run is None:
+            return serve(request, context)
+
+        with self._lock:
+            run = self._runs_by_connection.setdefault(context.connection, self._run)
+            if not run.is_killed and getattr(request, "member_id", None) in self._killed_member_ids:
+                self._behaviour.has_survived = True
+        return run(serve, request, context)
+
+    def _forget_closed_connections(self) -> None:
+        for connection in list(self._runs_by_connection):
+            if connection.is_closing:
+                del self._runs_by_connection[connection]
+
+    def _expire_sessions(self) -> None:
+        group = self._controls.groups.get(self._group or "")
+        if group is None:
+            return
+
+        for member in group.members:
+            self._killed_member_ids.add(member.id)
+            with suppress(LookupError):  # it has just been removed
+                self._controls.expire_session(member)
+
+        if group.is_share_group:
+            with suppress(LookupError):  # the closed connections have freed all records
+                self._controls.expire_locks(group.name)
+
+    def _abort_transactions(self) -> None:
+        for transactional_id in self._behaviour.transactional_ids:
+            with suppress(LookupError):  # it has no open transaction
+                self._controls.time_out_transaction(transactional_id)
+
+    def _read_output(self, pipe: IO[bytes]) -> None:
+        with pipe:
+            while data := pipe.read(MAX_OUTPUT_BYTES):
+                self._output = (self._output + data)[-MAX_OUTPUT_BYTES:]
+
+
+def _find_program(command: Command) -> str:
+    """By itself, Windows looks neither in the service's folder nor in its PATH, and misses scripts such as npm.cmd."""
+    program = command.words[0]
+    if os.path.dirname(program):
+        program = os.path.join(command.cwd, program)
+    return shutil.which(program, path=command.environment.get("PATH")) or program
