@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, get_args
 
 import pytest
@@ -39,6 +41,9 @@ from walrusmq.testing.planned_fault import Request
 from walrusmq.testing.refusals import refuse
 
 ERROR = ErrorCode.COORDINATOR_NOT_AVAILABLE
+IDS = {"group_id": "g", "member_id": "m", "group_instance_id": "i", "transactional_id": "t", "producer_id": 7}
+RELEASED_ANSWERS = Path(__file__).parents[1] / "data" / "refusals.txt"
+"""What `answer_to` gave with 0.6.0, for each request type and version."""
 
 
 def asked(name: str, version: int) -> Any:
@@ -49,7 +54,9 @@ def asked(name: str, version: int) -> Any:
                 acks=-1, topic_data=[TopicProduceData(name="a", partition_data=[PartitionProduceData(index=3)])]
             )
         case "Fetch":
-            return FetchRequest(topics=[FetchTopic(topic="a", partitions=[FetchPartition(partition=3)])])
+            return FetchRequest(
+                topics=[FetchTopic(topic="a", topic_id=b"a" * 16, partitions=[FetchPartition(partition=3)])]
+            )
         case "ListOffsets":
             return ListOffsetsRequest(
                 topics=[ListOffsetsTopic(name="a", partitions=[ListOffsetsPartition(partition_index=3)])]
@@ -71,7 +78,7 @@ def asked(name: str, version: int) -> Any:
         case "FindCoordinator":
             return FindCoordinatorRequest(coordinator_keys=["g"])
         case "LeaveGroup" if version >= 3:
-            return LeaveGroupRequest(members=[MemberIdentity(member_id="m")])
+            return LeaveGroupRequest(members=[MemberIdentity(member_id="m", group_instance_id="i")])
         case "CreateTopics":
             return CreateTopicsRequest(topics=[CreatableTopic(name="a")])
         case "DeleteTopics" if version < 6:
@@ -103,8 +110,23 @@ def errors(answer: Any) -> set[int]:
     ],
 )
 def test_a_client_of_any_version_finds_the_error(name: str, version: int) -> None:
-    api = api_named(name)
-    refused = refuse(None, asked(name, version), None, api, ERROR)  # type: ignore[arg-type]
-    encoded = codec(api.response, version).encode(refused)
-    answer, _ = codec(api.response, version).decode(encoded, 0)
+    answer, _ = codec(api_named(name).response, version).decode(answer_to(name, version), 0)
     assert errors(answer) == {ERROR}
+
+
+def answer_to(name: str, version: int) -> bytes:
+    """The encoded refusal of a request that has all the ids that a response may repeat."""
+    api = api_named(name)
+    request = asked(name, version)
+    for field, value in IDS.items():
+        if hasattr(request, field):
+            setattr(request, field, value)
+
+    context = SimpleNamespace(api_version=version)
+    return bytes(codec(api.response, version).encode(refuse(None, request, context, api, ERROR)))
+
+
+def test_the_answers_are_those_of_earlier_releases() -> None:
+    for line in RELEASED_ANSWERS.read_text().splitlines():
+        name, version, answer = line.split()
+        assert answer_to(name, int(version)).hex() == answer, f"{name} v{version}"
