@@ -18,7 +18,7 @@ from types import CoroutineType
 from typing import Any, NamedTuple
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.guards.refused_responses import first_list, has_field, refused, with_refused_parts
+from walrusmq.broker.handlers.guards.refused_responses import ErrorResults, first_list, has_field
 from walrusmq.broker.handlers.records.dropped_records import report_dropped_topic
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
@@ -232,10 +232,14 @@ class _Guard:
             return CLOSE_CONNECTION
         if need.refuse is not None:
             return need.refuse(request, error, context)
-        response_class, version = self._route.response, self._route.version
-        response: Response = yield from refused(response_class, request, error, version)
+
+        response_class = self._route.response
+        version = self._route.version
+        error_results = ErrorResults(error.code, str(error), version)
+
+        response: Response = yield from error_results.result_for(response_class, request)
         if need.lists_items and has_field(response_class, "error_code", version):
-            yield from with_refused_parts(response, request, error, version)
+            yield from error_results.add_parts(response, request)
         return response
 
     def _without_refused(self, need: Each, request: Any, context: Context, refusals: list[Any]) -> Steps[Any]:
@@ -252,7 +256,9 @@ class _Guard:
                 self._count_refusal(error, context)
                 if self._route.is_produce and not request.acks:
                     yield from report_dropped_topic(item, error, context)
-                refusals.append((yield from refused(results.type.element, item, error, version)))
+                error_results = ErrorResults(error.code, str(error), version)
+                refusal = yield from error_results.result_for(results.type.element, item)
+                refusals.append(refusal)
             yield
         if refusals:
             request = copy.copy(request)

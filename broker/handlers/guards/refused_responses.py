@@ -1,58 +1,96 @@
 """Builds an error response for any request, or for one item of it, from the messages' declarations.
 
-The ACL checks in ``needs.py`` use this. Kafka's responses mirror their requests, so a refusal copies the fields that
-identify the item, such as a topic's name. The error code goes into the item's result. If that has no field for it, the
-code goes into the results of the item's *parts*, such as the topic's partitions.
+The ACL checks in ``needs.py`` use this, and so does the test kit's ``fail()``. Kafka's responses mirror their requests,
+so a refusal copies the fields that identify the item, such as a topic's name. The error code goes into the item's
+result. If that has no field for it, the code goes into the results of the item's *parts*, such as its partitions.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from functools import cache
 from typing import Any
 
-from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.primitives import Array, Int32, String
 from walrusmq.protocol.schema import Field, is_declared, schema_of
 from walrusmq.runtime.time_slicer import Steps
 
 #: The fields that identify an item. They have the same name in requests and responses. ``producer_id`` is copied too,
 #: unless the response assigns a new id. Such a response is recognized by its ``producer_epoch`` field.
-IDENTIFYING = frozenset({
-    "name", "topic", "topic_name", "topic_id", "partition", "partition_index", "index", "group_id", "transactional_id",
-    "resource_type", "resource_name", "entity",
-})  # fmt: skip
+IDENTIFYING = frozenset(
+    {
+        "name",
+        "topic",
+        "topic_name",
+        "topic_id",
+        "partition",
+        "partition_index",
+        "index",
+        "group_id",
+        "transactional_id",
+        "resource_type",
+        "resource_name",
+        "entity",
+    }
+)
 #: The fields that are -1 in a refusal, although their default is 0.
 UNKNOWN_NUMBERS = frozenset({"base_offset", "low_watermark"})
 
 
-def refused(result_class: Any, item: Any, error: KafkaError, version: int) -> Steps[Any]:
-    """The result that refuses ``item``: a request, one of its structs, or a name or index in one of its lists."""
-    result, fields = result_class(), _fields(result_class, version)
-    if isinstance(item, str | int):
-        kind = String if isinstance(item, str) else Int32
-        setattr(result, next(name for name, field in fields.items() if field.type is kind), item)
-    else:
-        identifying = IDENTIFYING if "producer_epoch" in fields else IDENTIFYING | {"producer_id"}
+@dataclass(frozen=True, slots=True)
+class ErrorResults:
+    """Builds the results of one error and version. Without a message, ``error_message`` keeps its default."""
+
+    code: int
+    message: str | None
+    version: int
+    identifying: frozenset[str] = IDENTIFYING
+    unknown_numbers: frozenset[str] = UNKNOWN_NUMBERS
+
+    def result_for(self, result_class: Any, item: Any) -> Steps[Any]:
+        """The result that refuses ``item``: a request, one of its structs, or a name or index in one of its lists."""
+        result = result_class()
+        fields = _fields(result_class, self.version)
+        self._identify(result, fields, item)
+        for name in self.unknown_numbers.intersection(fields):
+            setattr(result, name, -1)
+        yield
+
+        if "error_code" not in fields:
+            yield from self.add_parts(result, item)
+            return result
+
+        result.error_code = self.code
+        if "error_message" in fields and self.message is not None:
+            result.error_message = self.message
+        return result
+
+    def add_parts(self, result: Any, item: Any) -> Steps[bool]:
+        """Add a refusal to ``result`` for each element of the item's list. Returns whether it has added any."""
+        parts_field = first_list(item.SCHEMA.cls, self.version)
+        results_field = first_list(result.SCHEMA.cls, self.version)
+        if parts_field is None or results_field is None or not _has_errors(results_field.type.element, self.version):
+            return False
+
+        parts = getattr(item, parts_field.name) or ()
+        for part in parts:
+            refused = yield from self.result_for(results_field.type.element, part)
+            getattr(result, results_field.name).append(refused)
+        return bool(parts)
+
+    def _identify(self, result: Any, fields: dict[str, Field], item: Any) -> None:
+        if isinstance(item, str | int):
+            kind = String if isinstance(item, str) else Int32
+            name = next(name for name, field in fields.items() if field.type is kind)
+            setattr(result, name, item)
+            return
+
+        identifying = self.identifying if "producer_epoch" in fields else self.identifying | {"producer_id"}
         for name in identifying.intersection(fields, item.__slots__):
             setattr(result, name, getattr(item, name))
-    for name in UNKNOWN_NUMBERS.intersection(fields):
-        setattr(result, name, -1)
-    yield
-    if "error_code" not in fields:
-        return (yield from with_refused_parts(result, item, error, version))
-    result.error_code = error.code
-    if "error_message" in fields:
-        result.error_message = str(error)
-    return result
 
-
-def with_refused_parts(result: Any, item: Any, error: KafkaError, version: int) -> Steps[Any]:
-    """Add a refusal to ``result`` for each element of the item's list."""
-    parts, results = first_list(item.SCHEMA.cls, version), first_list(result.SCHEMA.cls, version)
-    if parts is not None and results is not None and _has_errors(results.type.element, version):
-        for part in getattr(item, parts.name) or ():
-            getattr(result, results.name).append((yield from refused(results.type.element, part, error, version)))
-    return result
+        if "partition_index" in fields and "partition" in item.__slots__:  # Fetch has two names for it
+            result.partition_index = item.partition
 
 
 @cache
