@@ -266,7 +266,7 @@ class CloseRequests:
         return Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it didn't answer in time")
 
     def _deadline_s(self, node_id: int, asked_s: float) -> float:
-        since_s = max(asked_s, self._advanced_s.get(node_id, asked_s))
+        since_s = max(asked_s, self._advanced_s.get(node_id, asked_s), self._patience.link_advanced_s(node_id))
         return min(since_s + self._patience.limit_s(node_id) + TRAVEL_MS / 1000, asked_s + LONGEST_MS / 1000)
 
     @property
@@ -283,7 +283,7 @@ class CloseRequests:
         )
         here = partial(self._handler.answer_in_time, closer=node_id)
         try:
-            async with self._awake.timeout(left_s):
+            async with self._awake.timeout(left_s, partial(self._patience.link_advanced_s, node_id)):
                 response: CloseSegmentsResponse = await self._call_peer(node_id, request, self._patience_ms, here)
         except TimeoutError:
             return [_UNFINISHED] * len(questions)

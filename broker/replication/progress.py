@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from math import exp, inf
+from operator import attrgetter
 from typing import Generic, TypeVar
 
 Segment = TypeVar("Segment")
@@ -20,6 +22,17 @@ RUN_BYTES = 1 << 18
 """Frames and runs end at these sizes, since the follower handles each in one go. A larger batch travels alone."""
 MAX_UNACKNOWLEDGED_BYTES = 32 << 20
 """If a follower is further behind than this, appends to the partitions that it follows must wait."""
+QUIET_BYTES = 1 << 16
+"""A partition with less than this unacknowledged is exempt from that, until the follower is twice as far behind."""
+WINDOW_S = 0.25
+MIN_WINDOW_BYTES = 1 << 19
+"""A socket gets only what the follower takes in `WINDOW_S`, or this much. Once there, no batch can overtake another."""
+SPEED_MEMORY_S = 2.0
+"""About how far the measurement of a follower's speed looks back."""
+MIN_BUSY_S = 0.05
+"""The resolution of that measurement."""
+MUCH_FASTER = 8
+"""The ratio of two followers' speeds from which one is to blame. TCP alone may share a link quite unevenly."""
 
 
 @dataclass(slots=True)
@@ -31,6 +44,8 @@ class BatchRun(Generic[Segment, Mark]):
     batches: list[bytes]
     size_bytes: int
     end: Mark
+    turn: int
+    """Its place in the order of sending: the share of the link that its segment needs up to its end."""
 
 
 @dataclass(slots=True, eq=False)
@@ -40,12 +55,18 @@ class Frame(Generic[Segment, Mark]):
     runs: list[BatchRun[Segment, Mark]]
     size_bytes: int
     sent_s: float
+    written_bytes: int = 0
+    """How much had been written to the connection at the frame's end."""
+    missing_bytes: int = 0
+    """How much of that hadn't arrived at the last check."""
 
 
 class FollowerProgress(Generic[Segment, Mark]):
     """Packs one follower's batches into frames, and counts what it hasn't acknowledged.
 
     Nothing is ever sent twice: a follower that misses a batch no longer follows that segment.
+
+    The segments share a full link equally (fair queueing), so a quiet one doesn't wait for another's backlog.
     """
 
     def __init__(self) -> None:
@@ -53,6 +74,13 @@ class FollowerProgress(Generic[Segment, Mark]):
         self._unsent: deque[BatchRun[Segment, Mark]] = deque()
         self._last_unsent: dict[Segment, BatchRun[Segment, Mark]] = {}
         self._in_flight: dict[Frame[Segment, Mark], None] = {}
+        self.in_flight_bytes = 0
+        self._share_bytes = 0
+        """What a segment would have sent so far, had it always had batches waiting."""
+        self._advanced_s = -inf
+        self._recent_bytes = 0.0
+        self._recent_busy_s = 0.0
+        self._outpaced_s = inf
 
     def add(self, segment: Segment, position: int, batch: bytes, end: Mark) -> None:
         """Queue the next batch of a segment."""
@@ -62,9 +90,11 @@ class FollowerProgress(Generic[Segment, Mark]):
         if run is not None and run.size_bytes + size <= RUN_BYTES:
             run.batches.append(batch)
             run.size_bytes += size
+            run.turn += size
             run.end = end
         else:
-            run = self._last_unsent[segment] = BatchRun(segment, position, [batch], size, end)
+            turn = size + (self._share_bytes if run is None else run.turn)
+            run = self._last_unsent[segment] = BatchRun(segment, position, [batch], size, end, turn)
             self._unsent.append(run)
 
     @property
@@ -72,31 +102,101 @@ class FollowerProgress(Generic[Segment, Mark]):
         """Whether the follower is so far behind that batches must wait."""
         return self.unacknowledged_bytes > MAX_UNACKNOWLEDGED_BYTES
 
+    def has_room_for(self, backlog_bytes: int) -> bool:
+        """Whether a segment with this much unacknowledged may go on although the queue `is_full`."""
+        return backlog_bytes < QUIET_BYTES and self.unacknowledged_bytes <= 2 * MAX_UNACKNOWLEDGED_BYTES
+
     @property
     def may_send(self) -> bool:
         """Whether batches are waiting, and another frame may be in flight."""
         return bool(self._unsent) and len(self._in_flight) < MAX_FRAMES
 
     def next_frame(self, now_s: float) -> Frame[Segment, Mark]:
-        """Pack the oldest waiting batches into a frame, and count it as in flight."""
+        """Pack the batches whose turn it is into a frame, and count it as in flight."""
+        if self.unacknowledged_bytes - self.in_flight_bytes > FRAME_BYTES:
+            self._unsent = deque(sorted(self._unsent, key=attrgetter("turn")))
+
         frame: Frame[Segment, Mark] = Frame([], 0, now_s)
-        unsent, last_unsent = self._unsent, self._last_unsent
+        unsent = self._unsent
+        last_unsent = self._last_unsent
+        waiting_segments = len(last_unsent)
         while unsent and (not frame.runs or frame.size_bytes + unsent[0].size_bytes <= FRAME_BYTES):
             run = unsent.popleft()
             if last_unsent.get(run.segment) is run:
                 del last_unsent[run.segment]
             frame.runs.append(run)
             frame.size_bytes += run.size_bytes
+
+        self._share_bytes += frame.size_bytes // waiting_segments
         self._in_flight[frame] = None
+        self.in_flight_bytes += frame.size_bytes
         return frame
 
-    def answered(self, frame: Frame[Segment, Mark]) -> bool:
+    def answered(self, frame: Frame[Segment, Mark], now_s: float) -> bool:
         """Record that the follower has answered a frame. Returns False if `give_up` has already dropped that frame."""
         if frame not in self._in_flight:
             return False
+
+        if frame is next(iter(self._in_flight)):  # later answers must not hide that one write hangs
+            self._advanced_s = now_s
         del self._in_flight[frame]
+
         self.unacknowledged_bytes -= frame.size_bytes
+        self.in_flight_bytes -= frame.size_bytes
+        self._recent_bytes += frame.size_bytes
         return True
+
+    @property
+    def oldest(self) -> Frame[Segment, Mark] | None:
+        """The oldest unanswered frame."""
+        return next(iter(self._in_flight), None)
+
+    def delivered(self, delivered_bytes: int, now_s: float) -> None:
+        """Record how much of the connection's bytes have arrived. One frame may take many seconds on a slow link."""
+        if (frame := self.oldest) is None:
+            return
+
+        missing_bytes = max(0, frame.written_bytes - delivered_bytes)
+        if 0 < missing_bytes < frame.missing_bytes:
+            self._advanced_s = now_s
+        frame.missing_bytes = missing_bytes
+
+    def stalled_s(self, now_s: float) -> float:
+        """How long the oldest unanswered frame has got no further. Its time behind earlier frames doesn't count."""
+        return min(self.lag_s(now_s), now_s - self._advanced_s)
+
+    def measure(self, passed_s: float) -> None:
+        """Update `speed`. Call this regularly while any follower has a backlog."""
+        kept = exp(-passed_s / SPEED_MEMORY_S)
+        self._recent_bytes *= kept
+        self._recent_busy_s *= kept
+        if self.unacknowledged_bytes:
+            self._recent_busy_s += passed_s
+        else:
+            self._outpaced_s = inf
+
+    @property
+    def speed(self) -> float:
+        """The bytes that the follower has lately acknowledged for each second in which it had any to do."""
+        return self._recent_bytes / max(self._recent_busy_s, MIN_BUSY_S)
+
+    @property
+    def window_bytes(self) -> float:
+        """No frame is sent while this much waits in the socket."""
+        return max(MIN_WINDOW_BYTES, self.speed * WINDOW_S)
+
+    def is_outpaced(self, peers_speed: float, now_s: float, limit_s: float) -> bool:
+        """Whether a peer is `MUCH_FASTER`, and this follower is ``limit_s`` behind. Call this at each check."""
+        frame = self.oldest
+        assert frame is not None
+        best_speed = self.speed + frame.size_bytes / max(self._recent_busy_s, MIN_BUSY_S)
+        is_slower = peers_speed >= MUCH_FASTER * best_speed
+
+        backlog_s = min(self.unacknowledged_bytes, MAX_FRAMES * FRAME_BYTES) / best_speed
+        is_behind = is_slower and backlog_s >= limit_s
+        self._outpaced_s = min(self._outpaced_s, now_s) if is_behind else inf
+
+        return is_slower and max(self.lag_s(now_s), now_s - self._outpaced_s) >= limit_s
 
     def lag_s(self, now_s: float) -> float:
         """How long the oldest unanswered frame has been under way."""
@@ -118,4 +218,6 @@ class FollowerProgress(Generic[Segment, Mark]):
         self._unsent.clear()
         self._last_unsent.clear()
         self.unacknowledged_bytes = 0
+        self.in_flight_bytes = 0
+        self._outpaced_s = inf
         return list(dict.fromkeys(run.segment for run in runs))

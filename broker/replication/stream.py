@@ -1,8 +1,9 @@
 """The leader's side of replication: pushes the batches of all replicated segments to their followers.
 
 The batches from one iteration of the event loop go to a follower in one request, called a *frame*. A follower is *lost*
-for a segment if it refuses batches, is disconnected, or lags for longer than `Patience` allows. A lost follower still
-counts for the high watermark. So nothing more is acknowledged until a new segment opens without that follower.
+for a segment if it refuses batches, is disconnected, makes no progress for as long as `Patience` allows, or lags by
+that much while another follower is much faster. A lost follower still counts for the high watermark. So nothing more is
+acknowledged until a new segment opens without that follower.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from functools import partial
 
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.replication.patience import Patience
-from walrusmq.broker.replication.progress import FollowerProgress, Frame
+from walrusmq.broker.replication.progress import MIN_WINDOW_BYTES, FollowerProgress, Frame
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest, StreamBatchesResponse
@@ -74,11 +75,21 @@ class ReplicatedSegment:
         for follower in self._followers:
             follower.progress.add(self, position, data, end)
             if follower.progress.is_full:
-                self.partition.hold()
-                follower.held[self] = None
+                self._hold_for(follower)
         self._stream.send_soon()
         for node_id in self.lost:  # its rollover may still wait for its turn, and now a producer waits too
             self._stream.on_lost(self.partition, node_id)
+
+    def _hold_for(self, follower: Follower) -> None:
+        _, acknowledged_position, _ = self._acknowledged[follower.node_id]
+        if not follower.progress.has_room_for(self.log.position - acknowledged_position):
+            self.partition.hold()
+            follower.held[self] = None
+
+    @property
+    def best_speed(self) -> float:
+        """The speed of its fastest follower."""
+        return max((follower.progress.speed for follower in self._followers), default=0.0)
 
     def acknowledged(self, node_id: int, end: Mark) -> None:
         """Record that a follower has stored the log up to ``end``, and advance the high watermark if possible."""
@@ -228,22 +239,35 @@ class Stream:
                     follower.unconnected_s = self._awake_s
                 return
             follower.unconnected_s = None
-            frame = progress.next_frame(self._awake_s)
-            chunks = [
-                Chunk(
-                    topic_id=run.segment.partition.topic_id, partition=run.segment.partition.index,
-                    segment_id=run.segment.log.segment.id, position=run.position, batches=b"".join(run.batches),
-                )
-                for run in frame.runs
-            ]  # fmt: skip
-            request = StreamBatchesRequest(applied_index=self._image.applied_index, chunks=chunks)
-            try:
-                connection.stream(request, partial(self._answered, follower, frame))
-            except TransportError as error:
-                self._give_up(follower, str(error))
-            self._metrics.replicated_bytes += frame.size_bytes
-            for run in frame.runs:
-                run.batches.clear()
+
+            may_be_full = progress.in_flight_bytes >= MIN_WINDOW_BYTES
+            if may_be_full and connection.undelivered_bytes() >= progress.window_bytes:
+                return
+            self._send_frame(follower, connection)
+
+    def _send_frame(self, follower: Follower, connection: DialedConnection) -> None:
+        frame = follower.progress.next_frame(self._awake_s)
+        chunks = [
+            Chunk(
+                topic_id=run.segment.partition.topic_id,
+                partition=run.segment.partition.index,
+                segment_id=run.segment.log.segment.id,
+                position=run.position,
+                batches=b"".join(run.batches),
+            )
+            for run in frame.runs
+        ]
+
+        request = StreamBatchesRequest(applied_index=self._image.applied_index, chunks=chunks)
+        try:
+            connection.stream(request, partial(self._answered, follower, frame))
+        except TransportError as error:
+            self._give_up(follower, str(error))
+
+        frame.written_bytes = connection.written_bytes
+        self._metrics.replicated_bytes += frame.size_bytes
+        for run in frame.runs:
+            run.batches.clear()
 
     def _answered(
         self,
@@ -251,7 +275,7 @@ class Stream:
         frame: Frame[ReplicatedSegment, Mark],
         response: StreamBatchesResponse | TransportError,
     ) -> None:
-        if not follower.progress.answered(frame):
+        if not follower.progress.answered(frame, self._awake_s):
             return
         if isinstance(response, TransportError):
             self._give_up(follower, str(response), [run.segment for run in frame.runs])
@@ -273,17 +297,43 @@ class Stream:
 
     def _check(self) -> None:
         self._timer = None
+        checked_s = self._awake_s
         self._awake_s = self._awake.monotonic()
-        for follower in list(self._followers.values()):
+
+        followers = list(self._followers.values())
+        for follower in followers:
+            follower.progress.measure(self._awake_s - checked_s)
+
+        for follower in followers:
             self._send_to(follower)
-            follower.progress.excuse(self._awake_s, ReplicatedSegment.awaits_sync)
             if follower.unconnected_s is not None and self._awake_s - follower.unconnected_s >= CONNECT_GRACE_S:
                 self._give_up(follower, "there is no connection to it")
-            elif follower.progress.lag_s(self._awake_s) >= (limit_s := self._patience.limit_s(follower.node_id)):
-                self._patience.ran_out(follower.node_id, limit_s)
-                self._give_up(follower, f"it hasn't acknowledged batches for {limit_s * 1000:.0f} ms")
-        if self._timer is None and any(each.progress.unacknowledged_bytes for each in self._followers.values()):
+            else:
+                self._check_lag(follower)
+
+        if self._timer is None and any(follower.progress.unacknowledged_bytes for follower in followers):
             self._check_later()
+
+    def _check_lag(self, follower: Follower) -> None:
+        progress = follower.progress
+        if (oldest := progress.oldest) is None:
+            return
+
+        now_s = self._awake_s
+        progress.excuse(now_s, ReplicatedSegment.awaits_sync)
+        if (connection := self._connection_to(follower.node_id)) is not None:
+            progress.delivered(connection.written_bytes - connection.undelivered_bytes(), now_s)
+
+        limit_s = self._patience.limit_s(follower.node_id)
+        if progress.stalled_s(now_s) >= limit_s:
+            why = f"it hasn't acknowledged batches for {limit_s * 1000:.0f} ms"
+        elif progress.is_outpaced(oldest.runs[0].segment.best_speed, now_s, limit_s):
+            why = f"it is over {limit_s * 1000:.0f} ms behind, and much slower than another follower"
+        else:
+            return
+
+        self._patience.ran_out(follower.node_id, limit_s)
+        self._give_up(follower, why)
 
     def _give_up(self, follower: Follower, why: str, also: list[ReplicatedSegment] | None = None) -> None:
         follower.unconnected_s = None

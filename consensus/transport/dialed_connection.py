@@ -28,6 +28,7 @@ from walrusmq.consensus.transport.keepalive import Keepalive, Verdict
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
 from walrusmq.consensus.transport.outbox import Outbox
 from walrusmq.consensus.transport.raft_messages import message_bytes, to_wire
+from walrusmq.consensus.transport.transfer_watch import TransferWatch
 from walrusmq.protocol.codec import Codec, codec
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.messages.internal import (
@@ -112,7 +113,9 @@ class DialedConnection(FramedConnection):
         self._outbox: Outbox[Message] = Outbox(limits.queued_messages, limits.queued_bytes)
         self._is_flush_due = False
         self._keepalive = Keepalive(times.silence_ms(purpose), times.idle_ping_ms, times.check_ms, now_ms)
+        self._transfers = TransferWatch()
         self._unsent_bytes = 0
+        self._received_bytes = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -122,6 +125,7 @@ class DialedConnection(FramedConnection):
 
     def buffer_updated(self, count: int) -> None:
         self._keepalive.heard()
+        self._received_bytes += count
         super().buffer_updated(count)
 
     def frame_received(self, frame: memoryview) -> None:
@@ -299,10 +303,10 @@ class DialedConnection(FramedConnection):
         """Check whether the peer is alive. Call this regularly after the hello."""
         if self._peer is None or self.is_closing:
             return
-        unsent_bytes = self.unsent_bytes
-        if unsent_bytes < self._unsent_bytes:
+
+        if self._has_advanced(now_ms):
             self._keepalive.heard()
-        self._unsent_bytes = unsent_bytes
+
         match self._keepalive.check(now_ms, is_waiting=len(self._exchange) > 0, may_rest=may_rest):
             case Verdict.DEAD:
                 self.loss = "silent"
@@ -310,6 +314,23 @@ class DialedConnection(FramedConnection):
                 self.abort()
             case Verdict.PING:
                 self._ping()
+
+    def _has_advanced(self, now_ms: float) -> bool:
+        unsent_before = self._unsent_bytes
+        self._unsent_bytes = self.unsent_bytes
+
+        is_transferring = self._transfers.check(
+            now_ms,
+            written_bytes=self.written_bytes,
+            undelivered_bytes=self.undelivered_bytes() if len(self._exchange) else 0,
+            received_bytes=self._received_bytes,
+            is_mid_frame=self.is_mid_frame,
+        )
+        return is_transferring or self._unsent_bytes < unsent_before
+
+    def advanced_s(self) -> float:
+        """When `check` last found the link working off a backlog. Requests time out only after that."""
+        return self._transfers.advanced_ms / 1000
 
     def _ping(self) -> None:
         if not self._is_full(Kind.PING):

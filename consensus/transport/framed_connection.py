@@ -12,6 +12,7 @@ from walrusmq.consensus.transport.framing import FrameReader
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.runtime.address import address_text
 from walrusmq.runtime.sockets import KEEPALIVE_PROBES, keep_alive
+from walrusmq.runtime.system import system
 
 logger = logging.getLogger("walrusmq.transport")
 
@@ -28,6 +29,7 @@ class FramedConnection(asyncio.BufferedProtocol):
         #: Whether the connection was ever established.
         self.is_connected = False
         self.is_closing = False
+        self.written_bytes = 0
         self._counters = counters
         self._reader = FrameReader(max_frame_bytes)
         self._transport: asyncio.Transport | None = None
@@ -131,10 +133,17 @@ class FramedConnection(asyncio.BufferedProtocol):
         """Written bytes that the kernel hasn't taken yet."""
         return 0 if self._transport is None else self._transport.get_write_buffer_size()
 
+    def undelivered_bytes(self) -> int:
+        """Written bytes that haven't reached the peer's machine, as far as the system tells."""
+        if self._transport is None or self._transport.is_closing():
+            return 0
+        return self.unsent_bytes + system.unacknowledged_bytes(self._transport.get_extra_info("socket"))
+
     def write(self, frame: bytes) -> None:
         """Send a frame. It is dropped if the connection is closed."""
         if self._transport is not None and not self.is_closing and not self._transport.is_closing():
             self._counters.bytes_sent += len(frame)
+            self.written_bytes += len(frame)
             self._transport.write(frame)
 
     def close(self) -> None:

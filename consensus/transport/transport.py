@@ -263,6 +263,7 @@ class Transport:
     async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Send a request to a node. Returns the response. The caller checks its error code.
 
+        The timeout doesn't run while the request or its response waits for a full link.
         Raises NotSent, or OutcomeUnknown if the request was sent but not answered.
         """
         purpose = INTERNAL_API_BY_KEY[schema_of(type(request)).api_key or 0].purpose
@@ -363,7 +364,7 @@ class Transport:
     async def _call(self, connection: DialedConnection, request: Any, timeout_ms: float) -> Any:
         response = connection.call(request)
         try:
-            async with self._awake.timeout(timeout_ms / 1000):
+            async with self._awake.timeout(timeout_ms / 1000, connection.advanced_s):
                 return await response
         except TimeoutError:
             raise ResponseTimedOut(f"{connection.peer_address} didn't answer in {timeout_ms:.0f} ms") from None

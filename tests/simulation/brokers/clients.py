@@ -36,6 +36,8 @@ class Producer(Client):
         super().__init__(world, name)
         self.where = where
         self.is_done = False
+        self.timeout_ms = 2_000
+        self.padding_bytes = [0, 0, 100, 600]
         self._rounds = 0
 
     async def run(self) -> None:
@@ -67,7 +69,7 @@ class Producer(Client):
         return self.checks.records.new(self.where, producer, key)
 
     def _encode(self, record: Sent, producer: batch.Producer) -> bytes:
-        value = record.mark.encode() + b"." * self.chance.choice([0, 0, 100, 600])
+        value = record.mark.encode() + b"." * self.chance.choice(self.padding_bytes)
         return batch.encode_batch([batch.Record(0, self.world.clients.now_ms(), record.key, value)], producer=producer)
 
     async def _send(self, batches: list[tuple[Sent, bytes]]) -> list[int]:
@@ -77,7 +79,7 @@ class Producer(Client):
             wire = await self.wire(host)
         except Unanswered:
             return [ErrorCode.REQUEST_TIMED_OUT] * len(batches)
-        answers, timeout_ms = [], 2_000 + round(wire.extra_s * 1000)
+        answers, timeout_ms = [], self.timeout_ms + round(wire.extra_s * 1000)
         for record, data in batches:
             topic = TopicProduceData(
                 name=self.where[0], partition_data=[PartitionProduceData(index=self.where[1], records=data)]

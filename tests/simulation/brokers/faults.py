@@ -196,7 +196,14 @@ class Faults:
 
     def slow_link(self, machine: Machine, duration_us: int) -> None:
         other = self._other(machine)
-        self._apply("slow", self._network.slow, [(other.host, machine.host)], duration_us)
+        way = other.host, machine.host
+        if self._chance.random() < 0.5:
+            self._apply("slow", self._network.slow, [way], duration_us)
+            return
+
+        rate = self._network.rates[way] = self._chance.choice([2_000, 20_000])
+        self._world.trace.note("network", f"{rate} bytes a second for {duration_us} µs: {way}")
+        self._until(duration_us, partial(self._network.rates.pop, way, None))
 
     def reset(self, machine: Machine, _: int) -> None:
         other = self._other(machine)

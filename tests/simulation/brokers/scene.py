@@ -57,6 +57,8 @@ class Scene(BrokerWorld):
         self.faults.holding.clear()
         self.network.cut.clear()
         self.network.rejected.clear()
+        self.network.rates.clear()
+        self.network.small_mtu.clear()
         for machine in self.machines:
             machine.deaf_until_us = 0
             machine.start()

@@ -38,6 +38,7 @@ from walrusmq.consensus.transport.limits import TransportTimes
 from walrusmq.metrics import loop_lag
 from walrusmq.protocol.errors import RequestTimedOut
 from walrusmq.runtime import clock
+from walrusmq.runtime.system import system
 from walrusmq.segments.log import index_files, journal_files
 from walrusmq.segments.sync import commit
 
@@ -88,7 +89,7 @@ def _write(socket_fd: int, data: bytes) -> int:
 
 
 def _replacements() -> list[tuple[object, object]]:
-    system = _like(
+    calls = _like(
         os,
         urandom=random.randbytes,
         cpu_count=lambda: 2,
@@ -109,7 +110,7 @@ def _replacements() -> list[tuple[object, object]]:
         sleep=lambda seconds: threads.pause(int(seconds * US_PER_S)),
     )
     return [
-        (os, system),
+        (os, calls),
         (time, times),
         (clock.perf_counter, _monotonic),
         (fcntl, _like(fcntl, flock=lambda *_: None)),
@@ -144,6 +145,7 @@ def replace_system() -> None:
             elif isinstance(value, type) and value.__module__ == module.__name__ and value.__hash__ is object.__hash__:
                 value.__hash__ = _numbered
     concurrent.futures.ThreadPoolExecutor = threads.Executor  # some functions import it when they need it
+    system.unacknowledged_bytes = tcp.Connection.undelivered_bytes
     _economise()
     _open_to_faults()
     gc.freeze()

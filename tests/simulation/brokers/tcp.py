@@ -25,6 +25,9 @@ Way = tuple[str, str]
 
 RETRANSMIT_US = 200_000
 FIRST_PORT = 30_000
+PIECE_BYTES = 16_384
+"""On a link with a limited rate, the connections take turns to send this much."""
+SMALL_MTU_BYTES = 1_400
 
 
 class Flag(Enum):
@@ -48,6 +51,11 @@ class Network:
         self.rejected: list[Way] = []
         """The directions in which a firewall refuses new connections."""
         self.slow: list[Way] = []
+        self.rates: dict[Way, int] = {}
+        """The directions with a limited rate, in bytes a second. All connections in a direction share it."""
+        self.small_mtu: list[Way] = []
+        """The directions that drop each packet above `SMALL_MTU_BYTES`, and with it all that follows."""
+        self._free_at_us: dict[Way, int] = {}
         self.retransmit_us = RETRANSMIT_US
         self.listening: dict[Address, Socket] = {}
         self.numbers = count(FIRST_PORT)
@@ -58,6 +66,16 @@ class Network:
         if self.slow and way in self.slow:
             return int(chance * 300_000)
         return 50 + int(chance * 400) if chance < 0.99 else int((1 - chance) * 3_000_000)
+
+    def occupy(self, way: Way, size_bytes: int) -> int:
+        """Queue bytes for a link, and return when they will have crossed it."""
+        now_us = self.world.events.now_us
+        if way not in self.rates:
+            return now_us
+
+        begins_us = max(now_us, self._free_at_us.get(way, 0))
+        self._free_at_us[way] = begins_us + size_bytes * 1_000_000 // self.rates[way]
+        return self._free_at_us[way]
 
     def reset(self, way: Way) -> None:
         """Reset both ends of each connection that was opened in this direction."""
@@ -203,6 +221,10 @@ class Connection(asyncio.Transport):
         self._fd = next(self._world.network.numbers)
         self._protocol: Any = None
         self._in_flight: deque[bytes | Flag] = deque()
+        self._unsent: deque[bytes | Flag] = deque()
+        """The pieces that wait for a link with a limited rate."""
+        self.is_forgotten = False
+        """Whether a NAT drops all packets of this end."""
         self._last_arrival_us = 0
         self._is_stalled = False
         self._received = bytearray()
@@ -250,6 +272,9 @@ class Connection(asyncio.Transport):
     def get_write_buffer_size(self) -> int:
         return 0
 
+    def undelivered_bytes(self) -> int:
+        return sum(len(packet) for packet in (*self._in_flight, *self._unsent) if type(packet) is bytes)
+
     def is_closing(self) -> bool:
         return self._is_closed
 
@@ -296,6 +321,7 @@ class Connection(asyncio.Transport):
         """Bytes that haven't left the machine are lost with its power, or with a reset."""
         is_reset = bool(self._received) or self._world.timing.random() < 0.3
         if is_reset or not has_power:
+            self._unsent.clear()
             for _ in range(self._world.timing.randint(0, len(self._in_flight))):
                 self._in_flight.pop()
         self.release(None if not has_power else Flag.RST if is_reset else Flag.FIN)
@@ -307,10 +333,34 @@ class Connection(asyncio.Transport):
                 self._process.call_soon(self._protocol.connection_lost, error)
 
     def _send(self, packet: bytes | Flag) -> None:
+        was_idle = not self._unsent
+        if was_idle and self.way not in self._world.network.rates:
+            self._transmit(packet)
+            return
+
+        if isinstance(packet, Flag):
+            self._unsent.append(packet)
+        else:
+            self._unsent += (packet[start : start + PIECE_BYTES] for start in range(0, len(packet), PIECE_BYTES))
+        if was_idle:
+            self._wait_for_link()
+
+    def _wait_for_link(self) -> None:
+        piece = self._unsent[0]
+        size_bytes = 0 if isinstance(piece, Flag) else len(piece)
+        self._world.events.at(self._world.network.occupy(self.way, size_bytes), self._transmit_piece)
+
+    def _transmit_piece(self) -> None:
+        if self._unsent:
+            self._transmit(self._unsent.popleft())
+        if self._unsent:
+            self._wait_for_link()
+
+    def _transmit(self, packet: bytes | Flag) -> None:
         world = self._world
         if type(packet) is bytes and len(packet) > 1 and world.timing.random() < 0.02:
             place = world.timing.randrange(1, len(packet))
-            self._send(packet[:place])
+            self._transmit(packet[:place])
             packet = packet[place:]
         self._in_flight.append(packet)
         self._last_arrival_us = max(self._last_arrival_us, world.events.now_us + world.network.delay_us(self.way))
@@ -326,11 +376,18 @@ class Connection(asyncio.Transport):
             self.peer.receive(self._in_flight.popleft())
 
     def _is_blocked(self) -> bool:
-        return self.way in self._world.network.cut or not self.peer._process.machine.has_power
+        network = self._world.network
+        if self.way in network.small_mtu and self._in_flight:
+            packet = self._in_flight[0]
+            if type(packet) is bytes and len(packet) > SMALL_MTU_BYTES:
+                return True
+
+        return self.is_forgotten or self.way in network.cut or not self.peer._process.machine.has_power
 
     def _retransmit(self, waited_us: int) -> None:
         if not self._process.machine.has_power or waited_us > 64 * RETRANSMIT_US:
             self._in_flight.clear()
+            self._unsent.clear()
             self.receive(Flag.RST)  # the kernel gives up
         elif self._is_blocked():
             self._world.events.after(waited_us, partial(self._retransmit, 2 * waited_us))
