@@ -61,6 +61,7 @@ class PartitionServices:
         self._store = store
         self._cluster = cluster
         self.leases = leases
+        leases.on_lapsed = self._answer_waiting_requests
         self.rollovers = Rollovers(parts, store.appends, cluster.call, seals=lambda: self.replication.seals)
         earlier = EarlierBatches(image, settings, clock, cluster.request, parts.awake)
         self.hand_overs = HandOvers(image, cluster.request, earlier, is_failing_over, parts.awake)
@@ -125,6 +126,17 @@ class PartitionServices:
         image = self._parts.image
         if self._replication is not None or len(image.nodes) > 1 or image.removed_nodes:
             self.replication.start()
+
+    def _answer_waiting_requests(self) -> None:
+        """Send producers on to the new leaders. Without a lease, this node may never learn its batches' outcomes."""
+        partitions = list(self._store)
+
+        def answer_next() -> bool:
+            if partitions and (partition := partitions.pop()).may_be_deposed:
+                self._store.appends.give_way(partition)
+            return bool(partitions)
+
+        self._parts.slicer.work_off(answer_next)
 
     def _replicate(self, partition: Partition) -> None:
         self.replication.stream.replicate(partition)

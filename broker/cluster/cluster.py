@@ -311,6 +311,10 @@ class Cluster:
         """Like `has_stream`, but true for this node too."""
         return node_id == self._parts.me.node_id or self.has_stream(node_id)
 
+    def steady_links_s(self) -> dict[int, float | None]:
+        """`Transport.steady_s` for each other live node."""
+        return {} if self._multi_node is None else self._multi_node.peers.steady_links_s()
+
     def stream_to(self, node_id: int) -> DialedConnection | None:
         """See `Transport.stream_to`."""
         return None if self._multi_node is None else self._multi_node.peers.transport.stream_to(node_id)

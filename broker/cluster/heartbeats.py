@@ -111,7 +111,7 @@ class Heartbeats:
         self._send()
 
     def _send(self) -> None:
-        self._aside.check_disk()
+        self._aside.check()
         self.update_lease()
         session, controller = self._registration.session, self._proposer.log.leader
         self._beats_without_controller = self._beats_without_controller + 1 if controller == NOBODY else 0

@@ -93,7 +93,9 @@ class MultiNode:
             is_copy=lambda: abstention.is_behind, disk_problem=lambda: self._aside.problem,
             internal_address=lambda: self.peers.bound_address,
         )  # fmt: skip
-        self._aside = SteppingAside(parts, registration, self.controller.sick_nodes, callbacks.turn_clients_away)
+        self._aside = SteppingAside(
+            parts, registration, self.controller.sick_nodes, callbacks.turn_clients_away, self.peers.cannot_replicate
+        )
         self._heartbeats = Heartbeats(parts, registration, self._aside, self.request, callbacks.live_until)
         parts.disk.on_fault = self._heartbeats.wake_if_needed  # so that the controller soon learns of the fault
         self.handlers.add(

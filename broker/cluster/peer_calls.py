@@ -285,6 +285,17 @@ class Peers:
         registered = self._image.nodes.get(node_id)
         return registered is None or registered.is_live
 
+    def steady_links_s(self) -> dict[int, float | None]:
+        """`Transport.steady_s` for each other live node."""
+        others = (node.id for node in self._image.live_nodes if node.id != self._me.node_id)
+        return {node_id: self.transport.steady_s(node_id) for node_id in others}
+
+    def cannot_replicate(self) -> bool:
+        """Whether small messages get through, but batches reach none of several live nodes. The fault is then here."""
+        links_s = self.steady_links_s()
+        reaches_none = all(steady_s is None for steady_s in links_s.values())
+        return len(links_s) > 1 and reaches_none and any(map(self.transport.is_up, links_s))
+
     def peer_up(self, peer: Peer) -> None:
         """Report that the peer is connected."""
         self._names.connected(peer.node_id)

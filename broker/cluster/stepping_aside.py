@@ -4,6 +4,8 @@
 2. The controller gives permission only if a majority is healthy (``sick_nodes``). A lone node never gets it.
 3. The node gives up its lease, closes its clients' connections, and only then asks for its session to end.
 4. Once the disk has been healthy for a while, the node registers again, catches up with the metadata, and serves.
+
+A node that keeps its lease but can send batches to no other node, as with a wrong MTU, takes the same steps.
 """
 
 from __future__ import annotations
@@ -31,6 +33,9 @@ The time doubles with each relapse, because a disk may pass the health probe but
 """
 RELAPSE_S = 60.0
 """A fault is a relapse if it comes within this time after the node has returned to service."""
+NO_REPLICATION_S = 3.0
+"""How long a node may be unable to replicate. Its links reconnect within this time once the network works."""
+NO_REPLICATION = "its heartbeats arrive, but its batches reach no other node: check its network, above all the MTU"
 
 
 class SteppingAside:
@@ -40,9 +45,17 @@ class SteppingAside:
     """
 
     def __init__(
-        self, parts: NodeParts, registration: Registration, sick_nodes: SickNodes,
+        self,
+        parts: NodeParts,
+        registration: Registration,
+        sick_nodes: SickNodes,
         turn_clients_away: Callable[[bool], None],
-    ) -> None:  # fmt: skip
+        cannot_replicate: Callable[[], bool],
+    ) -> None:
+        self._cannot_replicate = cannot_replicate
+        self._no_replication_since_s = inf
+        self._network_fault = ""
+        self._past_fault = ""
         self._parts = parts
         self._disk = parts.disk
         self._lifecycle = parts.lifecycle
@@ -61,20 +74,36 @@ class SteppingAside:
 
     @property
     def problem(self) -> str:
-        """The disk problem to report in heartbeats. A node counts as sick until it is about to return."""
-        if self._disk.fault is None and self._registration.is_paused:
-            return f"the disk of {self._disk.folder} was sick, and must work for {max(self._rest_s, 1):g} s first"
-        return self._disk.problem
+        """The problem to report in heartbeats. A node counts as sick until it is about to return."""
+        if not self._fault and self._registration.is_paused:
+            return f"{self._past_fault}, and must work for {max(self._rest_s, 1):g} s first"
+        return self._fault
 
-    def check_disk(self) -> None:
-        """Transfer the controller's role, or return to service, as the disk requires. Called before each heartbeat."""
+    @property
+    def _fault(self) -> str:
+        return self._disk.problem or self._network_fault
+
+    def _check_network(self) -> None:
+        now_s = self._parts.awake.monotonic()
+        if self._cannot_replicate():
+            self._no_replication_since_s = min(self._no_replication_since_s, now_s)
+        else:
+            self._no_replication_since_s = inf
+
+        self._network_fault = NO_REPLICATION if now_s - self._no_replication_since_s >= NO_REPLICATION_S else ""
+
+    def check(self) -> None:
+        """Transfer the controller's role, or return to service, as the faults require. Called before each heartbeat."""
+        self._check_network()
+
         now_s = self._parts.clock.monotonic()
-        if self._disk.fault is not None:
+        if self._fault:
             self._last_sick_s = now_s
             self._transfer_leadership()
+
         if not self._lifecycle.is_aside:
             return
-        if now_s <= self._last_sick_s + self._rest_s or self._disk.fault is not None:
+        if now_s <= self._last_sick_s + self._rest_s or self._fault:
             self._registration.pause()  # the disk may have relapsed during a return
         elif self._registration.is_paused:
             self._registration.resume()
@@ -94,7 +123,7 @@ class SteppingAside:
     def _step_aside(self) -> None:
         """Stop serving, now that the controller has found a healthy majority without this node."""
         lifecycle = self._lifecycle
-        if self._disk.fault is None or lifecycle.is_aside or lifecycle.is_stopping or not lifecycle.is_serving:
+        if not self._fault or lifecycle.is_aside or lifecycle.is_stopping or not lifecycle.is_serving:
             return
         is_relapse = self._parts.clock.monotonic() < self._returned_s + RELAPSE_S
         if not is_relapse:
@@ -102,9 +131,12 @@ class SteppingAside:
         self._rest_s = self._rests.advance_s() if is_relapse else 0.0
         logger.error(
             "this node steps aside, and other nodes take over its partitions and clients. It comes back by itself "
-            "once the disk works. For now, %s",
-            self._disk.problem,
+            "once the %s works. For now, %s",
+            "disk" if self._disk.fault else "network",
+            self._fault,
         )
+
+        self._past_fault = f"the disk of {self._disk.folder} was sick" if self._disk.fault else "its network failed"
         lifecycle.is_aside = True
         self._registration.pause()
         self._turn_clients_away(True)
@@ -112,7 +144,7 @@ class SteppingAside:
     def _transfer_leadership(self) -> None:
         log = self._parts.proposer.log
         if log.core.leadership is not None:
-            self._sick_nodes.heard(self._parts.me.node_id, self._disk.problem)
+            self._sick_nodes.heard(self._parts.me.node_id, self._fault)
             log.give_way(self._sick_nodes.healthy_majority())
 
     async def _propose_end(self, incarnation: int) -> None:

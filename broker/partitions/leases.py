@@ -7,6 +7,7 @@ another node takes over.
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 
 from walrusmq.broker.cluster.liveness import NEVER_S
 from walrusmq.broker.data_folder import NodeIdentity
@@ -17,6 +18,12 @@ from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.segments.lease import Lease
 
 logger = logging.getLogger("walrusmq.partitions")
+
+GRACE_HEARTBEATS = 5
+"""Waiting requests are answered after this many heartbeats without a lease, which is about half a second.
+
+After a pause of the process, the first heartbeat may renew the lease. Errors would then only cause duplicates.
+"""
 
 
 class Leases:
@@ -33,6 +40,9 @@ class Leases:
         self._was_valid = True
         self._has_warned = False
         self._led = 0
+        self._heartbeats_without_lease = 0
+        self.on_lapsed: Callable[[], None] = lambda: None
+        """Called every `GRACE_HEARTBEATS` while there is no lease."""
 
     @property
     def is_valid(self) -> bool:
@@ -43,8 +53,15 @@ class Leases:
         """Set when the node's session expires, on the lease's clock. In a one-node cluster, it never expires."""
         self._lease.valid_until_s = until_s
         is_valid = self._lease.is_valid
-        if is_valid == self._was_valid:
-            return
+        if is_valid != self._was_valid:
+            self._report_change(is_valid, until_s)
+
+        self._heartbeats_without_lease = 0 if is_valid else self._heartbeats_without_lease + 1
+        if self._heartbeats_without_lease >= GRACE_HEARTBEATS:
+            self._heartbeats_without_lease = 0
+            self.on_lapsed()
+
+    def _report_change(self, is_valid: bool, until_s: float) -> None:
         self._was_valid = is_valid
         self._metrics.count_leases("granted" if is_valid else "expired", self._led)
         if is_valid and self._has_warned:

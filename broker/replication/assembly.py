@@ -58,7 +58,7 @@ class ReplicationServices:
         self._rollovers = rollovers
         self._tasks, self._warming_up = Tasks(logger), Tasks(logger)
         self._has_opened = has_opened = asyncio.Event()
-        self.rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000)
+        self.rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000, cluster.steady_links_s)
         patience = Patience(parts, self.rejoins, cluster.stream_to)
         self.stream = Stream(
             parts, store.appends, cluster.stream_to, patience, on_lost=self._lost,

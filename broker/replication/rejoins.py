@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 MAX_DOUBLINGS = 5
 """With the default ``replica.rejoin.ms``, a node that keeps failing is tried about every five minutes."""
@@ -20,8 +20,14 @@ class Rejoins:
     failure doubles that time, up to a limit. If ``min.insync.replicas`` needs it all the same, it gets more time.
     """
 
-    def __init__(self, rejoin_s: Callable[[], float]) -> None:
-        """``rejoin_s`` gives ``replica.rejoin.ms``, in seconds."""
+    def __init__(
+        self, rejoin_s: Callable[[], float], steady_links_s: Callable[[], Mapping[int, float | None]] = dict
+    ) -> None:
+        """``rejoin_s`` gives ``replica.rejoin.ms``, in seconds.
+
+        ``steady_links_s`` tells how long the link to each live node has been up, or None if it is down.
+        """
+        self._steady_links_s = steady_links_s
         self._rejoin_s = rejoin_s
         self._started_s: dict[int, float] = {}
         self._rests_until_s: dict[int, float] = {}
@@ -67,6 +73,20 @@ class Rejoins:
         return {node_id for node_id, until_s in self._rests_until_s.items() if now_s < until_s}
 
     def unproven(self, now_s: float) -> set[int]:
-        """The nodes that are resting or have just started. No segment is sealed early just to add them as followers."""
+        """The nodes that rest, have just started, or have a bad link. No segment is sealed just to add them."""
         started = {node_id for node_id, since_s in self._started_s.items() if now_s < since_s + self._rejoin_s()}
-        return self.resting(now_s) | started
+        return self.resting(now_s) | started | self._badly_linked(now_s)
+
+    def _badly_linked(self, now_s: float) -> set[int]:
+        """The nodes whose link is down, or has been up for less than their last rest, as when it flaps."""
+        return {
+            node_id
+            for node_id, steady_s in self._steady_links_s().items()
+            if steady_s is None or steady_s < self._last_rest_s(node_id, now_s)
+        }
+
+    def _last_rest_s(self, node_id: int, now_s: float) -> float:
+        count, rested_s = self._failures.get(node_id, (0, -math.inf))
+        if now_s - rested_s > FORGIVEN_S:
+            return 0.0
+        return self._rejoin_s() * 2.0 ** (count - 1)

@@ -327,6 +327,8 @@ class Stream:
         limit_s = self._patience.limit_s(follower.node_id)
         if progress.stalled_s(now_s) >= limit_s:
             why = f"it hasn't acknowledged batches for {limit_s * 1000:.0f} ms"
+            if connection is not None and oldest.missing_bytes:
+                connection.close_as_silent()
         elif progress.is_outpaced(oldest.runs[0].segment.best_speed, now_s, limit_s):
             why = f"it is over {limit_s * 1000:.0f} ms behind, and much slower than another follower"
         else:

@@ -53,6 +53,8 @@ BATCH_BYTES = 1 << 20
 """Raft messages are sent together up to this size. A larger one is sent alone."""
 BATCH_START_BYTES = REQUEST_HEADER_BYTES + 8
 """The bytes before the first message of a batch."""
+FULL_PACKET_BYTES = 9000
+"""A ping of this size fills a packet even with jumbo frames, so it doesn't pass a link with a wrong MTU."""
 
 
 class Kind(StrEnum):
@@ -99,7 +101,9 @@ class DialedConnection(FramedConnection):
         self.lost: asyncio.Future[None] = self.loop.create_future()
         self._hello = hello
         self._peer: Peer | None = None
+        self.opened_ms = now_ms
         self._limits = limits
+        self._times = times
         self._max_frame_bytes = limits.frame_bytes(purpose)
         self._batch_bytes = min(BATCH_BYTES, self._max_frame_bytes - BATCH_START_BYTES)
         self._max_outstanding = {
@@ -309,11 +313,34 @@ class DialedConnection(FramedConnection):
 
         match self._keepalive.check(now_ms, is_waiting=len(self._exchange) > 0, may_rest=may_rest):
             case Verdict.DEAD:
-                self.loss = "silent"
-                logger.warning("closed the connection to node %d, which has stopped responding", self._peer.node_id)
-                self.abort()
+                self.close_as_silent()
             case Verdict.PING:
                 self._ping()
+
+    def close_as_silent(self) -> None:
+        """Close the connection, because nothing gets through. A new one may take another path."""
+        assert self._peer is not None
+        self.loss = "silent"
+        logger.warning("closed the connection to node %d, which has stopped responding", self._peer.node_id)
+        self.abort()
+
+    def distrust(self, now_ms: float) -> None:
+        """Close the connection unless a large ping soon gets through. One that has just opened is left alone."""
+        if now_ms - self.opened_ms >= self._times.idle_ping_ms:
+            self._keepalive.expect_within(self._times.replication_silence_ms)
+            self._ping(FULL_PACKET_BYTES)
+
+    async def check_large_packets(self) -> None:
+        """Return once a large ping is answered. Otherwise close the connection, and raise PeerUnreachable."""
+        try:
+            async with asyncio.timeout(self._times.handshake_ms / 1000):
+                await self.call(PingRequest(padding=bytes(FULL_PACKET_BYTES)))
+        except TimeoutError:
+            self.abort()
+            raise PeerUnreachable("small packets arrive, but large ones don't: check the MTU") from None
+        except BaseException:
+            self.abort()
+            raise
 
     def _has_advanced(self, now_ms: float) -> bool:
         unsent_before = self._unsent_bytes
@@ -332,11 +359,12 @@ class DialedConnection(FramedConnection):
         """When `check` last found the link working off a backlog. Requests time out only after that."""
         return self._transfers.advanced_ms / 1000
 
-    def _ping(self) -> None:
+    def _ping(self, padding_bytes: int = 0) -> None:
         if not self._is_full(Kind.PING):
             assert self._peer is not None
             api = INTERNAL_API_BY_KEY[PING_KEY]
-            self._write_request(Kind.PING, api, codec(api.request, self._peer.version).encode(PingRequest()), None)
+            body = codec(api.request, self._peer.version).encode(PingRequest(padding=bytes(padding_bytes)))
+            self._write_request(Kind.PING, api, body, None)
 
 
 def _settle(waiting: asyncio.Future[Any], outcome: Any) -> None:

@@ -24,9 +24,19 @@ class Keepalive:
     Time during which this node's loop was stalled doesn't count, because that silence says nothing about the peer.
     """
 
-    __slots__ = ("_check_ms", "_checked_ms", "_idle_ms", "_idle_ping_ms", "_is_pinged", "_silence_ms", "_waited_ms")
+    __slots__ = (
+        "_check_ms",
+        "_checked_ms",
+        "_idle_ms",
+        "_idle_ping_ms",
+        "_is_pinged",
+        "_silence_ms",
+        "_usual_silence_ms",
+        "_waited_ms",
+    )
 
     def __init__(self, silence_ms: int, idle_ping_ms: int, check_ms: int, now_ms: float) -> None:
+        self._usual_silence_ms = silence_ms
         self._silence_ms = silence_ms
         self._idle_ping_ms = idle_ping_ms
         self._check_ms = check_ms
@@ -44,6 +54,11 @@ class Keepalive:
         """The peer has sent something, or has received some of our bytes."""
         self._idle_ms = self._waited_ms = 0.0
         self._is_pinged = False
+        self._silence_ms = self._usual_silence_ms
+
+    def expect_within(self, limit_ms: int) -> None:
+        """Allow at most this much more silence, until the peer is next heard."""
+        self._silence_ms = min(self._silence_ms, round(self._waited_ms) + limit_ms)
 
     def check(self, now_ms: float, *, is_waiting: bool, may_rest: bool = False) -> Verdict:
         """Judge the peer. PING is returned once per silent period.

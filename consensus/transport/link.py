@@ -79,6 +79,8 @@ class Link:
         self._logged: set[str] = set()
         self._announced_address: Address | None = None
         self._announced_was_tried = False
+        self._went_silent = False
+        """Whether the last connection ended in silence. A hello alone then doesn't prove that batches get through."""
         self.last_address = address
         """The address where the node was last reached, or its known address."""
 
@@ -135,6 +137,9 @@ class Link:
                 if self._directory is not None:
                     self._directory.dialing(address)
                 connection = await self._dial(address, self.purpose, self.node_id)
+                if self._went_silent and self.purpose is Purpose.STREAM:
+                    await connection.check_large_packets()
+
                 self.last_address = address
                 self._announced_was_tried = not is_announced  # try the last working address first
                 await self._be_connected(connection)
@@ -171,6 +176,7 @@ class Link:
             await asyncio.shield(connection.lost)
         finally:
             self._connection = None
+            self._went_silent = connection.loss == "silent"
             connection.abort()
             if loop.time() - began_s >= STABLE_S:
                 self._backoff.reset()

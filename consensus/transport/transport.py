@@ -276,6 +276,17 @@ class Transport:
         """The connection that replicates batches to a node, if it is up. Don't keep it across an ``await``."""
         return self._connection(node_id, Purpose.STREAM)
 
+    def steady_s(self, node_id: int) -> float | None:
+        """How long batches could have been sent to a node without a break. None if they can't now."""
+        opened_ms = []
+        for purpose in {Purpose.CONTROL, Purpose.STREAM}.intersection(self._linked):
+            connection = self._connection(node_id, purpose)
+            if connection is None:
+                return None
+            opened_ms.append(connection.opened_ms)
+
+        return (self._now_ms() - max(opened_ms)) / 1000
+
     async def ask(self, address: Address, request: Any, timeout_ms: float) -> Any:
         """Send a single request to an address, to join a cluster or to look for other nodes.
 
@@ -335,6 +346,7 @@ class Transport:
         if connection is not None:
             logger.info("connected to node %d at %s", link.node_id, connection.peer_address)
             self._up.add(link)
+            self._distrust(link.node_id)
             self._receiver.peer_up(connection.greeted.result())
         elif link in self._up:
             self._up.discard(link)
@@ -342,6 +354,14 @@ class Transport:
 
     def _heard_of(self, peer: Peer) -> None:
         self._heard_at(peer.node_id, None if peer.purpose is Purpose.JOIN else peer.says_reached_at)
+        if peer.purpose is Purpose.STREAM:
+            self._distrust(peer.node_id)
+
+    def _distrust(self, node_id: int) -> None:
+        """Test the connections with long timeouts, because another one with this node had to be replaced."""
+        for purpose in (Purpose.STREAM, Purpose.BULK):
+            if (connection := self._connection(node_id, purpose)) is not None:
+                connection.distrust(self._now_ms())
 
     def _heard_at(self, node_id: int, address: Address | None) -> None:
         for link in self._links.get(node_id, {}).values():

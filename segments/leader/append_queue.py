@@ -30,6 +30,7 @@ from walrusmq.protocol.errors import (
     KafkaError,
     KafkaStorageError,
     NotEnoughReplicas,
+    NotEnoughReplicasAfterAppend,
     NotLeaderOrFollower,
     OutOfOrderSequenceNumber,
     RequestTimedOut,
@@ -188,6 +189,22 @@ class AppendQueue:
         # if another node may lead by now, only NotLeaderOrFollower makes clients look for it
         queue.refusal = lambda: (NotLeaderOrFollower if partition.may_be_deposed else kind)(why)
         self._soon(queue)
+
+    def give_way(self, partition: Partition) -> None:
+        """Answer the batches that wait for followers or for the next segment, because this node's lease has ended."""
+        why = "this node has lost touch with its cluster, and another node may lead the partition"
+        if partition.high_watermark < partition.log_end_offset:
+            partition.give_up_waiting(NotEnoughReplicasAfterAppend(why))
+
+        queue = self._queues.get(partition)
+        if queue is None or queue.refusal is not None:
+            return
+
+        if partition.is_open:
+            partition.release()  # each append checks the lease, and is refused
+            self._soon(queue)
+        else:
+            self.refuse(partition, why, NotLeaderOrFollower)
 
     async def stop(self) -> None:
         """Append the queued batches, refuse those that wait for a segment or a ticket, and stop the threads."""

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Int16
+from walrusmq.protocol.primitives import Bytes, Int16
 from walrusmq.protocol.schema import field, message
 
 
 @message(api_key=10002, kind="request", versions="0", flexible="0+")
 class PingRequest:
-    """An empty request."""
+    """Usually empty."""
+
+    padding: bytes = field(Bytes, "0+", tag=0)
+    """Tests whether large packets arrive. Older nodes skip it, like any unknown tagged field."""
 
 
 @message(api_key=10002, kind="response", versions="0", flexible="0+")

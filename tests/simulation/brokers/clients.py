@@ -36,7 +36,6 @@ class Producer(Client):
         super().__init__(world, name)
         self.where = where
         self.is_done = False
-        self.timeout_ms = 2_000
         self.padding_bytes = [0, 0, 100, 600]
         self._rounds = 0
 
@@ -79,7 +78,7 @@ class Producer(Client):
             wire = await self.wire(host)
         except Unanswered:
             return [ErrorCode.REQUEST_TIMED_OUT] * len(batches)
-        answers, timeout_ms = [], self.timeout_ms + round(wire.extra_s * 1000)
+        answers, timeout_ms = [], 2_000 + round(wire.extra_s * 1000)
         for record, data in batches:
             topic = TopicProduceData(
                 name=self.where[0], partition_data=[PartitionProduceData(index=self.where[1], records=data)]

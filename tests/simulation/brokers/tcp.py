@@ -25,7 +25,7 @@ Way = tuple[str, str]
 
 RETRANSMIT_US = 200_000
 FIRST_PORT = 30_000
-PIECE_BYTES = 16_384
+PIECE_BYTES = 4_096
 """On a link with a limited rate, the connections take turns to send this much."""
 SMALL_MTU_BYTES = 1_400
 
@@ -341,6 +341,8 @@ class Connection(asyncio.Transport):
         if isinstance(packet, Flag):
             self._unsent.append(packet)
         else:
+            if len(self._unsent) > 1 and type(self._unsent[-1]) is bytes:  # small writes share a piece
+                packet = self._unsent.pop() + packet
             self._unsent += (packet[start : start + PIECE_BYTES] for start in range(0, len(packet), PIECE_BYTES))
         if was_idle:
             self._wait_for_link()
