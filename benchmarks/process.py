@@ -12,13 +12,17 @@ TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 BYTES_PER_MB = 1e6
 
 
+def own_cpu_s(pid: int) -> float:
+    """User and system seconds of a process so far."""
+    return time.clock_gettime(~pid << 3 | 2)  # the id from clock_getcpuclockid(3); /proc counts in steps of 10 ms
+
+
 def cpu_s(pid: int) -> float:
     """User and system seconds of a process and its descendants so far."""
     fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     ended_children = sum(int(field) for field in fields[13:15]) / TICKS_PER_S
-    own = time.clock_gettime(~pid << 3 | 2)  # the id from clock_getcpuclockid(3); /proc counts in steps of 10 ms
     children = " ".join(path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/children"))
-    return own + ended_children + sum(cpu_s(int(child)) for child in children.split())
+    return own_cpu_s(pid) + ended_children + sum(cpu_s(int(child)) for child in children.split())
 
 
 def compiler_cpu_s(pid: int) -> float:

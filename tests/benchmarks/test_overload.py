@@ -1,0 +1,12 @@
+from __future__ import annotations
+
+import pytest
+
+from benchmarks import overload
+
+
+@pytest.mark.soak
+@pytest.mark.linux
+@pytest.mark.timeout(600)
+def test_three_nodes_withstand_five_times_their_capacity() -> None:
+    assert overload.main([]) == 0
