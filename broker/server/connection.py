@@ -79,6 +79,7 @@ class Listening(Protocol):
     limits: ConnectionLimits
     max_frame_bytes: int
     slice_s: float
+    unchecked_reads: int
     clock: Clock
     loop: asyncio.AbstractEventLoop
     metrics: Metrics
@@ -89,6 +90,7 @@ class Listening(Protocol):
     def closed(self, connection: Connection) -> None: ...
     def send_soon(self, connection: Connection) -> None: ...
     def check_unread_soon(self) -> None: ...
+    def is_crowded(self) -> bool: ...
     def schedule(self, resume: Callable[[], None]) -> None: ...
 
 
@@ -244,6 +246,12 @@ class Connection(ClientSocket):
 
     def buffer_updated(self, count: int) -> None:
         self._metrics.bytes_received += count
+
+        listener = self._listener
+        listener.unchecked_reads -= 1
+        if listener.unchecked_reads < 0 and listener.is_crowded() and not self._lacks_login:
+            self.outgoing.resume_later()
+
         try:
             if self._frame is not None:
                 self._frame_have += count

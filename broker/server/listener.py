@@ -46,6 +46,11 @@ HANG_UP_AFTER_S = 2.0
 #: While only one connection is busy, a response is sent at once if its request came more than this long after the last
 #: request that was answered at once. Other responses are sent together in the next iteration of the event loop.
 ALONE_FOR_S = 50e-6
+#: Once reading from clients has held an iteration of the event loop for this long, further requests queue up. Otherwise
+#: thousands of busy connections would delay each step of a heartbeat by seconds.
+TURN_S = 0.01
+#: The clock is read once for this many reads. A queue of this many connections also gets `TURN_S` at a time.
+READS_PER_CHECK = 32
 #: How often connections are searched for idle ones that could make room for new ones.
 IDLE_SEARCH_S = 0.1
 #: The rate limit for log lines about connections that exceed a limit or are closed for another reason.
@@ -96,7 +101,13 @@ class Listener:
         self._idle_task: asyncio.Task[None] | None = None
         self._unread_timer: asyncio.TimerHandle | None = None
         self._sending: list[Connection] = []
-        self._busy_count = 0
+        #: What resumes each connection that waits for its turn. They share one place in the slicer's queue, so the
+        #: node's own work doesn't wait for them all.
+        self._busy: deque[Callable[[], None]] = deque()
+        self._is_resume_due = False
+        #: Each read counts this down, and asks `is_crowded` below zero.
+        self.unchecked_reads = READS_PER_CHECK
+        self._turn_ends_s: float | None = None
         #: How long a connection may handle requests before others get a turn. It is 0 while any are waiting.
         self.slice_s = FIRST_S
         self._is_alone = True
@@ -234,18 +245,46 @@ class Listener:
 
     def schedule(self, resume: Callable[[], None]) -> None:
         """Resume a busy connection in a later slice. If several are busy, each handles a request or two at a time."""
-        self._busy_count += 1
+        self._busy.append(resume)
         self.slice_s = 0.0
-        self._slicer.schedule(partial(self._resume, resume))
+        self._resume_soon()
 
-    def _resume(self, resume: Callable[[], None]) -> None:
-        self._busy_count -= 1
-        if not self._busy_count:
-            self.slice_s = self._slicer.deadline() - self._slicer.clock()
+    def _resume_soon(self) -> None:
+        if self._busy and not self._is_resume_due:
+            self._is_resume_due = True
+            self._slicer.schedule(self._resume_some)
+
+    def _resume_some(self) -> None:
+        busy = self._busy
+        clock = self._slicer.clock
+        ends_s = self._slicer.deadline() if len(busy) < READS_PER_CHECK else clock() + TURN_S
+
         try:
-            resume()
+            for _ in range(len(busy)):
+                resume = busy.popleft()
+                self.slice_s = 0.0 if busy else self._slicer.deadline() - clock()
+                resume()
+                if clock() >= ends_s:
+                    break
         finally:
-            self.slice_s = 0.0 if self._busy_count else FIRST_S
+            self.slice_s = 0.0 if busy else FIRST_S
+            self._is_resume_due = False
+            self._resume_soon()
+
+    def is_crowded(self) -> bool:
+        """Whether the clients have used up their time in this iteration of the event loop."""
+        now_s = self._slicer.clock()
+        if self._turn_ends_s is None:
+            self._turn_ends_s = now_s + TURN_S
+            self.loop.call_soon(self._end_turn)
+        elif now_s >= self._turn_ends_s:
+            return True
+
+        self.unchecked_reads = READS_PER_CHECK
+        return False
+
+    def _end_turn(self) -> None:
+        self._turn_ends_s = None
 
     def send_soon(self, connection: Connection) -> None:
         """Send the answers of a connection: now if it is the only busy one, else together with those of the others.

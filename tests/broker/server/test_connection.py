@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import errno
+import itertools
 import logging
 import math
 import os
@@ -91,6 +92,35 @@ async def test_requests_gather_only_if_their_producer_can_send_more(tmp_path, mo
         assert bool(connection.muted_for_s) == gathers
         connection.unmute()
         assert only_partition(await wire.ask(request, 9)).base_offset == sum(bursts)
+
+
+@pytest.mark.parametrize("depth", [1, 3])
+async def test_the_nodes_own_work_does_not_wait_for_a_crowd_of_busy_connections(tmp_path, monkeypatch, depth):
+    crowd = 100
+    monkeypatch.setattr("walrusmq.broker.server.listener.READS_PER_CHECK", 4)
+    async with running_node(tmp_path) as node, contextlib.AsyncExitStack() as stack:
+        wires = [await stack.enter_async_context(await Wire.to(node)) for _ in range(crowd)]
+        await create_topic(wires[-1], "t")
+        request = produce("t", batch_of(b"x"))
+        await wires[-1].ask(request, 9)
+
+        counts = [node.metrics.requests[PRODUCE_KEY]]
+        slicer = node.listener._slicer
+        began_s = slicer.clock()
+        monkeypatch.setattr(slicer, "clock", lambda: began_s + node.metrics.requests[PRODUCE_KEY] / 500)
+
+        def own_work():
+            counts.append(node.metrics.requests[PRODUCE_KEY])
+            if counts[-1] < counts[0] + depth * crowd:
+                slicer.schedule(own_work)
+
+        for wire in wires:
+            wire.writer.write(b"".join(wire.frame(request, 9) for _ in range(depth)))
+        own_work()
+
+        for wire in wires * depth:
+            assert only_partition(await wire.receive(request, 9)).error_code == 0
+        assert max(after - before for before, after in itertools.pairwise(counts)) < 0.7 * crowd
 
 
 async def test_a_waiting_fetch_holds_up_no_other_connection(tmp_path: Path) -> None:

@@ -98,9 +98,9 @@ def a_follower_with_a_much_slower_link_is_dropped(scene: Scene) -> None:
     expect(set(scene.checks.partition(scene.where).open.members) == {1, 3}, "the slow follower is still a member")
 
 
-@scenario(**THREE, rejoin_ms=3_000)
+@scenario(**THREE, rejoin_ms=5_000)
 def no_segment_is_sealed_to_add_a_follower_whose_link_flaps_or_is_down(scene: Scene) -> None:
-    scene.wait(3_000)
+    scene.wait(5_000)
     for down_s in (4, 4, 4, 12):
         scene.network.cut += ways_between([scene.leader], [scene.machines[1]])
         scene.produce()
