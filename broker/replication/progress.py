@@ -22,8 +22,8 @@ RUN_BYTES = 1 << 18
 """Frames and runs end at these sizes, since the follower handles each in one go. A larger batch travels alone."""
 MAX_UNACKNOWLEDGED_BYTES = 32 << 20
 """If a follower is further behind than this, appends to the partitions that it follows must wait."""
-QUIET_BYTES = 1 << 16
-"""A partition with less than this unacknowledged is exempt from that, until the follower is twice as far behind."""
+QUIET_FRACTION = 1 / 512
+"""A partition with less than this fraction of that limit is exempt, until the follower is twice as far behind."""
 WINDOW_S = 0.25
 MIN_WINDOW_BYTES = 1 << 19
 """A socket gets only what the follower takes in `WINDOW_S`, or this much. Once there, no batch can overtake another."""
@@ -104,7 +104,8 @@ class FollowerProgress(Generic[Segment, Mark]):
 
     def has_room_for(self, backlog_bytes: int) -> bool:
         """Whether a segment with this much unacknowledged may go on although the queue `is_full`."""
-        return backlog_bytes < QUIET_BYTES and self.unacknowledged_bytes <= 2 * MAX_UNACKNOWLEDGED_BYTES
+        is_quiet = backlog_bytes < QUIET_FRACTION * MAX_UNACKNOWLEDGED_BYTES
+        return is_quiet and self.unacknowledged_bytes <= 2 * MAX_UNACKNOWLEDGED_BYTES
 
     @property
     def may_send(self) -> bool:
