@@ -19,6 +19,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from interop.compat.programs import Workshop
 from support import seeds
+from support.background_errors import no_background_errors  # noqa: F401 (a fixture for all tests)
 from support.nodes import through_gateway
 from support.systems import IS_LINUX
 from support.timing.more_time import MORE_TIME

@@ -105,6 +105,7 @@ async def test_faststreams_own_test_client_works() -> None:
 
 
 @pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.traceback
 async def test_a_listener_that_raises_is_logged_and_reading_goes_on(
     bootstrap: str, topic: str, is_async: bool, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -217,6 +217,7 @@ async def test_a_listener_can_pause_newly_assigned_partitions(bootstrap: str, to
         assert consumer.paused() == {TopicPartition(topic, 0)}
 
 
+@pytest.mark.traceback
 async def test_an_exception_in_a_listener_reaches_the_caller(bootstrap: str, topic: str) -> None:
     with pytest.raises(ZeroDivisionError):
         await quick(bootstrap, topic, on_assigned=lambda _: 1 / 0).start()

@@ -120,6 +120,7 @@ async def test_a_closing_producer_refuses_records_instead_of_dropping_them(boots
     assert first.result().offset == 0
 
 
+@pytest.mark.traceback
 async def test_exceptions_in_user_code_cost_no_other_record(bootstrap, topic, caplog):
     with contextlib.suppress(KeyError):
         async with Producer(bootstrap, value_serializer=lambda number: str(6 // number)) as producer:

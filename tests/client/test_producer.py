@@ -187,6 +187,7 @@ async def test_records_without_a_key_stick_to_one_partition_for_each_batch(boots
     assert {each.partition for each in sent} == {0, 1, 2}
 
 
+@pytest.mark.traceback
 async def test_a_crash_in_the_background_raises_in_the_caller(
     bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -248,6 +248,7 @@ async def test_stopping_finishes_earlier_proposals() -> None:
     assert not disk.open_files
 
 
+@pytest.mark.traceback
 async def test_a_command_that_cannot_be_applied_stops_the_log_and_is_reported() -> None:
     disk = LossyDisk()
     failures: list[BaseException] = []
@@ -265,6 +266,7 @@ async def test_a_command_that_cannot_be_applied_stops_the_log_and_is_reported() 
     assert not disk.open_files
 
 
+@pytest.mark.traceback
 async def test_a_failure_to_take_a_snapshot_stops_the_log_and_is_reported() -> None:
     failures: list[BaseException] = []
     journal = Journal()

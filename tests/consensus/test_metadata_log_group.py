@@ -174,6 +174,7 @@ async def test_a_proposal_cancelled_before_it_is_forwarded_is_refused() -> None:
         assert type((await outcomes([answer]))[0]) is LogNotRunning
 
 
+@pytest.mark.traceback
 async def test_a_failed_member_refuses_proposals_that_wait_for_a_leader() -> None:
     async with running_group() as group:
         await group.grow(2, 3)
@@ -254,6 +255,7 @@ async def test_a_follower_acknowledges_nothing_before_it_is_synced() -> None:
         assert await answer == b"done a"
 
 
+@pytest.mark.traceback
 async def test_an_exception_in_a_callback_stops_the_log_and_is_reported() -> None:
     async with running_group() as group:
         log = group.logs[1]

@@ -14,6 +14,7 @@ from walrusmq.runtime.work_queue import Pauses, WorkQueue
 logger = logging.getLogger("walrusmq.test")
 
 
+@pytest.mark.traceback
 async def test_the_lowest_rank_goes_first_and_a_failure_stops_nothing(caplog):
     done = []
 
@@ -105,6 +106,7 @@ class Flaky:
 
 
 @pytest.mark.parametrize("raises", [False, True])
+@pytest.mark.traceback
 def test_each_item_has_its_own_pauses_and_is_forgotten_once_it_succeeds(loop, raises):
     flaky = Flaky(loop, Pauses(1, 4), "ab", raises)
     flaky.add("a")
@@ -156,6 +158,7 @@ def test_a_delayed_item_runs_once_at_its_first_deadline_or_when_hurried(loop):
 
 @pytest.mark.parametrize("shared_by", [0, 1])
 @pytest.mark.parametrize(("end", "times"), [("stop", [0]), ("finish", [0, 0.5])])
+@pytest.mark.traceback
 def test_no_timer_outlives_the_queue(loop, shared_by, end, times):
     flaky = Flaky(loop, Pauses(1, 1, shared_by), "abc", raises=True)
     flaky.add("abc")
@@ -165,6 +168,7 @@ def test_no_timer_outlives_the_queue(loop, shared_by, end, times):
     assert [flaky.times(each) for each in "abc"] == [times] * 3
 
 
+@pytest.mark.traceback
 def test_exceptions_are_all_counted_and_do_not_flood_the_log(loop, caplog):
     caplog.set_level(logging.INFO, logger.name)
     flaky = Flaky(loop, Pauses(60, 60), range(100), raises=True)

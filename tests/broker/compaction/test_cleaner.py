@@ -390,6 +390,7 @@ async def test_a_damaged_partition_is_logged_and_the_others_are_still_compacted(
 
 
 @pytest.mark.parametrize("fault", [OSError(errno.EIO, "the disk fails"), RuntimeError("a defect")])
+@pytest.mark.traceback
 async def test_a_failed_write_is_logged_and_other_partitions_are_still_compacted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, fault: Exception
 ) -> None:
@@ -419,6 +420,7 @@ async def test_a_failed_write_is_logged_and_other_partitions_are_still_compacted
         await scenario()
 
 
+@pytest.mark.traceback
 async def test_the_cleaner_survives_an_unexpected_exception(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -114,6 +114,7 @@ async def test_a_failing_rollover_does_not_delay_a_stop_and_completes_after_a_re
         assert check_chain(node, "t", await read_all(wire, "t")) == 1
 
 
+@pytest.mark.traceback
 async def test_a_bug_in_a_rollover_is_logged_and_fails_only_its_partition(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

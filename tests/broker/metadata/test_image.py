@@ -499,6 +499,7 @@ def test_subscribers_get_the_index_command_and_result_after_the_change() -> None
     assert len(told) == 1
 
 
+@pytest.mark.traceback
 def test_a_failing_subscriber_is_logged_and_the_command_still_applies(caplog: pytest.LogCaptureFixture) -> None:
     applied = Applied(register(1))
     told: list[int] = []

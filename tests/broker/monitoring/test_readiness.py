@@ -39,6 +39,7 @@ async def test_the_number_of_unready_reasons_is_limited(tmp_path: Path) -> None:
         assert len(node.monitoring.readiness.reasons()) == MAX_REASONS
 
 
+@pytest.mark.traceback
 async def test_a_node_that_cannot_apply_its_metadata_fails_with_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -196,6 +196,7 @@ async def test_retention_is_retried_after_the_metadata_log_fails(
     assert any("retention couldn't" in record.getMessage() for record in caplog.records)
 
 
+@pytest.mark.traceback
 async def test_the_monitor_survives_an_unexpected_exception(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

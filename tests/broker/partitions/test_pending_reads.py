@@ -6,6 +6,7 @@ import asyncio
 import logging
 from unittest.mock import AsyncMock, Mock
 
+import pytest
 from support.waiting import until
 
 from walrusmq.broker.partitions import pending_reads
@@ -39,6 +40,7 @@ async def test_an_error_is_forgotten_after_a_while(monkeypatch):
     await until(lambda: partition.notify.called and reads.error("key") is None)
 
 
+@pytest.mark.traceback
 async def test_an_unexpected_error_does_not_block_its_key_for_good(caplog):
     reads, load, partition = PendingReads(LOGGER), AsyncMock(side_effect=[ValueError("a bug"), None]), Mock()
     reads.begin(partition, "key", load)

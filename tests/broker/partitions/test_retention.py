@@ -134,6 +134,7 @@ async def test_the_minimum_compaction_lag_goes_by_the_age_of_the_file(tmp_path):
         assert len(await read_compacted(wire, "t")) == 1
 
 
+@pytest.mark.traceback
 async def test_a_partition_that_fails_does_not_end_the_check(tmp_path, monkeypatch, caplog):
     written_ms = retention.written_ms
 

@@ -67,6 +67,7 @@ def answers_nonsense_later(request: Any, context: Any) -> Any:
 
 
 @pytest.mark.parametrize("handler", [fails, fails_later, answers_nonsense, answers_nonsense_later])
+@pytest.mark.traceback
 async def test_a_handler_bug_closes_the_connection_and_is_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, handler: Any
 ) -> None:

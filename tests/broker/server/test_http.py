@@ -358,6 +358,7 @@ async def test_an_idle_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> 
         writer.close()
 
 
+@pytest.mark.traceback
 async def test_a_failing_page_returns_500_and_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     async def broken(request: HttpRequest) -> HttpResponse:
         raise RuntimeError("the gauge broke")

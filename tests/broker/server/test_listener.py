@@ -333,6 +333,7 @@ async def test_buffers_are_released_when_clients_disconnect(tmp_path: Path) -> N
         assert node.listener.memory.used_bytes == 0
 
 
+@pytest.mark.traceback
 async def test_each_connection_is_flushed_once_and_a_failure_only_affects_its_own(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -412,6 +412,7 @@ async def test_a_silent_peer_is_disconnected() -> None:
 
 
 @pytest.mark.parametrize("secret", [None, SECRET])
+@pytest.mark.traceback
 async def test_corrupted_traffic_never_takes_a_node_down(secret: str | None) -> None:
     random = Random(20)
 

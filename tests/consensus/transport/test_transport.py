@@ -104,6 +104,7 @@ class NoController(KafkaError):
     code = ErrorCode.NOT_CONTROLLER
 
 
+@pytest.mark.traceback
 async def test_handler_errors_become_error_codes_and_keep_the_connection_open(caplog: pytest.LogCaptureFixture) -> None:
     def fail(error: Exception) -> Any:
         raise error
@@ -125,6 +126,7 @@ async def test_handler_errors_become_error_codes_and_keep_the_connection_open(ca
     await stop_all(list(nodes))
 
 
+@pytest.mark.traceback
 async def test_an_exception_in_the_receiver_only_drops_one_connection(caplog: pytest.LogCaptureFixture) -> None:
     nodes = one, other = await cluster(2)
     taken = other.received

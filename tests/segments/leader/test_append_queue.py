@@ -151,6 +151,7 @@ async def test_a_timestamp_error_identifies_the_offending_records(tmp_path: Path
 
 
 @pytest.mark.parametrize("defect", [ZeroDivisionError, MemoryError])
+@pytest.mark.traceback
 async def test_an_unexpected_exception_does_not_stop_the_queue(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, defect: type[Exception]
 ) -> None:

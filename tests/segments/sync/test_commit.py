@@ -175,6 +175,7 @@ async def test_a_file_closed_during_its_sync_stays_open_until_it_ends(tmp_path: 
     await bench.commit.stop()
 
 
+@pytest.mark.traceback
 async def test_an_unexpected_exception_is_reported_as_a_failed_sync(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

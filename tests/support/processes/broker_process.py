@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from support.background_errors import check_output
 from support.processes.forked_command import ForkedCommand, Prepare
 from support.waiting import PROCESS_PATIENCE_S
 
@@ -87,6 +88,7 @@ class BrokerProcess:
         #: The address of its gateway, once it has started with one.
         self.gateway = ""
         self.prepare: Prepare = None
+        self._checked_characters = 0
 
     def start(self) -> BrokerProcess:
         """Start the process and wait until it is ready. Raises AssertionError with its log if it fails."""
@@ -157,13 +159,13 @@ class BrokerProcess:
         """Send SIGKILL."""
         process = self._pop_process()
         process.kill()
-        process.wait(PROCESS_PATIENCE_S)
+        self._wait_for(process)
 
     def stop(self) -> int:
         """Send SIGTERM and return the exit status."""
         process = self._pop_process()
         process.send_signal(signal.SIGTERM)
-        return process.wait(PROCESS_PATIENCE_S)
+        return self._wait_for(process)
 
     def terminate(self) -> None:
         """Send SIGTERM without waiting for the process to exit."""
@@ -172,7 +174,14 @@ class BrokerProcess:
 
     def wait_ended(self) -> int:
         """Wait for the process to exit and return its status."""
-        return self._pop_process().wait(PROCESS_PATIENCE_S)
+        return self._wait_for(self._pop_process())
+
+    def _wait_for(self, process: subprocess.Popen[bytes] | ForkedCommand) -> int:
+        status = process.wait(PROCESS_PATIENCE_S)
+        output = self.log_text()
+        check_output(output[self._checked_characters :])
+        self._checked_characters = len(output)
+        return status
 
     def _pop_process(self) -> subprocess.Popen[bytes] | ForkedCommand:
         assert self._process is not None, "not up"
