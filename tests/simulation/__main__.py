@@ -11,6 +11,7 @@ import sys
 import time
 import warnings
 
+from simulation.brokers.growth_world import GrowthWorld
 from simulation.brokers.merge_world import MergeWorld
 from simulation.brokers.mistakes import MISTAKES, planted
 from simulation.brokers.store_world import StoreWorld
@@ -31,6 +32,7 @@ def main() -> int:
     parser.add_argument("--mistake", choices=BY_NAME, metavar="NAME", help="plant it, and stop at the first failure")
     parser.add_argument("--store", action="store_true", help="clusters that share a bucket: clones and restores")
     parser.add_argument("--merges", action="store_true", help="merged segments, with outages, backups and restores")
+    parser.add_argument("--growth", action="store_true", help="four to nine nodes in racks, which come and go")
     parser.add_argument("--minutes", type=int, help="how long the faults last (default: some seconds)")
     parser.add_argument("--trace", action="store_true", help="show what happens in it, line by line")
     parser.add_argument("--seeds", type=int, default=1_000, help="how many to run (default: %(default)s)")
@@ -40,6 +42,7 @@ def main() -> int:
     arguments.brokers |= arguments.mistake is not None
     world = StoreWorld if arguments.store else BrokerWorld if arguments.brokers else World
     world = MergeWorld if arguments.merges else world
+    world = GrowthWorld if arguments.growth else world
     if world is World:
         logging.disable()  # the broker would log a lot about the injected faults
     elif not HASH_SEED.items() <= os.environ.items():

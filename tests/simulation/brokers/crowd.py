@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from simulation.brokers.clients import NOT_WRITTEN, UNKNOWN
@@ -12,7 +13,7 @@ from simulation.brokers.wire import Client, Unanswered
 from simulation.events import US_PER_S
 from simulation.violations import Violation
 
-from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -35,15 +36,22 @@ PAUSE_S = 0.5
 class Crowd(Client):
     """An idempotent producer that writes to all partitions of one topic, with one request for each leader."""
 
-    def __init__(self, world: BrokerWorld) -> None:
-        super().__init__(world, CROWD)
+    def __init__(
+        self, world: BrokerWorld, topic: str, partitions: int, configs: Mapping[str, str] = {}, padding_bytes: int = 0
+    ) -> None:
+        super().__init__(world, topic)
+        self.partition_count = partitions
+        self._configs = [CreatableTopicConfig(name=name, value=value) for name, value in configs.items()]
+        self._padding_bytes = padding_bytes
         self.waiting: dict[int, tuple[Sent, bytes]] = {}
         """By partition, the batches that aren't acknowledged yet."""
         self._id = -1
         self._sequence = 0
 
     async def begin(self) -> None:
-        topic = CreatableTopic(name=CROWD, num_partitions=self.world.plan.crowd, replication_factor=-1)
+        topic = CreatableTopic(
+            name=self.name, num_partitions=self.partition_count, replication_factor=-1, configs=self._configs
+        )
         (result,) = (await self.ask_any(CreateTopicsRequest(topics=[topic]), 7, 5)).topics
         assert not result.error_code, result
         while self._id < 0:
@@ -55,9 +63,10 @@ class Crowd(Client):
         """Have one more record acknowledged in each partition."""
         producer = batch.Producer(self._id, 0, self._sequence)
         self._sequence += 1
-        for index in range(self.world.plan.crowd):
-            sent = self.checks.records.new((CROWD, index), self.name)
-            record = batch.Record(0, self.world.clients.now_ms(), None, sent.mark.encode())
+        for index in range(self.partition_count):
+            sent = self.checks.records.new((self.name, index), self.name)
+            key = self.chance.randbytes(self._padding_bytes) if self._padding_bytes else None
+            record = batch.Record(0, self.world.clients.now_ms(), key, sent.mark.encode())
             self.waiting[index] = sent, batch.encode_batch([record], producer=producer)
         while self.waiting:
             await asyncio.gather(*(self._send(host, indexes) for host, indexes in (await self._leaders()).items()))
@@ -65,13 +74,13 @@ class Crowd(Client):
 
     async def end(self) -> None:
         """Delete the topic, since its repair would cost more time than all the rest. Its seals have been checked."""
-        (result,) = (await self.ask_any(DeleteTopicsRequest(topic_names=[CROWD], timeout_ms=5_000), 5, 6)).responses
+        (result,) = (await self.ask_any(DeleteTopicsRequest(topic_names=[self.name], timeout_ms=5_000), 5, 6)).responses
         assert not result.error_code, result
-        for index in range(self.world.plan.crowd):
-            del self.checks.records.promised[CROWD, index]
+        for index in range(self.partition_count):
+            del self.checks.records.promised[self.name, index]
 
     async def _leaders(self) -> dict[str, list[int]]:
-        request = MetadataRequest(topics=[MetadataRequestTopic(name=CROWD)], allow_auto_topic_creation=False)
+        request = MetadataRequest(topics=[MetadataRequestTopic(name=self.name)], allow_auto_topic_creation=False)
         response, led = await self.ask_any(request, 9), defaultdict(list)
         hosts = {broker.node_id: broker.host for broker in response.brokers}
         for partition in response.topics[0].partitions:
@@ -81,7 +90,7 @@ class Crowd(Client):
 
     async def _send(self, host: str, indexes: list[int]) -> None:
         parts = [PartitionProduceData(index=index, records=self.waiting[index][1]) for index in indexes]
-        topic = TopicProduceData(name=CROWD, partition_data=parts)
+        topic = TopicProduceData(name=self.name, partition_data=parts)
         try:
             response = await self.ask(host, ProduceRequest(acks=-1, timeout_ms=2_000, topic_data=[topic]), 9)
         except Unanswered:
@@ -95,7 +104,7 @@ class Crowd(Client):
 
 def crowded_turmoil(world: BrokerWorld) -> None:
     """All partitions must take records while the node is away, in about the time that the disks need for the work."""
-    plan, chance, crowd = world.plan, world.random("crowd's fault"), Crowd(world)
+    plan, chance, crowd = world.plan, world.random("crowd's fault"), Crowd(world, CROWD, world.plan.crowd)
     limit_us = SLACK_US + plan.crowd * SYNCS_FOR_EACH * plan.sync_us // min(plan.sync_lanes, FILE_THREADS)
 
     def finish(work: asyncio.Task[None]) -> None:

@@ -69,6 +69,10 @@ class Disk:
         self.is_full = False
         self.capacity_bytes: int | None = None
         """The size of the disk, or None for no limit. Each file occupies a whole number of blocks."""
+        self.reported_bytes: int | None = None
+        """A size that the node is told, and that isn't enforced."""
+        self.foreign_bytes = 0
+        """How much of that size other programs use."""
         self.reads_slowly_until_us = 0
         self.written_back: set[str] = set()
         """Files that are never synced, but that the simulated kernel always writes back before a power loss."""
@@ -108,6 +112,8 @@ class Disk:
         return sum(len(file.cached) + -len(file.cached) % BLOCK_BYTES for _, file in self.files())
 
     def free_bytes(self) -> int:
+        if self.reported_bytes is not None:
+            return max(0, self.reported_bytes - self.foreign_bytes - self.used_bytes())
         if self.capacity_bytes is None:
             return 0 if self.is_full else SIZE_BYTES // 2
         return max(0, self.capacity_bytes - self.used_bytes())
@@ -335,7 +341,7 @@ class DiskFiles:
         return self._disk.free_bytes()
 
     def total_bytes(self, path: str, /) -> int:
-        return SIZE_BYTES
+        return self._disk.reported_bytes or SIZE_BYTES
 
     def remove_tree(self, path: str, /) -> None:
         if self.exists(path):

@@ -148,6 +148,11 @@ class BrokerWorld:
         self._processes.append(Process(machine))
         return self._processes[-1]
 
+    def rack_of(self, machine: Machine) -> str | None:
+        """Half of the seeds with more than three nodes have racks, which are often uneven."""
+        has_racks = self.plan.nodes > 3 and not self.plan.assigned and self.seed % 2 == 1
+        return self.random(f"rack of {machine}").choice("abc") if has_racks else None
+
     def settings(self, machine: Machine) -> dict[str, object]:
         plan = self.plan
         given: dict[str, object] = {
@@ -175,6 +180,8 @@ class BrokerWorld:
             given |= {"remote.snapshot.interval.ms": 3_000, "remote.snapshot.count": 1}
             given["remote.storage.upload.ms"] = 500
             given["log.local.retention.bytes"] = plan.local_retention_bytes
+        if rack := self.rack_of(machine):
+            given["broker.rack"] = rack
         if plan.has_registry:
             given |= {"schema.registry": True, "schema.registry.listen": f"{machine.host}:{registry.PORT}"}
         if others := [f"{each.host}:{INTERNAL_PORT}" for each in self.machines if each is not machine]:
