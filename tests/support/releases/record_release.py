@@ -27,7 +27,7 @@ from support.processes import frequent_snapshots
 from support.processes.broker_process import BrokerProcess
 from support.releases import released_cluster
 from support.releases.released_folders import BROKER, RELEASES, TOPIC, cluster_settings, contents, when_ready
-from support.waiting import PATIENCE_S
+from support.waiting import PATIENCE_S, eventually
 from support.wire.producing import put_batch
 from support.wire.reading import only_partition, read_compacted
 
@@ -206,6 +206,7 @@ def record_cluster(release: str, python: Path, scratch: Path, *, has_registry: b
             node.start()
         registry = [f"http://{nodes[0].settings['schema.registry.listen']}"] if has_registry else []
         served = subprocess.check_output([python, "-P", released_cluster.__file__, nodes[0].bootstrap, *registry])
+        eventually(lambda: any(folder.glob("store/*/tails/*/*")))
         for node in nodes:
             os.kill(node.pid, signal.SIGSTOP)
         killed = shutil.copytree(folder, scratch / "killed")

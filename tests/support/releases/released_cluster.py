@@ -81,6 +81,7 @@ def _merge_a_table(admin: Admin, producer: Producer) -> None:
     while len(admin.describe_segments(TABLE)) > TABLE_KEYS * 3 // 4:
         assert time.monotonic() < deadline, "the table's segments should be merged"
         time.sleep(0.1)
+    producer.send(TABLE, "uploaded as a tail", key="last")
 
 
 def _answer_some_jobs(servers: str) -> None:
