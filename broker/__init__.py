@@ -8,8 +8,8 @@
 - ``object_store`` keeps sealed segments in a bucket, and ``restore`` creates a cluster from such a bucket.
 - ``groups`` and ``transactions`` are the coordinators, and ``coordination`` is the I/O code that they have in common.
   ``shares`` delivers records to share groups, and writes dead letters. ``registry`` stores schemas.
-- ``cluster`` handles the node's membership, and ``metadata`` holds the cluster's state. ``settings`` loads the
-  configuration, and ``data_folder`` locks and identifies the node's folder.
+- ``cluster`` handles the node's membership, and ``metadata`` holds the cluster's state. ``placement`` decides where
+  things go. ``settings`` loads the configuration, and ``data_folder`` locks and identifies the node's folder.
 
 Each package's ``__init__.py`` says what its files do. ``setting_names`` keeps an import of the first release working.
 """

@@ -14,7 +14,7 @@ from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.compaction.cleaner import Cleaner
 from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.metadata.placement import is_compacted
+from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import StartupRepair
 from walrusmq.broker.partitions.hand_overs import HandOvers, IsFailingOver
@@ -26,6 +26,7 @@ from walrusmq.broker.partitions.remote_reads import RemoteReads
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
 from walrusmq.broker.partitions.retention import Retention
 from walrusmq.broker.partitions.rollovers import Rollovers
+from walrusmq.broker.placement.holders import nearest_first
 from walrusmq.broker.repair.read_errors import ReadErrors
 from walrusmq.broker.repair.scrubber import Scrubber
 from walrusmq.runtime.tasks import Tasks
@@ -66,7 +67,7 @@ class PartitionServices:
         earlier = EarlierBatches(image, settings, clock, cluster.request, parts.awake)
         self.hand_overs = HandOvers(image, cluster.request, earlier, is_failing_over, parts.awake)
         self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs, self._replicate)
-        self.remote_reads = RemoteReads(cluster.call, image.is_live)
+        self.remote_reads = RemoteReads(cluster.call, image.is_live, self._nearest_holders)
         self.loaded_sealed: RepairServices | None = None
         """Like `sealed`, but None on a node that hasn't needed it."""
         self.requested_rollovers = RequestedRollovers(
@@ -74,7 +75,9 @@ class PartitionServices:
         )
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
         self._monitor = Monitor(parts, self.led, self.rollovers, self.retention, store)
-        self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
+        self.rebalancing = Rebalancing(
+            parts, self.requested_rollovers, cluster.call, move_replica=lambda move: self.sealed.changes.move(move)
+        )
         self.cleaner = Cleaner(parts, lambda: self.sealed.changes, store, self.led)
         self._scrubber = Scrubber(parts, store, lambda: self.sealed.transfers)
         self._replication: ReplicationServices | None = None
@@ -138,6 +141,11 @@ class PartitionServices:
 
         self._parts.slicer.work_off(answer_next)
 
+    def _nearest_holders(self, partition: Partition, segment: SealedSegment) -> list[int]:
+        return nearest_first(
+            self._parts.image, self._parts.me.node_id, segment.holders, turn=partition.index + segment.id
+        )
+
     def _replicate(self, partition: Partition) -> None:
         self.replication.stream.replicate(partition)
 
@@ -166,7 +174,7 @@ class PartitionServices:
         if len(self._parts.image.nodes) == 1 and self._has_salvaged():  # a backup's file may have been put back
             self.sealed.start()
         self._check_store_setting()
-        for work in (self._monitor, self._rebalancing, self.cleaner, self._scrubber):
+        for work in (self._monitor, self.rebalancing, self.cleaner, self._scrubber):
             work.start()
             opened.push_async_callback(work.stop)
 

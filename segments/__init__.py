@@ -17,5 +17,6 @@ The modules that they have in common:
 - ``segment``, ``chain`` and ``log_config``: a segment's metadata, the list of sealed segments, and the settings.
 - ``resources``, ``counters`` and ``lease``: open files and threads, statistics, and the right to append.
 - ``sync_policy``, ``full_disk`` and ``removals``: when to sync, failed writes, and deleting obsolete files.
+- ``rollover_reason`` says why a segment is sealed.
 - ``stamps`` detects a copied data folder, and ``missing_codecs`` warns of missing compression libraries.
 """

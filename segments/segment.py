@@ -88,6 +88,8 @@ class SealedSegment:
     """
     epochs: tuple[EpochSpan, ...] = ()
     """The leader epochs of a merged segment's batches. Empty for any other segment."""
+    absent_members: tuple[int, ...] = field(default=(), compare=False, repr=False)
+    """The members that missed the seal, until the segment is repaired. They have most of its bytes."""
 
     @property
     def spans(self) -> tuple[EpochSpan, ...]:

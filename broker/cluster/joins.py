@@ -8,9 +8,9 @@ from itertools import count
 
 from walrusmq.broker.cluster.errors import NEEDS_MAJORITY, RemovedFromCluster
 from walrusmq.broker.cluster.replacement import namesakes, predecessor
-from walrusmq.broker.cluster.voters import next_change
 from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.placement.voters import next_change, voting_layout
 from walrusmq.consensus.raft.configuration import AddLearner, Change, MoveMember
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader
 from walrusmq.consensus.raft.types import NOBODY
@@ -233,6 +233,7 @@ class Joins:
             able=able,
             silent=silent,
             lost=lost,
+            layout=voting_layout(self._image),
         )
         if change is not None:
             self._is_changing = True

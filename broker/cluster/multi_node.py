@@ -24,7 +24,6 @@ from walrusmq.broker.cluster.replacement import remove_predecessor
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.cluster.secrecy import Secrecy
 from walrusmq.broker.cluster.stepping_aside import SteppingAside
-from walrusmq.broker.cluster.voters import next_change
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand
 from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
@@ -32,6 +31,7 @@ from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.forwarded_commands import check_forwarded
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
+from walrusmq.broker.placement.voters import next_change, voting_layout
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.errors import ResponseTimedOut, TransportError
@@ -180,7 +180,15 @@ class MultiNode:
         members = log.core.configuration
         able = {learner for learner in members.learners if image.is_live(learner)}
         nobody: set[int] = set()
-        change = next_change(members, log.leader, leaving=image.removed_nodes, able=able, silent=nobody, lost=nobody)
+        change = next_change(
+            members,
+            log.leader,
+            leaving=image.removed_nodes,
+            able=able,
+            silent=nobody,
+            lost=nobody,
+            layout=voting_layout(image),
+        )
         return change is not None
 
     async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:

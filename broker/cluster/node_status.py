@@ -91,6 +91,7 @@ class NodeStatus:
 
     async def _own_details(self) -> DescribeNodeResponse:
         entries, size_bytes = await self._holdings()
+        space = self._disk.space()
         return DescribeNodeResponse(
             version=walrusmq.__version__,
             segments_led=self._image.led_counts[self._me.node_id],
@@ -99,6 +100,8 @@ class NodeStatus:
             heard=[HeardNode(node_id=node_id, heard_ms_ago=ms) for node_id, ms in self._heard_ms_ago().items()],
             disk_problem=self._disk_problem(),
             is_abstaining=self._is_copy(),
+            disk_free_bytes=space.free_bytes,
+            disk_total_bytes=space.total_bytes,
             slow_sync_ms=round(sync_s * 1000) if (sync_s := self._disk.usual_sync_s) >= SLOW_SYNC_S else 0,
         )
 

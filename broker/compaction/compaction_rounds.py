@@ -18,12 +18,12 @@ from typing import NamedTuple, TypeVar
 from walrusmq.broker.compaction.cleaner import NO_LIMIT, StoreLimit
 from walrusmq.broker.metadata.commands import Confirmation, MarkCleaned
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.metadata.holders import wanted_holders
 from walrusmq.broker.metadata.image import StaleCompaction, StaleMove
 from walrusmq.broker.metadata.image_parts import Cleaned
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.tails import held_from
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.placement.holders import wanted_holders
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, UnknownTopicId

@@ -17,10 +17,11 @@ from walrusmq.broker.metadata.commands import CreateTopic
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.topic_ids import new_topic_id
-from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner
+from walrusmq.broker.metadata.topics import DEFAULT_COUNT
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.pending_reads import wait_for_change
+from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.protocol.errors import (
     CoordinatorNotAvailable,
     CorruptMessage,

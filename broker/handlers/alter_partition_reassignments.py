@@ -13,12 +13,20 @@ from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.handlers.steps.partition_changes import Change, Outcome, carry_out, refuse, topic_with
-from walrusmq.broker.metadata.commands import AUTO_REPLICAS, AssignPartition
+from walrusmq.broker.metadata.commands import AUTO_REPLICAS, AssignPartition, MarkAutomatic
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import possible_replicas
-from walrusmq.broker.metadata.placement import checked_nodes, checked_replicas, with_replicas
+from walrusmq.broker.placement.members import with_replicas
+from walrusmq.broker.placement.new_partitions import checked_nodes, checked_replicas
+from walrusmq.broker.placement.pools import ROTATING, pool_of
 from walrusmq.broker.server.handling import handles
-from walrusmq.protocol.errors import ErrorCode, InvalidReplicaAssignment, InvalidReplicationFactor, KafkaError
+from walrusmq.protocol.errors import (
+    ErrorCode,
+    InvalidReplicaAssignment,
+    InvalidReplicationFactor,
+    KafkaError,
+    PolicyViolation,
+)
 from walrusmq.protocol.messages.alter_partition_reassignments import (
     SAME_REPLICAS,
     AlterPartitionReassignmentsRequest,
@@ -81,6 +89,11 @@ def _plan(
     topic = topic_with(image, name, index)
     if request.to_next_node:
         return partial(node.requested_rollovers.roll_over, topic.id, index)
+    if request.to_automatic:
+        context.require_feature(Feature.BALANCED_PLACEMENT)
+        if pool_of(topic, node.settings) is None:
+            raise PolicyViolation("the topic is pinned: set its walrus.rotation to on")
+        return partial(_mark_automatic, node, topic.id, index, is_automatic=True)
     if request.copies != SAME_REPLICAS:
         _check_replicas(node, request.copies)
         return partial(_set_replicas, node, topic.id, index, request.copies)
@@ -112,6 +125,15 @@ def _check_replicas(node: Services, factor: int) -> None:
 async def _move_leader(node: Services, topic_id: bytes, index: int, leader: int) -> None:
     if leader != node.image.partition(topic_id, index).open.leader:
         await node.requested_rollovers.roll_over(topic_id, index, leader)
+    if pool_of(node.image.existing_topic(topic_id), node.settings) != ROTATING:
+        await _mark_automatic(node, topic_id, index, is_automatic=False)
+
+
+async def _mark_automatic(node: Services, topic_id: bytes, index: int, *, is_automatic: bool) -> None:
+    if is_automatic != node.image.partition(topic_id, index).is_automatic:
+        await node.proposer.propose_batched(
+            MarkAutomatic(topic_id=topic_id, partition=index, is_automatic=is_automatic)
+        )
 
 
 async def _reassign(node: Services, command: AssignPartition) -> None:

@@ -10,9 +10,9 @@ from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import CreatePartitions
 from walrusmq.broker.metadata.image import ClusterImage, TopicImage
 from walrusmq.broker.metadata.members import possible_replicas
-from walrusmq.broker.metadata.placement import checked_nodes, new_partition, places_of_more_partitions
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, SCHEMAS_TOPIC, is_internal
+from walrusmq.broker.placement.new_partitions import checked_nodes, new_partition, places_of_more_partitions
 from walrusmq.broker.server.handling import handles
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import syncs_each_batch
@@ -130,6 +130,7 @@ def _grown(requested: CreatePartitionsTopic, image: ClusterImage, settings: Sett
         first_offset=topic.offset_floor,
         copies=topic.partitions[0].copies,
         is_synced=len(nodes[0].assigned) > 1 and syncs_each_batch(topic.configs, settings),
+        is_automatic=requested.assignments is None,
     )
 
 

@@ -12,11 +12,11 @@ from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import (
     METADATA_LOG_NAME,
-    TopicPlanner,
     check_command_total,
     check_partition_total,
     describe_topic_configs,
 )
+from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError, RequestTimedOut
 from walrusmq.protocol.messages.create_topics import (

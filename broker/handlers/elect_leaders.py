@@ -9,7 +9,7 @@ from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.handlers.steps.partition_changes import Change, Outcome, carry_out, refuse, topic_with
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.placement import can_lead_again
+from walrusmq.broker.placement.leaders import can_lead_again
 from walrusmq.broker.replication.failover_end import closers, members_of
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError

@@ -35,11 +35,11 @@ from walrusmq.broker.metadata.topics import (
     METADATA_LOG_NAME,
     OFFSETS_TOPIC,
     TRANSACTIONS_TOPIC,
-    TopicPlanner,
     check_partition_total,
     is_internal,
     missing_topic,
 )
+from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.broker.server.handling import EncodedResponse, handles
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError, TopicAlreadyExists

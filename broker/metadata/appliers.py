@@ -26,6 +26,7 @@ from walrusmq.broker.metadata.commands import (
     EndSession,
     Loss,
     LostSegment,
+    MarkAutomatic,
     MarkLeaving,
     NamedValue,
     RaiseFloors,
@@ -65,6 +66,7 @@ from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.segment import OpenSegment
 
 OFFSETS_TOPIC = "__consumer_offsets"
+TRANSACTIONS_TOPIC = "__transaction_state"
 FIRST_SEGMENT_ID = 1
 MAX_GROUPS_WITH_CONFIGS = 10_000
 MAX_METRICS_SUBSCRIPTIONS = 100
@@ -205,7 +207,9 @@ def _new_partitions(
         place = places.get(key)
         if place is None:
             place = places[key] = _place(image, *key, epoch, offset, is_synced=command.is_synced)
-        added.append(PartitionImage(place.assigned, 0, [], place.open, place.member_incarnations, command.copies))
+        partition = PartitionImage(place.assigned, 0, [], place.open, place.member_incarnations, command.copies)
+        partition.is_automatic = command.is_automatic
+        added.append(partition)
         yield
     return added
 
@@ -237,6 +241,10 @@ def _assign_partition(image: ImageState, index: int, command: AssignPartition) -
     _check_replicas(command.copies)
     assigned = node_set(image, command.assigned, "the assigned nodes") if command.assigned else partition.assigned
     partition.assign(assigned, command.copies, is_reassignment=command.is_reassignment)
+
+
+def _mark_automatic(image: ImageState, index: int, command: MarkAutomatic) -> None:
+    image.partition(command.topic_id, command.partition).is_automatic = command.is_automatic
 
 
 def _count_partitions(image: ImageState, added: list[PartitionImage]) -> None:
@@ -310,6 +318,11 @@ def _set_feature_level(image: ImageState, index: int, command: SetFeatureLevel) 
     if image.feature_level < Feature.REPLICATION.level <= command.level and OFFSETS_TOPIC in image.topics_by_name:
         for partition in image.topics_by_name[OFFSETS_TOPIC].partitions:
             partition.copies = AUTO_REPLICAS
+    if image.feature_level < Feature.BALANCED_PLACEMENT.level <= command.level:
+        # The coordinators' partitions were balanced at lower levels too, whoever had assigned them.
+        for name in image.topics_by_name.keys() & {OFFSETS_TOPIC, TRANSACTIONS_TOPIC}:
+            for partition in image.topics_by_name[name].partitions:
+                partition.is_automatic = True
     image.feature_level = command.level
 
 
@@ -374,6 +387,7 @@ APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     EndSession: _end_session,
     RaiseFloors: _raise_floors,
     AssignPartition: _assign_partition,
+    MarkAutomatic: _mark_automatic,
     MarkLeaving: _mark_leaving,
     RemoveNode: remove_node,
     ClaimStore: _claim_store,

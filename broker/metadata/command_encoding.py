@@ -22,6 +22,7 @@ from walrusmq.broker.metadata.commands import (
     DeleteTopic,
     EndSession,
     ForgetTails,
+    MarkAutomatic,
     MarkCleaned,
     MarkLeaving,
     MoveLogStart,
@@ -70,9 +71,9 @@ class CommandType(NamedTuple):
 COMMAND_TYPES = (
     CommandType(1, RegisterNode, (1,)),
     CommandType(2, UnregisterNode, (1,)),
-    CommandType(3, CreateTopic, (1, 2, 3)),
+    CommandType(3, CreateTopic, (1, 2, 3, 7)),
     CommandType(4, DeleteTopic, (1,)),
-    CommandType(5, CreatePartitions, (1, 2, 3)),
+    CommandType(5, CreatePartitions, (1, 2, 3, 7)),
     CommandType(6, RolloverSegment, (1, 2, 3, 4)),
     CommandType(7, MoveLogStart, (1, 6)),
     CommandType(8, SetConfigs, (1,)),
@@ -98,6 +99,7 @@ COMMAND_TYPES = (
     CommandType(34, ForgetTails, (6,)),
     CommandType(35, RecordSnapshot, (6,)),
     CommandType(36, MarkCleaned, (6,)),
+    CommandType(40, MarkAutomatic, (7,)),
 )
 """A command's number is never reused."""
 

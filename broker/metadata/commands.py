@@ -206,7 +206,7 @@ class UnregisterNode:
     incarnation: int = field(Int64, "0+")
 
 
-@message(api_key=None, kind="data", versions="0-2", flexible="0+")
+@message(api_key=None, kind="data", versions="0-3", flexible="0+")
 class CreateTopic:
     """A topic with its partitions, each with an open segment 1 in the epoch ``leader_epoch``."""
 
@@ -218,6 +218,8 @@ class CreateTopic:
     copies: int = field(Int16, "2+", default=1, ignorable=True)
     is_synced: bool = field(Bool, "2+", ignorable=True)
     """See `OpenSegment.is_synced`."""
+    is_automatic: bool = field(Bool, "3+", ignorable=True)
+    """See `PartitionImage.is_automatic`."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -227,7 +229,7 @@ class DeleteTopic:
     topic_id: bytes = field(Uuid, "0+")
 
 
-@message(api_key=None, kind="data", versions="0-2", flexible="0+")
+@message(api_key=None, kind="data", versions="0-3", flexible="0+")
 class CreatePartitions:
     """Add partitions to a topic. ``first_partition`` is its current count, so a repeat has no effect."""
 
@@ -238,6 +240,7 @@ class CreatePartitions:
     first_offset: int = field(Int64, "1+", ignorable=True)
     copies: int = field(Int16, "2+", default=1, ignorable=True)
     is_synced: bool = field(Bool, "2+", ignorable=True)
+    is_automatic: bool = field(Bool, "3+", ignorable=True)
 
 
 @message(api_key=None, kind="data", versions="0-3", flexible="0+")
@@ -460,6 +463,15 @@ class AssignPartition:
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
+class MarkAutomatic:
+    """Let the cluster choose a partition's nodes, or keep them as an operator has chosen them."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    is_automatic: bool = field(Bool, "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
 class MarkLeaving:
     """Set or clear the mark that a node is about to be removed. Other nodes take over a marked node's data."""
 
@@ -490,7 +502,7 @@ class CommandBatch:
     commands: list[bytes] = field(Array(Bytes), "0+")
 
 
-BATCHED = (RolloverSegment, SetHolders, AssignPartition, ForgetTails)
+BATCHED = (RolloverSegment, SetHolders, AssignPartition, ForgetTails, MarkAutomatic)
 """The commands that a `CommandBatch` may hold."""
 
 Command = (
@@ -524,4 +536,5 @@ Command = (
     | ForgetTails
     | RecordSnapshot
     | MarkCleaned
+    | MarkAutomatic
 )

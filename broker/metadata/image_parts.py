@@ -110,6 +110,8 @@ class PartitionImage:
     cleaned: Cleaned = NOT_CLEANED
     tails: tuple[Tail, ...] = ()
     """The uploaded pieces of the open segment, and of sealed segments that have no object yet, oldest first."""
+    is_automatic: bool = False
+    """Whether the cluster has chosen the assigned nodes. It is False if that isn't known, as before feature level 7."""
     _summary: ChainSummary | None = field(default=None, init=False, compare=False, repr=False)
 
     @property
@@ -142,7 +144,11 @@ class PartitionImage:
             self.former_assigned = ()
         elif not self.is_reassigning:
             self.former_assigned, self.former_copies = self.assigned, self.copies
-        self.assigned, self.copies = assigned, factor
+        if is_reassignment:
+            self.is_automatic = False
+
+        self.assigned = assigned
+        self.copies = factor
         self.segments_changed()
 
     def segments_changed(self) -> None:
@@ -158,9 +164,14 @@ class PartitionImage:
             self.tails = still_needed(self.tails, self.sealed, self.open.id)
 
     def roll_over(
-        self, command: RolloverSegment, members: tuple[int, ...], next_members: tuple[int, ...],
-        next_incarnations: tuple[int, ...], epoch_floor: int,
-    ) -> RolledOver:  # fmt: skip
+        self,
+        command: RolloverSegment,
+        members: tuple[int, ...],
+        next_members: tuple[int, ...],
+        next_incarnations: tuple[int, ...],
+        epoch_floor: int,
+        absent_members: tuple[int, ...] = (),
+    ) -> RolledOver:
         """Seal the open segment with the command's metadata, which has been checked, and open the next.
 
         An empty segment is dropped if the command changes the leader or sets ``next_assigned``. Otherwise an idle
@@ -180,6 +191,7 @@ class PartitionImage:
             abort_count=command.abort_count,
             crossing_aborts=image_aborts(command.crossing_aborts),
             was_replicated=old.is_replicated,
+            absent_members=absent_members,
         )
         opened = OpenSegment(
             id=old.id + 1,

@@ -1,8 +1,6 @@
-"""Decides how many replicas a partition has, and which nodes write its open segment (*members*). No I/O."""
+"""Says how many replicas a partition has and needs, and which nodes can take part in a seal. No I/O."""
 
 from __future__ import annotations
-
-from collections.abc import Container, Iterable, Sequence
 
 from walrusmq.broker.metadata.commands import ALL_NODES, Confirmation
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
@@ -37,34 +35,6 @@ def min_insync(image: ClusterImage, partition: PartitionImage, config: LogConfig
 def usual_min_insync(factor: int) -> int:
     """The default of ``min.insync.replicas`` for this many replicas."""
     return USUAL_MIN_INSYNC if factor >= USUAL_REPLICAS else 1
-
-
-def ring_after(node_ids: Iterable[int], node_id: int) -> list[int]:
-    """The nodes in the order of their ids, starting after ``node_id`` and wrapping around."""
-    return sorted(node_ids, key=lambda other: (other <= node_id, other))
-
-
-def with_racks_apart(image: ClusterImage, chosen: Sequence[int], others: Iterable[int], count: int) -> list[int]:
-    """Extend ``chosen`` to ``count`` nodes. Each step adds the first of ``others`` from the least used rack."""
-    nodes, left = list(chosen), [each for each in others if each not in chosen]
-    while left and len(nodes) < count:
-        racks = [rack for each in nodes if (rack := image.nodes[each].rack) is not None]
-        nodes.append(left.pop(min((racks.count(image.nodes[each].rack or ""), at) for at, each in enumerate(left))[1]))
-    return nodes
-
-
-def wanted_members(
-    image: ClusterImage, leader: int, count: int, preferred: Sequence[int] = (), passed_over: Container[int] = ()
-) -> list[int]:
-    """Choose up to ``count`` members: the leader, then the preferred nodes, then the nodes with the next ids.
-
-    Nodes that are dead or leaving are skipped. A draining node is used only if there are too few other nodes.
-    """
-    able = [node.id for node in image.live_nodes if not node.is_leaving and node.id not in passed_over]
-    willing = [node_id for node_id in able if not is_draining(image, node_id)]
-    members = list(dict.fromkeys([leader, *(node_id for node_id in preferred if node_id in willing)]))[:count]
-    members = with_racks_apart(image, members, ring_after(willing, leader), count)
-    return with_racks_apart(image, members, ring_after(able, leader), count)
 
 
 def confirmations(image: ClusterImage) -> dict[int, Confirmation]:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.metadata.command_checks import check_incarnation, incarnations_of, node_set
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import NodeInUse, NodeNotRegistered
@@ -139,6 +140,10 @@ def _without(
         _keep_tails(partition, changed)
         changed.member_incarnations = incarnations_of(image, changed.open.members)
         assigned = list(dict.fromkeys([*members, *assigned]))
+    elif image.supports(Feature.BALANCED_PLACEMENT) and node_id in partition.assigned:
+        # The stand-in takes the node's place for good. Otherwise the stand-in of the next restart would.
+        preferred = members[:1] if node_id == partition.assigned[0] else []
+        assigned = list(dict.fromkeys([*preferred, *assigned, *members]))[: len(partition.assigned)]
     changed.assigned = image.intern(assigned or members[:1])
     return changed
 

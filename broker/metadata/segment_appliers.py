@@ -6,7 +6,7 @@ The *members* of an open segment write it, and the *holders* of a sealed segment
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -88,7 +88,12 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
             partition.unwitnessed_id = old.id
     before, epoch_floor = len(partition.sealed), image.topics[command.topic_id].epoch_floor
     rolled = partition.roll_over(
-        command, image.intern(command.members), next_members, incarnations_of(image, next_members), epoch_floor
+        command,
+        members=image.intern(command.members),
+        next_members=next_members,
+        next_incarnations=incarnations_of(image, next_members),
+        epoch_floor=epoch_floor,
+        absent_members=_absent(image, partition, old.members, command.members),
     )
     partition.assigned = image.intern(partition.assigned)
     image.sealed_segment_count += len(partition.sealed) - before
@@ -96,6 +101,16 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
         _count_lost(image, old.leader)
         image.led_counts[rolled.open.leader] += 1
     return rolled
+
+
+def _absent(
+    image: ImageState, partition: PartitionImage, members: Sequence[int], holders: Sequence[int]
+) -> tuple[int, ...]:
+    """The members that aren't holders, while the segment lacks replicas. See `SealedSegment.absent_members`."""
+    wanted = max(len(partition.assigned), len(partition.open.members))
+    if not image.supports(Feature.BALANCED_PLACEMENT) or not 0 < len(holders) < wanted:
+        return ()
+    return image.intern(node_id for node_id in members if node_id not in holders)
 
 
 def _check_closer(image: ImageState, partition: PartitionImage, command: RolloverSegment) -> None:
@@ -201,7 +216,12 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
     holders = node_set(image, command.holders, "the holders") if command.holders else ()
     check_confirmed(image, command.confirmed_by, set(holders) - set(old.holders if is_same_log else ()))
     new = merged([*pieces, old], set(command.merged_epochs)) if pieces else old
-    new = replace(new, holders=holders, stored_key=stored_key)
+    new = replace(
+        new,
+        holders=holders,
+        stored_key=stored_key,
+        absent_members=_absent(image, partition, old.absent_members, holders),
+    )
     if not is_same_log:
         new = with_log_of(new, command)
         if not command.is_compaction:

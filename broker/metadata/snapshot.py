@@ -35,7 +35,7 @@ from walrusmq.segments.segment import EpochSpan, OpenSegment, SealedSegment
 
 SNAPSHOT_VERSION = 8
 """Version 1 added generations; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors; 6, replicas;
-7, transactions, security and the object store; 8, what feature level 6 needs."""
+7, transactions, security and the object store; 8, what feature level 6 needs. Level 7 adds only tagged fields."""
 LEVEL_5_VERSION = 7
 LEVEL_3_VERSION = 6
 LEVEL_2_VERSION = 5
@@ -97,6 +97,7 @@ class SavedSealedSegment:
     stored_key: str = field(String, "7+", ignorable=True)
     was_replicated: bool = field(Bool, "7+", tag=0, ignorable=True)
     epochs: list[SavedEpochSpan] = field(Array(SavedEpochSpan), "8+", ignorable=True)
+    absent_members: list[int] = field(Array(Int32), "8+", tag=1, ignorable=True)
 
 
 @declared_struct
@@ -137,6 +138,7 @@ class SavedPartition:
     tails: list[CommandTail] = field(Array(CommandTail), "8+", ignorable=True)
     unwitnessed_id: int = field(Int32, "6+", tag=0, ignorable=True)
     cleaned: SavedCleaned = field(SavedCleaned, "8+", ignorable=True)
+    is_automatic: bool = field(Bool, "8+", tag=1, ignorable=True)
 
 
 @declared_struct
@@ -449,7 +451,7 @@ def _sealed(
                 offset, each.size_bytes, each.max_timestamp, latest_offset, interned.setdefault(holders, holders),
                 each.generation, each.version, each.abort_count,
                 image_aborts(each.crossing_aborts) if each.crossing_aborts else (), each.stored_key,
-                each.was_replicated, _spans(each.epochs) if each.epochs else (),
+                each.was_replicated, _spans(each.epochs) if each.epochs else (), tuple(each.absent_members),
             )
         )  # fmt: skip
         if not len(sealed) % SEGMENTS_PER_BLOCK:
@@ -484,6 +486,7 @@ def _topic(
         )
         partition.former_assigned, partition.former_copies = intern(each.former_assigned), each.former_copies
         partition.unwitnessed_id, partition.tails = each.unwitnessed_id, tuple(map(image_tail, each.tails))
+        partition.is_automatic = each.is_automatic
         if each.cleaned.offset or each.cleaned.erased_index:
             partition.cleaned = Cleaned(each.cleaned.offset, each.cleaned.expiry_ms, each.cleaned.erased_index)
         partitions.append(partition)

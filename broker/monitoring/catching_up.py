@@ -11,14 +11,16 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from walrusmq.broker.handlers.cluster_view.replica_counts import SEGMENTS_PER_STEP, ConfigOf, Replicas
+from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.metadata.holders import live_holders, wanted_holders
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
-from walrusmq.broker.metadata.members import possible_replicas, wanted_members
+from walrusmq.broker.metadata.members import possible_replicas
+from walrusmq.broker.placement.holders import placement_key, wanted_holders
+from walrusmq.broker.placement.layout import draw_of, layout_of
+from walrusmq.broker.placement.members import members_without_move
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import SealedSegment
 
@@ -44,55 +46,71 @@ class Lacking:
 
 def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[Lacking]:
     """Count the under-replicated segments of which this node should get a replica."""
-    lacking, replicas = Lacking(), Replicas(image)
+    lacking = Lacking()
+    replicas = Replicas(image)
     for topic in list(image.topics.values()):
         config = config_of(topic)
-        answers: dict[object, tuple[bool, dict[tuple[int, ...], bool]]] = {}
-        """A cache by placement, since thousands of partitions can have the same placement.
-
-        Each value is the result of `_is_wanted`, and the results of `_is_owed` by the segment's holders.
-        """
-        for partition in topic.partitions:
+        debts = _Debts(node_id, image, topic.id, config)
+        for index, partition in enumerate(topic.partitions):
             yield
             opened = replicas.of_open(partition, config)
             if opened.awaited or opened.replicas == 1:
                 continue
-            key = partition.open.members, partition.assigned, partition.copies
-            is_wanted, owed = answers.get(key) or answers.setdefault(key, (_is_wanted(node_id, image, partition), {}))
-            if not opened.has_leader or (is_wanted and opened.is_under_replicated and node_id not in opened.in_sync):
+
+            has_a_place = opened.is_under_replicated and node_id not in opened.in_sync
+            if not opened.has_leader or (has_a_place and debts.is_wanted(index, partition)):
                 lacking.open_segments += 1
-            lacks_some = any(node_id not in holders for holders in partition.summary.holder_sets)
-            for part in batches(partition.sealed[:] if lacks_some else [], SEGMENTS_PER_STEP):
-                for segment in [each for each in part if each.size_bytes and node_id not in each.holders]:
-                    if segment.stored_key:
-                        continue
-                    if segment.holders not in owed:
-                        owed[segment.holders] = _is_owed(node_id, image, partition, segment, config)
-                    if owed[segment.holders]:
-                        lacking.sealed_segments += 1
-                        lacking.size_bytes += segment.size_bytes
+
+            short = {holders for holders in partition.summary.holder_sets if debts.may_owe(partition, holders)}
+            if not short:
+                continue
+            for segment in partition.sealed[:]:
+                if segment.holders in short and debts.is_owed(index, partition, segment):
+                    lacking.sealed_segments += 1
+                    lacking.size_bytes += segment.size_bytes
                 yield
     return lacking
 
 
-def _is_wanted(node_id: int, image: ClusterImage, partition: PartitionImage) -> bool:
-    leader, preferred = partition.open.leader, (*partition.assigned, *partition.open.members)
-    count = possible_replicas(image, partition.copies)
-    return image.is_live(leader) and node_id in wanted_members(image, leader, count, preferred)
+class _Debts:
+    """Says which of a topic's replicas a node should get. It caches the answers, since most segments are alike."""
 
+    def __init__(self, node_id: int, image: ClusterImage, topic_id: bytes, config: LogConfig) -> None:
+        self._node_id = node_id
+        self._image = image
+        self._layout = layout_of(image)
+        self._topic_id = topic_id
+        self._config = config
+        self._answers: dict[object, bool] = {}
 
-def _is_owed(
-    node_id: int, image: ClusterImage, partition: PartitionImage, segment: SealedSegment, config: LogConfig
-) -> bool:
-    """Whether the node must get a replica of this sealed segment before it is ready.
+    def is_wanted(self, index: int, partition: PartitionImage) -> bool:
+        """Whether the node should be a member of the partition's next segment."""
+        draw = draw_of(self._image, self._topic_id, index, partition.open.id + 1, self._config)
+        key = partition.open.members, partition.assigned, partition.copies, draw
+        if key not in self._answers:
+            self._answers[key] = self._node_id in members_without_move(self._image, partition, draw=draw)
+        return self._answers[key]
 
-    A replica that only replaces a dead node's replica doesn't count. Otherwise all nodes might be unready at once.
-    """
-    if not live_holders(image, segment):
-        return False
-    staying = sum(each in image.nodes and not image.nodes[each].is_leaving for each in segment.holders)
-    is_short = staying < possible_replicas(image, partition.copies)
-    return is_short and node_id in wanted_holders(image, partition, segment, config)
+    def may_owe(self, partition: PartitionImage, holders: tuple[int, ...]) -> bool:
+        """Whether segments with these holders lack a replica that the node could get.
+
+        A replica that only replaces a dead node's doesn't count. Otherwise all nodes might be unready at once.
+        """
+        if self._node_id in holders or not any(map(self._image.is_live, holders)):
+            return False
+        staying = sum(holder in self._layout.nodes for holder in holders)
+        return staying < possible_replicas(self._image, partition.copies)
+
+    def is_owed(self, index: int, partition: PartitionImage, segment: SealedSegment) -> bool:
+        """Whether repair picks this node for the segment's missing replica."""
+        if not segment.size_bytes or segment.stored_key:
+            return False
+        draw = draw_of(self._image, self._topic_id, index, segment.id, self._config)
+        key = placement_key(partition, segment), draw
+        if key not in self._answers:
+            wanted = wanted_holders(self._image, partition, segment, self._config, draw=draw, is_settled=False)
+            self._answers[key] = self._node_id in wanted
+        return self._answers[key]
 
 
 class CatchingUp:

@@ -8,7 +8,7 @@ A *rollover* seals a partition's open segment and opens the next, often with ano
 - After a leader change: ``hand_overs`` forwards batches, ``earlier_batches`` keeps them in order, and ``moves`` helps
   to serve clients with stale metadata. ``epoch_ends`` tells consumers where a leader epoch ended.
 - Sealed segments: ``retention`` deletes them. ``remote_reads`` and ``pending_reads`` fetch them from other nodes, where
-  ``peer_requests`` answers.
+  ``peer_requests`` answers. ``holder_requests`` picks the node, and ``fetched_chunks`` limits the memory.
 - For operators: ``partition_sizes``, ``topic_traffic``, and the ``inspection`` of a segment's files.
 
 Replication and repair are in `walrusmq.broker.replication` and `walrusmq.broker.repair`, which build on this package.

@@ -19,8 +19,8 @@ from walrusmq.broker.metadata.commands import AllocateProducerIds, Command
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
 from walrusmq.broker.metadata.image_parts import TopicImage
-from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.metadata.tails import extended, stored_of
+from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.metadata.transaction_facts import compaction_command
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions

@@ -45,6 +45,9 @@ class PendingReads(Generic[Key]):
     def __len__(self) -> int:
         return len(self._waiting)
 
+    def __contains__(self, key: Key) -> bool:
+        return key in self._waiting
+
     async def stop(self) -> None:
         """Cancel the reads."""
         await self._tasks.end()
@@ -53,10 +56,10 @@ class PendingReads(Generic[Key]):
         """Why this key's read has failed, if that was within `RETRY_S`."""
         return self._errors.get(key)
 
-    def begin(self, partition: Partition, key: Key, load: Callable[[], Awaitable[None]]) -> None:
+    def begin(self, partition: Partition, key: Key, load: Callable[[], Awaitable[None]]) -> bool:
         """Start a read or join it, unless it has just failed or the partition is at its limit.
 
-        ``load`` puts the records where the reader will find them, or raises KafkaStorageError.
+        ``load`` puts the records where the reader will find them, or raises KafkaStorageError. Returns whether it runs.
         """
         if key in self._waiting:
             self._waiting[key].add(partition)
@@ -64,6 +67,8 @@ class PendingReads(Generic[Key]):
             self._unfinished[partition] += 1
             self._waiting[key] = {partition}
             self._tasks.run(self._read(partition, key, load), f"reading {partition}")
+            return True
+        return False
 
     async def _read(self, reader: Partition, key: Key, load: Callable[[], Awaitable[None]]) -> None:
         try:

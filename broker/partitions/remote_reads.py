@@ -1,22 +1,22 @@
 """Reads of sealed segments that other nodes hold, for the partitions that this node leads.
 
 Leadership moves from segment to segment, so a leader often lacks older segments. It asks a *holder*, which is a node
-with a replica. Whenever a consumer receives a chunk, the next chunk is prefetched. An uploaded segment is read from the
-object store if no live node holds it, or its holders fail.
+with a replica. Whenever a consumer gets a chunk, the next is prefetched if it fits. An uploaded segment is read from
+the object store if no live node holds it, or its holders fail.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import OrderedDict, defaultdict
-from collections.abc import Callable
-from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
+from walrusmq.broker.partitions.fetched_chunks import FetchedChunks
+from walrusmq.broker.partitions.holder_requests import HolderRequests
 from walrusmq.broker.partitions.pending_reads import PendingReads
-from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import KafkaError, KafkaStorageError
+from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
 from walrusmq.segments.leader.partition import Partition
@@ -34,17 +34,13 @@ logger = logging.getLogger("walrusmq.partitions")
 
 MAX_RANGE_BYTES = 1 << 22
 """The limit on one remote read, however much the consumer asks for."""
-MAX_KEPT_BYTES = 1 << 26
-"""The total limit on data that waits for consumers, not counting its largest piece."""
 MAX_READS_PER_HOLDER = 16
 """The limit on concurrent reads from one set of holders. A holder keeps each answer in memory until it is sent."""
-KEEP_S = 10.0
+KEEP_S = 60.0
 """How long prefetched data waits. Its consumer may have left, or followed the partition to another node."""
 READ_TIMEOUT_MS = 5_000
 SLOWEST_BYTES_PER_MS = 1_000
 """A read gets more time if its topic allows large batches: enough to receive one at this rate."""
-PATIENCE_S = 0.3
-"""How long to wait for one holder's answer before also asking the next."""
 END_OF_TIME = 2**63 - 1
 """A timestamp that matches no record. It is used to ask only for a file's modification time."""
 
@@ -52,29 +48,19 @@ Key = tuple[bytes, int, int, int, int]
 """Topic id, partition, segment, generation and offset."""
 
 
-class HolderUnreachable(KafkaStorageError):
-    """The node that holds a segment is down, or didn't answer in time."""
-
-
-class _Kept(NamedTuple):
-    """Records that wait for their consumer."""
-
-    records: bytes
-    next_offset: int
-    timer: asyncio.TimerHandle
-    """Drops them."""
-
-
 class RemoteReads:
     """The `RemoteReader` of a node's store: it reads a sealed segment from a holder, or from the object store."""
 
-    def __init__(self, call_peer: CallPeer, is_live: Callable[[int], bool] = lambda node_id: True) -> None:
+    def __init__(
+        self,
+        call_peer: CallPeer,
+        is_live: Callable[[int], bool] = lambda node_id: True,
+        nearest_first: Callable[[Partition, SealedSegment], Sequence[int]] = lambda _, segment: segment.holders,
+    ) -> None:
         self._is_live = is_live
-        self._slow: set[int] = set()
-        """The nodes whose last request failed, or was answered sooner by another node. They are asked last."""
-        self._call_peer = call_peer
-        self._kept: OrderedDict[Key, _Kept] = OrderedDict()
-        self._kept_bytes = 0
+        self._nearest_first = nearest_first
+        self._requests = HolderRequests(call_peer, is_live)
+        self._chunks = FetchedChunks()
         self._pending: PendingReads[Key] = PendingReads(logger)
         self._slots: dict[tuple[int, ...], asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(MAX_READS_PER_HOLDER)
@@ -89,6 +75,7 @@ class RemoteReads:
     async def stop(self) -> None:
         """Cancel the reads in progress."""
         await self._pending.stop()
+        self._chunks.stop()
 
     def read(
         self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
@@ -101,20 +88,23 @@ class RemoteReads:
             if segment.stored_key:
                 return self._store().read(partition, segment, offset, max_bytes, minimum_one)
             raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}")
-        kept = self._kept.get(key)
-        if kept is None:
-            self._begin(partition, segment, offset, max_bytes, KEEP_FOR_CONSUMER_S)
+
+        chunk = self._chunks.get(key)
+        if chunk is None:
+            if key in self._pending or self._chunks.admits(partition):
+                self._begin(partition, segment, offset, max_bytes, KEEP_FOR_CONSUMER_S)
             return None
-        if len(kept.records) > max_bytes and not minimum_one:
+        if len(chunk.records) > max_bytes and not minimum_one:
             return None
-        self._forget(key)
-        if offset < kept.next_offset < segment.end_offset:
-            self._begin(partition, segment, kept.next_offset, max_bytes, KEEP_S)
-        elif len(kept.records) == segment.size_bytes:
+        self._chunks.collected(key)
+
+        if offset < chunk.next_offset < segment.end_offset:
+            self._prefetch(partition, segment, chunk.next_offset, max_bytes)
+        elif len(chunk.records) == segment.size_bytes:
             for later in small_segments_after(partition, offset, max_bytes - segment.size_bytes):
                 if not (partition.chain.holds(later) or self._is_only_stored(later)):
-                    self._begin(partition, later, later.first_offset, later.size_bytes, KEEP_S)
-        return kept.records
+                    self._prefetch(partition, later, later.first_offset, later.size_bytes)
+        return chunk.records
 
     async def first_since(
         self, partition: Partition, segment: SealedSegment, timestamp: int, start_offset: int
@@ -160,17 +150,33 @@ class RemoteReads:
             generation=segment.generation if segment.epochs else 0,
         )
         try:
-            response: FindTimestampResponse = await self._ask_holders(segment.holders, request, READ_TIMEOUT_MS)
+            response: FindTimestampResponse = await self._requests.ask(
+                self._nearest_first(partition, segment), request, READ_TIMEOUT_MS
+            )
         except KafkaStorageError as error:
             if segment.stored_key:
                 return None
             raise type(error)(f"segment {segment.id} of {partition} can't be searched: {error}") from error
         return response
 
+    def _prefetch(self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int) -> None:
+        if self._chunks.admits_prefetch(_expected_bytes(partition, segment, max_bytes)):
+            self._begin(partition, segment, offset, max_bytes, KEEP_S)
+
     def _begin(self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int, keep_s: float) -> None:
         key = partition.topic_id, partition.index, segment.id, segment.generation, offset
-        if key not in self._kept:
-            self._pending.begin(partition, key, partial(self._load, key, partition, segment, max_bytes, keep_s))
+        if self._chunks.get(key) is not None:
+            return
+        reserved_bytes = _expected_bytes(partition, segment, max_bytes)
+
+        async def load() -> None:
+            try:
+                await self._load(key, partition, segment, max_bytes, keep_s)
+            finally:
+                self._chunks.release(reserved_bytes)
+
+        if self._pending.begin(partition, key, load):
+            self._chunks.reserve(reserved_bytes)
 
     async def _load(
         self, key: Key, partition: Partition, segment: SealedSegment, max_bytes: int, keep_s: float
@@ -186,61 +192,17 @@ class RemoteReads:
             max_bytes=min(max_bytes, MAX_RANGE_BYTES),
             generation=generation,
         )
+
         async with self._slots[segment.holders]:
-            response: ReadSegmentResponse = await self._ask_holders(segment.holders, request, timeout_ms)
-        timer = asyncio.get_running_loop().call_later(keep_s, self._forget, key)
-        self._keep(key, _Kept(_records_of(response), response.next_offset, timer))
+            if self._chunks.is_overfull:
+                return  # its consumer asks again, and then waits for room
+            response = await self._requests.ask(self._nearest_first(partition, segment), request, timeout_ms)
+        self._chunks.keep(key, _records_of(response), response.next_offset, keep_s)
 
-    async def _ask_holders(self, holders: tuple[int, ...], request: Any, timeout_ms: int) -> Any:
-        """Return the first successful response from a holder. Raises KafkaStorageError if all holders fail."""
-        unasked = sorted(holders, key=lambda each: (not self._is_live(each), each in self._slow))
-        asked: dict[asyncio.Task[Any], int] = {}
-        error = KafkaStorageError("nobody holds it")
-        try:
-            while unasked or asked:
-                if unasked:
-                    holder = unasked.pop(0)
-                    self._slow.add(holder)
-                    asked[asyncio.create_task(self._ask(holder, request, timeout_ms), name="asking a holder")] = holder
-                patience_s = PATIENCE_S if unasked else None
-                await asyncio.wait(asked, timeout=patience_s, return_when=asyncio.FIRST_COMPLETED)
-                for task in [task for task in asked if task.done()]:
-                    holder, outcome = asked.pop(task), task.result()
-                    if isinstance(outcome, KafkaStorageError):
-                        error = outcome
-                    elif isinstance(outcome, ReadSegmentResponse) and outcome.next_offset < 0:
-                        # an older release sends even the batches that it knows to be damaged
-                        error = KafkaStorageError(f"the replica on node {holder} is damaged")
-                    else:
-                        self._slow.discard(holder)
-                        return outcome
-        finally:
-            for task in asked:
-                task.cancel()
-        raise error
 
-    async def _ask(self, holder: int, request: Any, timeout_ms: int) -> Any:
-        """A holder's response, or else a KafkaStorageError."""
-        try:
-            return await self._call_peer(holder, request, timeout_ms)
-        except TransportError as error:
-            return HolderUnreachable(f"node {holder}, which holds it, can't be reached: {error}")
-        except KafkaError as error:
-            return KafkaStorageError(f"node {holder}, which holds it, says: {error}")
-
-    def _keep(self, key: Key, kept: _Kept) -> None:
-        self._kept[key] = kept
-        self._kept_bytes += len(kept.records)
-        while self._kept_bytes > MAX_KEPT_BYTES:
-            if self._kept_bytes - max(len(each.records) for each in self._kept.values()) <= MAX_KEPT_BYTES:
-                break
-            self._forget(next(iter(self._kept)))
-
-    def _forget(self, key: Key) -> None:
-        kept = self._kept.pop(key, None)
-        if kept is not None:
-            kept.timer.cancel()
-            self._kept_bytes -= len(kept.records)
+def _expected_bytes(partition: Partition, segment: SealedSegment, max_bytes: int) -> int:
+    """The room to reserve for a read. A holder sends at least one batch, however little the consumer asks for."""
+    return min(max(max_bytes, partition.config.max_message_bytes), MAX_RANGE_BYTES, segment.size_bytes)
 
 
 def _records_of(response: ReadSegmentResponse) -> bytes:

@@ -7,11 +7,10 @@ forwarded to the partition's present leader.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 from walrusmq.broker.metadata.members import is_draining
-from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.consensus.transport.errors import NotSent, TransportError
 from walrusmq.protocol.errors import (
     NotLeaderOrFollower,
@@ -28,6 +27,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.consensus.transport.hello import Peer
+    from walrusmq.segments.leader.partition import Partition
 
 TIMEOUT_S = 10.0
 """How long to wait for a rollover. A slower one continues in the background."""
@@ -57,6 +57,7 @@ class RequestedRollovers:
         failover: Callable[[], UncleanFailover],
     ) -> None:
         self._me = parts.me
+        self._settings = parts.settings
         self._image = parts.image
         self._proposer = parts.proposer
         self._led = led
@@ -74,12 +75,16 @@ class RequestedRollovers:
         index: int,
         next_leader: int = ANY_NODE,
         reason: RolloverReason = RolloverReason.MANUAL,
+        assigned: Sequence[int] = (),
     ) -> None:
         """Ask a partition's leader to seal the open segment; the next one opens on ``next_leader``.
 
+        The balancer may also name the partition's ``assigned`` nodes.
         Raises a KafkaError if it failed, or if the outcome isn't known yet.
         """
-        request = RollOverRequest(topic_id=topic_id, partition=index, next_leader=next_leader, reason=reason)
+        request = RollOverRequest(
+            topic_id=topic_id, partition=index, next_leader=next_leader, reason=reason, assigned=list(assigned)
+        )
         await self._ask(self._image.partition(topic_id, index).open.leader, "leads the partition", request)
 
     async def elect_uncleanly(self, topic_id: bytes, index: int, closer: int) -> None:
@@ -107,7 +112,7 @@ class RequestedRollovers:
         else:
             is_named = request.reason in (RolloverReason.REBALANCE, RolloverReason.AGE)
             reason = RolloverReason(request.reason) if is_named else RolloverReason.MANUAL
-            await self._roll_over_here(request.topic_id, request.partition, request.next_leader, reason)
+            await self._roll_over_here(request, reason)
         return RollOverResponse()
 
     async def _close_here(self, topic_id: bytes, index: int) -> None:
@@ -132,24 +137,39 @@ class RequestedRollovers:
         finally:
             failover.unclean.discard(segment)
 
-    async def _roll_over_here(self, topic_id: bytes, index: int, next_leader: int, reason: RolloverReason) -> None:
+    def _check_balancing(self, partition: Partition, request: RollOverRequest) -> None:
+        """Raise PolicyViolation if the balancer mustn't make this move. Its plan may be outdated."""
+        from walrusmq.broker.placement.pools import may_move, pool_of
+
+        if partition.share_groups and request.next_leader != self._me.node_id:
+            raise PolicyViolation(f"{partition} stays where it is while share groups read it")
+
+        topic = self._image.topics[partition.topic_id]
+        known = topic.partitions[partition.index]
+        goes_home = request.next_leader == known.assigned[0] and not request.assigned
+        if not (goes_home or may_move(self._image, pool_of(topic, self._settings), known)):
+            raise PolicyViolation(f"{partition} stays where it is: it is pinned, or was assigned by hand")
+
+    async def _roll_over_here(self, request: RollOverRequest, reason: RolloverReason) -> None:
+        topic_id = request.topic_id
+        index = request.partition
         partition = self._led.get(topic_id, index)
         if partition is None:
             raise self._led.why_not_led(topic_id, index)
         if reason is RolloverReason.AGE and partition.log_end_offset == partition.log.segment.first_offset:
             return
-        requested = None if next_leader == ANY_NODE else next_leader
+        if reason is RolloverReason.REBALANCE:
+            self._check_balancing(partition, request)
+
+        requested = None if request.next_leader == ANY_NODE else request.next_leader
         drains = is_draining(self._image, self._me.node_id)
-        goes_home = next_leader == self._image.partition(topic_id, index).assigned[0]
-        if reason is RolloverReason.REBALANCE and partition.share_groups:
-            raise PolicyViolation(f"{partition} stays where it is while share groups read it")
-        may_move = partition.config.rotates_leader or goes_home or is_internal(self._image.topics[topic_id].name)
-        if reason is RolloverReason.REBALANCE and not may_move:
-            raise PolicyViolation(f"{partition} stays where it is: it is pinned or compacted")
-        rollover = self._rollovers.begin(partition, RolloverReason.DRAIN if drains else reason, requested)
+        if drains:
+            reason = RolloverReason.DRAIN
+        rollover = self._rollovers.begin(partition, reason, requested, assigned=request.assigned)
         await asyncio.wait([rollover], timeout=self._rollovers.patience_s(TIMEOUT_S))
         if not rollover.done():
             raise RequestTimedOut(f"the rollover of {partition} isn't recorded yet; it is still in progress")
+
         leader = self._image.partition(topic_id, index).open.leader
         if drains and leader == self._me.node_id:
             raise ReplicaNotAvailable(f"no other node took {partition}: the log of node {leader} says why")

@@ -14,8 +14,8 @@ from operator import attrgetter
 
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.partitions.holder_requests import HolderUnreachable
 from walrusmq.broker.partitions.led_partitions import LedPartitions
-from walrusmq.broker.partitions.remote_reads import HolderUnreachable
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError

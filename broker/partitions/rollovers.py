@@ -20,8 +20,9 @@ from typing import TYPE_CHECKING, Protocol
 from walrusmq.broker.metadata.commands import RolloverSegment
 from walrusmq.broker.metadata.image import StaleIncarnation
 from walrusmq.broker.metadata.members import possible_replicas
-from walrusmq.broker.metadata.placement import next_in_ring, spread_over_others
 from walrusmq.broker.metadata.transaction_facts import command_aborts, command_transactions
+from walrusmq.broker.placement.leaders import next_in_ring, successors
+from walrusmq.broker.placement.members import Change
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
@@ -83,11 +84,10 @@ _Key = tuple["Partition", int]
 class _Rollover:
     """The rollover of one segment, from its request to its end."""
 
-    __slots__ = ("is_admitted", "may_retry", "next_leader", "reason", "stopped_s", "task")
+    __slots__ = ("change", "is_admitted", "may_retry", "stopped_s", "task")
 
-    def __init__(self, reason: RolloverReason, next_leader: int | None) -> None:
-        self.reason = reason
-        self.next_leader = next_leader
+    def __init__(self, change: Change) -> None:
+        self.change = change
         self.is_admitted = asyncio.Event()
         """Set when it may ask for one of the `Rollovers.slots`."""
         self.may_retry = asyncio.Event()
@@ -100,9 +100,10 @@ class ReplicatedSeals(Protocol):
     """The interface of `Seals`, which is in a higher layer, and is only imported in a cluster."""
 
     async def roll_over(
-        self, partition: Partition, sealed: SealedSegment, reason: RolloverReason, leaders: Sequence[int],
-        is_requested: bool,
-    ) -> None: ...  # fmt: skip
+        self, partition: Partition, sealed: SealedSegment, change: Change, leaders: Sequence[int]
+    ) -> None: ...
+
+    def due_move(self, partition: Partition) -> Change | None: ...
 
 
 class Rollovers:
@@ -129,27 +130,33 @@ class Rollovers:
         self.slots = RankedSlots(CLOSES_AT_ONCE)
         """Limits how many segments are being closed at once, by rollovers and failovers together."""
         self._warnings = LogBudget(WARNINGS_PER_S)
-        self.due_move: Callable[[Partition], tuple[RolloverReason, int | None] | None] = lambda _: None
-        """The reason and the next leader, if a partition must leave this node. `MemberChanges` sets it."""
 
     def begin(
-        self, partition: Partition, reason: RolloverReason, next_leader: int | None = None, *, can_wait: bool = False
+        self,
+        partition: Partition,
+        reason: RolloverReason,
+        next_leader: int | None = None,
+        *,
+        assigned: Sequence[int] = (),
+        can_wait: bool = False,
     ) -> asyncio.Task[None]:
         """Seal the partition's open segment, unless that is under way.
 
         The next segment opens on ``next_leader`` if that node accepts it. None means the next node in the ring.
+        ``assigned`` is as in `Change`.
 
         With ``can_wait``, and for a segment's age, the partition takes records until its turn has come. Any other call
         stops it at once, and replaces the reason of a rollover that still waits.
         """
         key = partition, partition.log.segment.id
+        change = Change(reason, next_leader, assigned)
         if (rollover := self._running.get(key)) is None:
-            rollover = self._running[key] = self._waiting[key] = _Rollover(reason, next_leader)
+            rollover = self._running[key] = self._waiting[key] = _Rollover(change)
             rollover.task = asyncio.get_running_loop().create_task(self._roll(key), name=f"rollover {partition}")
             rollover.task.add_done_callback(partial(self._ended, key))
             self._waiting.move_to_end(key, last=not partition.config.is_reserved)
         if rollover.stopped_s == math.inf and not (can_wait or reason.implies(Effect.CAN_WAIT)):
-            rollover.reason, rollover.next_leader = reason, next_leader
+            rollover.change = change
             self._stop(partition, rollover)
             self.slots.promote(key, _urgency(partition, reason))
         # Spreading out would gain nothing for a partition that has lost a member: it can't acknowledge records anyway.
@@ -232,7 +239,7 @@ class Rollovers:
         has_failed, stale_tries = False, 0
         while self._is_wanted(partition, segment_id):
             try:
-                async with self.slots.hold(_urgency(partition, rollover.reason), key):
+                async with self.slots.hold(_urgency(partition, rollover.change.reason), key):
                     if not self._is_wanted(partition, segment_id):
                         return
                     self._stop(partition, rollover)
@@ -242,10 +249,10 @@ class Rollovers:
                         sealed = await seal(partition)
                     # a sync has failed: a new epoch tells consumers that records they saw may be lost
                     if partition.log.is_rewound:
-                        rollover.reason = RolloverReason.RECOVERY
+                        rollover.change = Change(RolloverReason.RECOVERY)
                     if not self._is_wanted(partition, segment_id):
                         return
-                    await self._record(partition, sealed, rollover.reason, rollover.next_leader)
+                    await self._record(partition, sealed, rollover.change)
             except SegmentGone:
                 return
             except KafkaError as error:
@@ -264,29 +271,33 @@ class Rollovers:
                     async with asyncio.timeout(max(RETRY_S, self.stuck_count / RETRIES_PER_S)):
                         await rollover.may_retry.wait()
             else:
-                self._metrics.count_rollover(rollover.reason.label)
+                self._metrics.count_rollover(rollover.change.reason.label)
                 self._bursts.ended(asyncio.get_running_loop().time() - rollover.stopped_s)
 
-    async def _record(
-        self, partition: Partition, sealed: SealedSegment, reason: RolloverReason, requested: int | None
-    ) -> None:
+    async def _record(self, partition: Partition, sealed: SealedSegment, change: Change) -> None:
         """Choose the next segment's nodes, and propose the rollover. Each retry chooses again. Raises KafkaError."""
-        if reason.implies(Effect.PRODUCERS_WAIT):  # on slow disks, each segment may be full before a move can begin
-            reason, requested = self.due_move(partition) or (reason, requested)
-        leaders = self._candidates(partition, reason, requested)
         known = self._image.partition(partition.topic_id, partition.index)
-        if known.former_assigned and requested is None and reason.implies(Effect.ROTATES):
-            requested, leaders = self._me.node_id, ()  # rotation pauses during a reassignment
-        if (
-            possible_replicas(self._image, known.copies) > 1
-            or partition.log.segment.is_replicated
-            or known.former_assigned
-        ):
-            await self._seals().roll_over(partition, sealed, reason, leaders, requested is not None)
+
+        # On slow disks, each segment may be full before a move can begin.
+        if change.reason.implies(Effect.PRODUCERS_WAIT) and len(self._image.nodes) > 1:
+            change = self._seals().due_move(partition) or change
+
+        leaders = self._candidates(partition, change.reason, change.next_leader)
+        if known.former_assigned and change.next_leader is None and change.reason.implies(Effect.ROTATES):
+            # Rotation pauses during a reassignment.
+            change = Change(change.reason, self._me.node_id)
+            leaders = ()
+
+        wants_replicas = possible_replicas(self._image, known.copies) > 1
+        if wants_replicas or partition.log.segment.is_replicated or known.former_assigned:
+            await self._seals().roll_over(partition, sealed, change, leaders)
             return
+
         leader = await self._next_leader(partition, sealed, leaders)
         still_open = partition.log.transactions.still_open()
-        command = rollover_command(self._me, partition.topic_id, partition.index, sealed, still_open, reason, leader)
+        command = rollover_command(
+            self._me, partition.topic_id, partition.index, sealed, still_open, change.reason, leader
+        )
         await propose_rollover(self._proposer, command, partition)
 
     def _report_failure(self, partition: Partition, error: KafkaError) -> None:
@@ -315,8 +326,7 @@ class Rollovers:
             return (requested,)
         members = partition.log.segment.members
         if reason.implies(Effect.EVACUATES) or (len(members) > 1 and partition in partition.resources.refused_writes):
-            others = spread_over_others(self._image, me, partition.topic_id, partition.index)
-            return sorted(others, key=lambda node_id: node_id not in members)
+            return successors(self._image, partition.topic_id, partition.index)
         return next_in_ring(self._image, me) if reason.implies(Effect.ROTATES) and partition.rotates_leader else ()
 
     async def _next_leader(self, partition: Partition, sealed: SealedSegment, candidates: Sequence[int]) -> int:

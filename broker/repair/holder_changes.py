@@ -16,14 +16,15 @@ from walrusmq.broker.metadata.commands import Confirmation, MergedPiece, SetHold
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.metadata.transaction_facts import command_aborts
-from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, find_sealed, name_of
+from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import KafkaError, RequestTimedOut
+from walrusmq.protocol.errors import KafkaError, ReplicaNotAvailable, RequestTimedOut
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer
     from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.placement.relief import ReplicaMove
     from walrusmq.broker.repair.before_replication import BeforeReplication
     from walrusmq.broker.repair.transfers import Transfers
     from walrusmq.segments.sealed.local_segments import LocalSegment
@@ -90,6 +91,23 @@ class HolderChanges:
             if response.is_held:
                 return confirmation
         return RequestTimedOut("it has stopped")
+
+    async def move(self, move: ReplicaMove) -> None:
+        """Move one replica to another node, unless the segment has changed. Raises KafkaError.
+
+        The old replica is dropped only after all other holders have confirmed theirs.
+        """
+        current = find_sealed(self._image, SegmentName(move.topic_id, move.partition, move.segment_id))
+        if current is None or move.source not in current.segment.holders or move.target in current.segment.holders:
+            return
+
+        holders = [move.target if node_id == move.source else node_id for node_id in current.segment.holders]
+        answers = await self.ask(current, holders)
+        if find_sealed(self._image, name_of(current)) != current:
+            return
+        if reasons := refusals(answers):
+            raise ReplicaNotAvailable(reasons)
+        await self.record(current, holders, answers)
 
     async def begin_generation(self, current: LocalSegment) -> tuple[LocalSegment, int]:
         """Reserve a generation number for a new log. Returns the updated segment and that number. Raises KafkaError.

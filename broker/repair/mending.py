@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import live_holders
-from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.metadata.tails import with_aborts_of
+from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError

@@ -23,13 +23,21 @@ from walrusmq.broker.metadata.commands import (
     SetHolders,
 )
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.metadata.holders import live_holders, wanted_holders
+from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import PartitionImage, StaleMove, TopicImage
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.placement.holders import placement_key, wanted_holders
+from walrusmq.broker.placement.layout import draw_of, layout_of
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
-from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
+from walrusmq.protocol.errors import (
+    BrokerNotAvailable,
+    CorruptMessage,
+    KafkaError,
+    ReplicaNotAvailable,
+    RequestTimedOut,
+)
 from walrusmq.runtime.bursts import Bursts
 from walrusmq.runtime.work_queue import Pauses, WorkQueue
 from walrusmq.segments.sealed.replica_files import PART_BYTES
@@ -76,7 +84,12 @@ class Reconciler:
         """The state of the nodes at the last full scan. Any change starts another scan."""
         self._dead_since_s: dict[int, float] = {}
         self._given_up: set[int] = set()
-        self._give_up_timer: asyncio.TimerHandle | None = None
+        self._unready_since_s: dict[int, float] = {}
+        """The live nodes that were starting or didn't answer when they were last asked."""
+        self._nodes_changed_s = 0.0
+        self._is_settled = False
+        """Whether the nodes have been the same for ``replica.rejoin.ms``."""
+        self._scan_timer: asyncio.TimerHandle | None = None
         self.problem: str | None = None
         """Why the last repair failed, until one succeeds."""
 
@@ -87,8 +100,8 @@ class Reconciler:
 
     async def stop(self) -> None:
         """Abandon the repairs. The partitions' next leaders continue them."""
-        if self._give_up_timer is not None:
-            self._give_up_timer.cancel()
+        if self._scan_timer is not None:
+            self._scan_timer.cancel()
         await self._scans.stop()
         for queue in self._repairs:
             await queue.stop()
@@ -126,22 +139,31 @@ class Reconciler:
         )
         if nodes != self._nodes:
             self._nodes = nodes
+            self._nodes_changed_s = self._parts.awake.monotonic()
+            self._unready_since_s.clear()
             for queue in self._repairs:
                 queue.hurry()
-            self._give_up()
+            self._scan_all()
 
-    def _give_up(self) -> None:
-        """Find the nodes that have been dead for ``repair.delay.ms``, and start a scan that replaces their replicas."""
-        loop = asyncio.get_running_loop()
-        now_s, delay_s = self._parts.awake.monotonic(), self._parts.settings.repair_delay_ms / 1000
+    def _scan_all(self) -> None:
+        """Start a scan, and set a timer for the next: when a dead node is given up, or the nodes have settled."""
+        settings = self._parts.settings
+        now_s = self._parts.awake.monotonic()
+
         dead = [node.id for node in self._image.nodes.values() if not node.is_live]
-        self._dead_since_s = {each: self._dead_since_s.get(each, now_s) for each in dead}
-        left_s = {each: since_s + delay_s - now_s for each, since_s in self._dead_since_s.items()}
-        self._given_up = {each for each in dead if left_s[each] <= 0}
-        if self._give_up_timer is not None:
-            self._give_up_timer.cancel()
-        if waits_s := [each for each in left_s.values() if each > 0]:
-            self._give_up_timer = loop.call_later(min(*waits_s, MAX_TIMER_S), self._give_up)
+        self._dead_since_s = {node_id: self._dead_since_s.get(node_id, now_s) for node_id in dead}
+        due_s = {node_id: since_s + settings.repair_delay_ms / 1000 for node_id, since_s in self._dead_since_s.items()}
+        self._given_up = {node_id for node_id in dead if due_s[node_id] <= now_s}
+
+        settled_s = now_s
+        if layout_of(self._image).has_shared_racks:
+            settled_s = self._nodes_changed_s + settings.replica_rejoin_ms / 1000
+        self._is_settled = settled_s <= now_s
+
+        if self._scan_timer is not None:
+            self._scan_timer.cancel()
+        if waits_s := [at_s - now_s for at_s in (*due_s.values(), settled_s) if at_s > now_s]:
+            self._scan_timer = asyncio.get_running_loop().call_later(min(*waits_s, MAX_TIMER_S), self._scan_all)
         self._scans.add(None)
 
     async def _scan(self, scope: Scope) -> None:
@@ -163,8 +185,7 @@ class Reconciler:
             for segment in list(partition.sealed):
                 if partition.open.leader != self._parts.me.node_id:
                     break
-                kind = not segment.size_bytes, not segment.stored_key
-                alike = partition.assigned, partition.copies, segment.holders, segment.leader, kind
+                alike = placement_key(partition, segment)
                 if alike not in verdicts:
                     verdicts[alike] = self._can_improve(partition, segment, config)
                 if verdicts[alike]:
@@ -197,18 +218,33 @@ class Reconciler:
             return False
         if segment.stored_key and config.is_stored is False:
             return True
-        return set(wanted_holders(self._image, partition, segment, config, self._given_up)) != set(segment.holders)
+        wanted = wanted_holders(self._image, partition, segment, config, self._given_up, is_settled=self._is_settled)
+        return set(wanted) != set(segment.holders)
 
     def _wanted(self, current: LocalSegment, passed_over: Container[int] = ()) -> list[int]:
         topic = self._image.topics[current.topic_id]
-        partition, config = topic.partitions[current.index], self._log_config(topic)
-        return wanted_holders(self._image, partition, current.segment, config, self._given_up, passed_over)
+        config = self._log_config(topic)
+        return wanted_holders(
+            self._image,
+            topic.partitions[current.index],
+            current.segment,
+            config,
+            given_up=self._given_up,
+            passed_over=passed_over,
+            draw=draw_of(self._image, topic.id, current.index, current.segment.id, config),
+            is_settled=self._is_settled,
+        )
+
+    def _min_insync(self, current: LocalSegment) -> int:
+        topic = self._image.topics[current.topic_id]
+        return min_insync(self._image, topic.partitions[current.index], self._log_config(topic))
+
+    def _has_min_insync(self, current: LocalSegment) -> bool:
+        return len(live_holders(self._image, current.segment)) >= self._min_insync(current)
 
     def _can_wait(self, current: LocalSegment) -> bool:
         """Whether a repair gives way to producers. After a node's return, there is one for each partition."""
-        topic = self._image.topics[current.topic_id]
-        needed = min_insync(self._image, topic.partitions[current.index], self._log_config(topic))
-        return not is_internal(topic.name) and len(live_holders(self._image, current.segment)) >= needed
+        return not is_internal(current.topic) and self._has_min_insync(current)
 
     async def _repair(self, name: SegmentName) -> None:
         current = self._needing_repair(name)
@@ -230,47 +266,79 @@ class Reconciler:
             self.problem = None
 
     async def _change(self, current: LocalSegment) -> None:
-        """Ask the wanted nodes to hold the segment, and record the new holders. Raises KafkaError.
-
-        If a node refuses, another node is asked in its place.
-        """
-        image, present = self._image, current.segment.holders
-        for node_id in (*present, *self._wanted(current)) if not image.supports(Feature.REPLICATION) else ():
-            if image.is_live(node_id) and not await self._changes.before_replication.can_transfer(node_id):
-                return  # until it has been upgraded
-        answers: Answers = {}
-        refusing: list[int] = []
-        topic = image.topics[current.topic_id]
-        config = self._log_config(topic)
+        """Ask the wanted nodes to hold the segment, and record the new holders. Raises KafkaError."""
+        image = self._image
+        present = current.segment.holders
+        config = self._log_config(image.topics[current.topic_id])
         leaves_store = bool(current.segment.stored_key) and config.is_stored is False
-        while find_sealed(image, name_of(current)) == current:
-            wanted = self._wanted(current, refusing)
-            unasked = [each for each in wanted if each not in answers and image.is_live(each)]
-            if not unasked:
-                break
-            # if only one live replica will be left, verify it first: no other could mend it later
-            is_last = sum(map(image.is_live, wanted)) == 1
-            answers |= await self._changes.ask(current, unasked, must_verify=is_last or leaves_store)
-            refusing = [each for each, answer in answers.items() if isinstance(answer, KafkaError)]
-            errors = [answers[each] for each in refusing if each not in present]
-            # the source is damaged: have the holders verify their replicas
-            if any(isinstance(error, CorruptMessage) for error in errors):
-                await self._changes.ask(current, live_holders(image, current.segment), must_verify=True)
-            if any(isinstance(error, CorruptMessage | ReplicaNotAvailable) for error in errors):
-                raise ReplicaNotAvailable(refusals(answers))  # another node would do no better
-        else:
-            raise StaleMove("the segment has changed")
-        if any(each in refusing for each in wanted):  # a refusing holder may lack its file, so drop no holder
-            wanted += [each for each in present if each not in wanted and each in image.nodes]
-        confirmed = sum(isinstance(answers.get(each), Confirmation) for each in wanted)
-        if leaves_store and confirmed >= min_insync(image, topic.partitions[current.index], config):
+        if not image.supports(Feature.REPLICATION) and not await self._can_all_transfer(current):
+            return
+
+        wanted, answers = await self._ask_wanted(current, must_verify=leaves_store)
+        confirmed = [node_id for node_id, answer in answers.items() if isinstance(answer, Confirmation)]
+        if any(isinstance(answers.get(node_id), KafkaError) for node_id in wanted):
+            # A refusing holder may lack its file, so drop no holder.
+            wanted += [node_id for node_id in present if node_id not in wanted and node_id in image.nodes]
+
+        if leaves_store and len(set(wanted).intersection(confirmed)) >= self._min_insync(current):
             await self._changes.record(current, wanted, answers, stored_key="")
             return
-        if set(wanted) == set(present) or (
-            not image.supports(Feature.REPLICATION) and not isinstance(answers.get(wanted[0]), Confirmation)
-        ):
+        if set(wanted) == set(present) or not (image.supports(Feature.REPLICATION) or wanted[0] in confirmed):
             raise ReplicaNotAvailable(refusals(answers) or "too few nodes are live")
         await self._changes.record(current, wanted, answers)
+
+    async def _can_all_transfer(self, current: LocalSegment) -> bool:
+        """Whether the nodes concerned have been upgraded far enough to copy a segment."""
+        for node_id in (*current.segment.holders, *self._wanted(current)):
+            if self._image.is_live(node_id) and not await self._changes.before_replication.can_transfer(node_id):
+                return False
+        return True
+
+    async def _ask_wanted(self, current: LocalSegment, *, must_verify: bool) -> tuple[list[int], Answers]:
+        """Ask the wanted holders, and others in place of those that refuse. Returns the final choice and all answers.
+
+        A node that is only starting or slow gets no replacement, and the repair is tried again later. It probably has
+        most of the bytes, and may be the only node of its rack.
+        """
+        image = self._image
+        present = current.segment.holders
+        answers: Answers = {}
+        while find_sealed(image, name_of(current)) == current:
+            refusing = {node_id for node_id, answer in answers.items() if isinstance(answer, KafkaError)}
+            awaited = self._unready(answers) - set(present) if self._has_min_insync(current) else set()
+            wanted = self._wanted(current, refusing - awaited)
+            unasked = [node_id for node_id in wanted if node_id not in answers and image.is_live(node_id)]
+            if not unasked:
+                if awaited:  # keep what the others have copied, and drop nobody yet
+                    gained = [node_id for node_id in wanted if node_id not in awaited and node_id not in present]
+                    wanted = [*present, *gained][: max(len(present), len(wanted))]
+                return wanted, answers
+
+            # If only one live replica will be left, verify it first: no other could mend it later.
+            is_last = sum(map(image.is_live, wanted)) == 1
+            answers |= await self._changes.ask(current, unasked, must_verify=is_last or must_verify)
+
+            of_newcomers = [answer for node_id, answer in answers.items() if node_id not in present]
+            if any(isinstance(answer, CorruptMessage) for answer in of_newcomers):
+                # The source is corrupt, so have the holders verify their replicas.
+                await self._changes.ask(current, live_holders(image, current.segment), must_verify=True)
+            if any(isinstance(answer, CorruptMessage | ReplicaNotAvailable) for answer in of_newcomers):
+                raise ReplicaNotAvailable(refusals(answers))  # another node would do no better
+        raise StaleMove("the segment has changed")
+
+    def _unready(self, answers: Answers) -> set[int]:
+        """The nodes that are starting or haven't answered, unless that has lasted for ``repair.delay.ms``."""
+        now_s = self._parts.awake.monotonic()
+        unready = set()
+        for node_id, answer in answers.items():
+            if not (isinstance(answer, BrokerNotAvailable | RequestTimedOut) and self._image.is_live(node_id)):
+                self._unready_since_s.pop(node_id, None)
+                continue
+
+            since_s = self._unready_since_s.setdefault(node_id, now_s)
+            if now_s - since_s < self._parts.settings.repair_delay_ms / 1000:
+                unready.add(node_id)
+        return unready
 
     def _retry_later(self, current: LocalSegment, error: KafkaError) -> None:
         self.problem = f"segment {current.segment.id} of {current.topic}-{current.index} can't be copied: {error}"

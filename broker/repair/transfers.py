@@ -18,14 +18,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import ClusterImage, StaleMove
 from walrusmq.broker.metadata.tails import Tail, of_segment
+from walrusmq.broker.placement.holders import nearest_first
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
+    BrokerNotAvailable,
     CorruptMessage,
     InvalidRequest,
     KafkaError,
     KafkaStorageError,
-    NotLeaderOrFollower,
     ReplicaNotAvailable,
 )
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest, HoldSegmentResponse
@@ -275,23 +276,22 @@ class Transfers:
     async def caught_up(self, name: SegmentName, applied_index: int) -> LocalSegment:
         """Wait until the metadata has reached ``applied_index``, and return the segment.
 
-        Raises NotLeaderOrFollower, StaleMove.
+        Raises BrokerNotAvailable, StaleMove.
         """
         image = self._image
         if self.is_serving:
             await self._parts.proposer.log.wait_until(lambda: image.applied_index >= applied_index, ANSWER_S)
         if not self.is_serving or image.applied_index < applied_index:
-            raise NotLeaderOrFollower("it is starting, stopping, or behind with the metadata")
+            raise BrokerNotAvailable("it is starting, stopping, or behind with the metadata")
         current = find_sealed(image, name)
         if current is None:
             raise StaleMove(f"segment {name.segment_id} is gone")
         return current
 
     def _sources(self, segment: SealedSegment) -> list[int]:
-        """Return the live holders, in an order that differs by segment to spread the load."""
-        live = live_holders(self._image, segment)
-        shift = (segment.id + self._parts.me.node_id) % len(live) if live else 0
-        return live[shift:] + live[:shift]
+        """The live holders, in the order in which they are asked for the bytes."""
+        me = self._parts.me.node_id
+        return nearest_first(self._image, me, live_holders(self._image, segment), turn=segment.id + me)
 
     def _keep(self, current: LocalSegment, generation: int) -> _Kept:
         kept = self._kept.setdefault(name_of(current), {}).setdefault(generation, _Kept(current.segment))
@@ -303,7 +303,7 @@ class Transfers:
     def _begin(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         if not self.is_serving:
             work.close()
-            raise NotLeaderOrFollower("it is stopping")
+            raise BrokerNotAvailable("it is stopping")
         task = asyncio.get_running_loop().create_task(work, name="completing a replica")
         self._running.add(task)
         task.add_done_callback(self._ended)
@@ -323,7 +323,7 @@ class Transfers:
             return False
         if kept.work is work:
             kept.work = None
-        error = NotLeaderOrFollower("it is stopping") if work.cancelled() else work.exception()
+        error = BrokerNotAvailable("it is stopping") if work.cancelled() else work.exception()
         if error is not None:
             raise error if isinstance(error, KafkaError) else KafkaStorageError(str(error))
         return True

@@ -31,11 +31,12 @@ from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import offset_beyond
 from walrusmq.broker.metadata.image import PartitionImage, StaleIncarnation
 from walrusmq.broker.metadata.members import confirmations, min_insync
-from walrusmq.broker.metadata.placement import next_in_ring
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import BUSY_S, RETRY_S, WARNINGS_PER_S, Urgency
+from walrusmq.broker.placement.leaders import after_failover
+from walrusmq.broker.placement.members import Change
 from walrusmq.broker.replication.close_requests import CloseHandler, CloseRequests
 from walrusmq.broker.replication.failover_end import (
     End,
@@ -278,14 +279,20 @@ class Failover:
             # Skip ahead, so that no offset that a client may have seen is given to another record.
             next_first_offset = offset_beyond(sealed.end_offset, now_ms())
         assert next_first_offset >= sealed.end_offset, "the next segment reuses no offset"
-        leaders = sorted(
-            dict.fromkeys([me, *sizes, *next_in_ring(image, me)]), key=lambda each: each not in partition.assigned
-        )
-        leaders = [each for each in leaders if each in image.nodes and not image.nodes[each].is_leaving]
         seal = Seal(
-            *key, config, sealed, next_first_offset, encode_snapshot(snapshot), still_open, RolloverReason.LEADER_LOST,
-            confirmed, list(sizes), leaders, relies_on=list(sizes),
-        )  # fmt: skip
+            topic_id=key[0],
+            index=key[1],
+            config=config,
+            sealed=sealed,
+            next_first_offset=next_first_offset,
+            producers=encode_snapshot(snapshot),
+            still_open=still_open,
+            change=Change(RolloverReason.LEADER_LOST),
+            confirmed=confirmed,
+            members=list(sizes),
+            leaders=after_failover(image, partition, me, sizes),
+            relies_on=list(sizes),
+        )
         await self._seal_or_discard(seal, log, cant_seal)
         name, do_all_agree = f"{topic.name}-{key[1]}", len(sizes) == len(members.all) and len(set(sizes.values())) == 1
         if end.may_lack_records and self._is_copy() and do_all_agree:

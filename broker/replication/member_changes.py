@@ -7,61 +7,23 @@ next one opens with the new members.
 from __future__ import annotations
 
 import logging
-from collections.abc import Set
 
-from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
-from walrusmq.broker.metadata.members import is_draining, min_insync, possible_replicas, wanted_members
+from walrusmq.broker.metadata.image import PartitionImage
+from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
+from walrusmq.broker.placement.members import Change, wanted_change
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.runtime.work_queue import Pauses, WorkQueue
-from walrusmq.segments.leader.partition import Partition
-from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.rollover_reason import RolloverReason
+from walrusmq.segments.log_config import LogConfig
 
 logger = logging.getLogger("walrusmq.rollovers")
 
 CHECK_AGAIN_S = 0.5
 """The pause between checks while a partition waits for a node that has just started or failed."""
-
-Change = tuple[RolloverReason, int | None]
-"""The reason for a rollover, and the node that should lead next, if it matters."""
-
-
-def wanted_change(
-    image: ClusterImage, partition: PartitionImage, config: LogConfig, unproven: Set[int]
-) -> Change | None:
-    """Return the reason to seal an open segment now, or None.
-
-    The ``unproven`` nodes have recently started or failed. No rollover starts just to add one of them.
-    """
-    segment, leader = partition.open, partition.open.leader
-    if segment.is_replicated and len(image.current_members(partition)) < len(segment.members):
-        return RolloverReason.REPLICA_LOST, None
-    if len(segment.members) < min_insync(image, partition, config):
-        return RolloverReason.REPLICA_GAINED, None
-    passed_over = unproven - set(segment.members)
-    takers = [
-        node.id
-        for node in image.live_nodes
-        if node.id != leader and not (node.is_leaving or node.id in passed_over or is_draining(image, node.id))
-    ]
-    if image.nodes[leader].is_leaving and takers:
-        return RolloverReason.LEAVING, None
-    if partition.former_assigned and partition.assigned[0] in takers:
-        return RolloverReason.REASSIGNED, partition.assigned[0]
-    if leader not in partition.assigned and (assigned := [each for each in partition.assigned if each in takers]):
-        return RolloverReason.REASSIGNED, assigned[0]
-    count = possible_replicas(image, partition.copies)
-    wanted = wanted_members(image, leader, count, (*partition.assigned, *segment.members), passed_over)
-    if set(wanted) != set(segment.members) and len(wanted) >= min_insync(image, partition, config):
-        return RolloverReason.REPLICA_GAINED if len(wanted) > len(segment.members) else RolloverReason.REASSIGNED, None
-    if segment.is_replicated and segment.is_synced != (config.effective_durability is Durability.BATCH):
-        return RolloverReason.REASSIGNED, None
-    return None
 
 
 class MemberChanges:
@@ -84,7 +46,6 @@ class MemberChanges:
     def start(self) -> None:
         """Check now, and whenever `check_soon` is called."""
         self._has_started = True
-        self._rollovers.due_move = self._due_move
         self.check_soon()
 
     async def stop(self) -> None:
@@ -106,11 +67,6 @@ class MemberChanges:
         partition = self._image.partition(topic_id, index)
         if wanted_change(self._image, partition, self._led.log_config(self._image.topics[topic_id]), frozenset()):
             self.check_later()
-
-    def _due_move(self, partition: Partition) -> Change | None:
-        """The change that is due, if it needs another leader. Any rollover makes the other changes."""
-        change, _ = self._judge(self._image.partition(partition.topic_id, partition.index), partition.config)
-        return change if change is not None and (change[0] == RolloverReason.LEAVING or change[1] is not None) else None
 
     async def _check_all(self, _: None) -> None:
         parts, image = self._parts, self._image
@@ -163,4 +119,4 @@ class MemberChanges:
                 followers.lose(node_id)
                 is_urgent |= partition.high_watermark < partition.log_end_offset
         if partition.is_open:
-            self._rollovers.begin(partition, *change, can_wait=not is_urgent)
+            self._rollovers.begin(partition, change.reason, change.next_leader, can_wait=not is_urgent)

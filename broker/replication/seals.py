@@ -20,17 +20,12 @@ from dataclasses import dataclass, field, replace
 
 from walrusmq.broker.metadata.commands import Confirmation
 from walrusmq.broker.metadata.image import PartitionImage
-from walrusmq.broker.metadata.members import (
-    confirmations,
-    is_draining,
-    min_insync,
-    possible_replicas,
-    ring_after,
-    wanted_members,
-)
-from walrusmq.broker.metadata.placement import assigned_with
+from walrusmq.broker.metadata.members import confirmations, is_draining, min_insync, possible_replicas
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.rollovers import propose_rollover, rollover_command
+from walrusmq.broker.placement.holders import emergency_holders
+from walrusmq.broker.placement.layout import draw_of
+from walrusmq.broker.placement.members import Change, assigned_with, new_assignment, wanted_change, wanted_members
 from walrusmq.broker.replication.close_requests import CloseRequests
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
@@ -47,7 +42,7 @@ from walrusmq.segments.segment import NO_TIMESTAMP, OpenTransaction, SealedSegme
 logger = logging.getLogger("walrusmq.rollovers")
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, kw_only=True)
 class Seal:
     """The state of one attempt to seal a segment. This node has the complete segment."""
 
@@ -59,7 +54,7 @@ class Seal:
     producers: bytes
     """The encoded producer state at the segment's end."""
     still_open: Sequence[OpenTransaction]
-    reason: RolloverReason
+    change: Change
     confirmed: Mapping[int, Confirmation]
     """The live nodes and their incarnations (process starts), as they were before this attempt sent any request."""
     members: Sequence[int]
@@ -69,7 +64,7 @@ class Seal:
     rotates: bool = False
     """Whether the followers rotate with the leader.
 
-    If so, they are the nodes that come after the next leader by id. Otherwise the assigned nodes are preferred.
+    If so, the layout gives the next leader its followers. Otherwise the assigned nodes are preferred.
     """
     relies_on: Sequence[int] = ()
     """In a failover, the nodes whose answers determined the segment's end."""
@@ -118,15 +113,23 @@ class Seals:
         self._requests = requests
         self._rejoins = rejoins
 
+    def due_move(self, partition: Partition) -> Change | None:
+        """The change that is due, if it needs another leader. Any rollover makes the other changes."""
+        known = self._image.partition(partition.topic_id, partition.index)
+        unproven = self._rejoins.unproven(self._parts.clock.monotonic())
+        change = wanted_change(self._image, known, partition.config, unproven)
+        return change if change is not None and change.needs_another_leader else None
+
     async def roll_over(
-        self, partition: Partition, sealed: SealedSegment, reason: RolloverReason, leaders: Sequence[int],
-        is_requested: bool,
-    ) -> None:  # fmt: skip
+        self, partition: Partition, sealed: SealedSegment, change: Change, leaders: Sequence[int]
+    ) -> None:
         """As the leader, try to record a segment's seal. Raises KafkaError."""
-        followers, lost = partition.followers, set[int]()
+        followers = partition.followers
+        lost: set[int] = set()
         if isinstance(followers, ReplicatedSegment):
             await followers.caught_up()
             lost = followers.lost
+
         known = self._image.partition(partition.topic_id, partition.index)
         confirmed = confirmations(self._image)
         if partition.is_gone or self._me.node_id not in confirmed:
@@ -134,13 +137,21 @@ class Seals:
         if partition.sealed is not None and partition.log.segment.is_replicated and partition.is_all_deleted:
             await self.record(self._discard_of(partition, partition.sealed, confirmed))
             return
-        rotates = reason.implies(Effect.ROTATES) and partition.rotates_leader and not is_requested
-        producers = encode_snapshot(partition.producers.snapshot(self._parts.clock.now_ms()))
-        members = [node_id for node_id in self._image.current_members(known) if node_id not in lost]
+
         seal = Seal(
-            partition.topic_id, partition.index, partition.config, sealed, sealed.end_offset, producers,
-            partition.log.transactions.still_open(), reason, confirmed, members, leaders, rotates,
-        )  # fmt: skip
+            topic_id=partition.topic_id,
+            index=partition.index,
+            config=partition.config,
+            sealed=sealed,
+            next_first_offset=sealed.end_offset,
+            producers=encode_snapshot(partition.producers.snapshot(self._parts.clock.now_ms())),
+            still_open=partition.log.transactions.still_open(),
+            change=change,
+            confirmed=confirmed,
+            members=[node_id for node_id in self._image.current_members(known) if node_id not in lost],
+            leaders=leaders,
+            rotates=change.reason.implies(Effect.ROTATES) and partition.rotates_leader and change.next_leader is None,
+        )
         await self.record(seal, partition)
 
     def _discard_of(self, partition: Partition, sealed: SealedSegment, confirmed: Mapping[int, Confirmation]) -> Seal:
@@ -153,10 +164,21 @@ class Seals:
         transactions.rewind(end_offset)
         producers = encode_snapshot(up_to(partition.producers.snapshot(self._parts.clock.now_ms()), end_offset))
         members = self._image.current_members(self._image.partition(partition.topic_id, partition.index))
-        return Seal(
-            partition.topic_id, partition.index, partition.config, replace(sealed, end_offset=end_offset), end_offset,
-            producers, transactions.still_open(), RolloverReason.RECOVERY, confirmed, list(members), (),
-        ).discarding()  # fmt: skip
+
+        seal = Seal(
+            topic_id=partition.topic_id,
+            index=partition.index,
+            config=partition.config,
+            sealed=replace(sealed, end_offset=end_offset),
+            next_first_offset=end_offset,
+            producers=producers,
+            still_open=transactions.still_open(),
+            change=Change(RolloverReason.RECOVERY),
+            confirmed=confirmed,
+            members=members,
+            leaders=(),
+        )
+        return seal.discarding()
 
     async def record(self, seal: Seal, led: Partition | None = None) -> None:
         """Gather holders, offer the next segment, and propose. Raises NotEnoughReplicas and other KafkaErrors.
@@ -175,7 +197,7 @@ class Seals:
         seal.sealed = own[0] if own else seal.sealed
         members, is_synced = await self._offer(seal, partition, needed)
         command = rollover_command(
-            self._me, seal.topic_id, seal.index, seal.sealed, seal.still_open, seal.reason, members[0]
+            self._me, seal.topic_id, seal.index, seal.sealed, seal.still_open, seal.change.reason, members[0]
         )
         command.leader = old.leader
         command.members, command.next_members = holders, members
@@ -190,12 +212,12 @@ class Seals:
         if seal.is_discard:
             return []
         me = self._me.node_id
-        holders = [me] if seal.reason is not RolloverReason.LEADER_LOST or not seal.sealed.size_bytes else []
+        holders = [me] if seal.change.reason is not RolloverReason.LEADER_LOST or not seal.sealed.size_bytes else []
         if not seal.sealed.size_bytes:
             return holders
         holders += await self._ask(seal, Step.HOLD, [node_id for node_id in seal.members if node_id not in holders])
         resting = self._rejoins.resting(self._parts.clock.monotonic())
-        others = ring_after(seal.confirmed.keys() - {*holders, *seal.failed}, me)
+        others = emergency_holders(self._image, holders, seal.confirmed.keys() - {*holders, *seal.failed}, me)
         for node_id in sorted(others, key=lambda each: (each in resting, each not in seal.sealed.holders)):
             if len(holders) < needed:
                 holders += await self._ask(seal, Step.HOLD, [node_id])
@@ -230,7 +252,9 @@ class Seals:
 
     def _stays(self, seal: Seal, leader: int) -> bool:
         """Whether this node leads both segments. It then needs no offer."""
-        return leader == self._me.node_id and seal.reason is not RolloverReason.LEADER_LOST and not seal.is_discard
+        return (
+            leader == self._me.node_id and seal.change.reason is not RolloverReason.LEADER_LOST and not seal.is_discard
+        )
 
     def _unasked(self, seal: Seal, members: list[int]) -> list[int]:
         asked = members[1:] if members and self._stays(seal, members[0]) else members
@@ -251,35 +275,42 @@ class Seals:
             is_willing = answers[node_id].may_lead if node_id in answers else not is_draining(self._image, node_id)
             if is_willing and (node_id not in resting or len(seal.leaders) == 1):
                 return node_id
-        return me if seal.reason is not RolloverReason.LEADER_LOST or not able else able[0]
+        return me if seal.change.reason is not RolloverReason.LEADER_LOST or not able else able[0]
 
     def _members(self, seal: Seal, partition: PartitionImage, leader: int, needed: int) -> list[int]:
         image = self._image
         if leader not in image.nodes:
             return []
-        preferred = () if seal.rotates else (*assigned_with(image, partition, leader), *seal.members)
+
+        preferred = self._new_assignment(seal, partition, leader) or assigned_with(image, partition, leader)
         unable = {*seal.unable, *(image.nodes.keys() - seal.confirmed.keys())}
-        count = possible_replicas(image, partition.copies)
-        members = wanted_members(image, leader, count, preferred, unable | self._resting(seal))
+        members = wanted_members(
+            image,
+            leader,
+            count=possible_replicas(image, partition.copies),
+            preferred=preferred,
+            passed_over=unable | self._resting(seal),
+            present=() if seal.rotates else seal.members,
+            draw=self._draw(seal),
+        )
         return members if len(members) >= needed else wanted_members(image, leader, needed, members, unable)
 
     def _resting(self, seal: Seal) -> set[int]:
         """Return the nodes to avoid as next members: they failed recently, and haven't kept up with this segment."""
         return self._rejoins.resting(self._parts.clock.monotonic()) - set(seal.members)
 
-    def _next_assigned(self, seal: Seal, partition: PartitionImage, members: list[int]) -> list[int]:
-        """Return the partition's new assignment, or an empty list to keep the present one.
+    def _draw(self, seal: Seal) -> int:
+        return draw_of(self._image, seal.topic_id, seal.index, seal.sealed.id + 1, seal.config)
 
-        A node that is down stays assigned, unless there are enough other members to replace it.
-        """
-        count, leader = possible_replicas(self._image, partition.copies), members[0]
-        if seal.rotates:
-            nodes = [*members, *partition.assigned]
-        elif seal.reason.implies(Effect.REASSIGNS) and leader != partition.open.leader:
-            nodes = [*assigned_with(self._image, partition, leader), *members]
-        else:
+    def _new_assignment(self, seal: Seal, partition: PartitionImage, leader: int) -> list[int]:
+        return new_assignment(self._image, partition, seal.change, leader, rotates=seal.rotates, draw=self._draw(seal))
+
+    def _next_assigned(self, seal: Seal, partition: PartitionImage, members: list[int]) -> list[int]:
+        """The partition's new assignment, filled up with members. An empty list keeps the present one."""
+        assigned = self._new_assignment(seal, partition, members[0])
+        if not assigned:
             return []
-        return list(dict.fromkeys(nodes))[:count]
+        return list(dict.fromkeys([*assigned, *members]))[: possible_replicas(self._image, partition.copies)]
 
     async def _ask(self, seal: Seal, step: Step, node_ids: Iterable[int]) -> dict[int, Answer]:
         """Ask nodes to perform a step, and return the successful answers. Failures are recorded in ``seal``."""

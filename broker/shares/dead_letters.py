@@ -18,11 +18,12 @@ from functools import partial
 
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.topic_ids import new_topic_id
-from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner
+from walrusmq.broker.metadata.topics import DEFAULT_COUNT
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.peer_requests import append_handed_over
 from walrusmq.broker.partitions.pending_reads import read_when_ready
+from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.broker.security.dead_letter_rights import would_gain_copies
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.settings.group_configs import accepts_dead_letters

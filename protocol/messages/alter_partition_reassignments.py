@@ -42,6 +42,8 @@ class AlterPartitionReassignmentsRequest:
     to_next_node: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
     copies: int = field(Int16, "0+", tag=FIRST_OWN_TAG + 1, default=SAME_REPLICAS)
     """The new number of replicas, which overrides ``replicas``. 0 means three, or fewer in a smaller cluster."""
+    to_automatic: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 2)
+    """Let the cluster choose the partitions' nodes from now on. This overrides ``replicas``."""
 
 
 @struct

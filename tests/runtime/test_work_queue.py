@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import selectors
 
 import pytest
+from support.timing.skipped_waits import jumping_loop
 from support.waiting import until
 
 from walrusmq.runtime.work_queue import Pauses, WorkQueue
@@ -50,22 +50,9 @@ async def test_an_item_that_is_added_while_in_work_runs_once_more_afterwards():
     assert sorted(begun) == ["a", "a", "b", "c"]
 
 
-class JumpingSelector(selectors.DefaultSelector):
-    """Moves the time forward instead of waiting."""
-
-    now_s = 0.0
-
-    def select(self, timeout=None):
-        assert timeout is not None, "the test waits for ever"
-        self.now_s += timeout
-        return []
-
-
 @pytest.fixture
 def loop():
-    selector = JumpingSelector()
-    loop = asyncio.SelectorEventLoop(selector)
-    loop.time = lambda: selector.now_s
+    loop = jumping_loop()
     yield loop
     loop.close()
 

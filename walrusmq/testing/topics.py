@@ -9,7 +9,8 @@ from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.metadata.quotas import REMOVED, SetQuotas, saved_entity
 from walrusmq.broker.metadata.topic_ids import new_topic_id
-from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner, is_internal
+from walrusmq.broker.metadata.topics import DEFAULT_COUNT, is_internal
+from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.broker.settings.sources import SettingError, as_text
 from walrusmq.broker.settings.topic_configs import plain_config
 from walrusmq.client.errors import BrokerError

@@ -39,3 +39,6 @@ class DescribeNodeResponse:
     """How long a sync usually takes, if the disk is slow. Otherwise 0."""
     is_abstaining: bool = field(Bool, "0+", tag=2)
     """Whether the node doesn't vote, because its metadata is a copy and hasn't caught up."""
+    disk_free_bytes: int = field(Int64, "0+", tag=10)
+    disk_total_bytes: int = field(Int64, "0+", tag=11)
+    """0 if the size of the disk isn't known."""

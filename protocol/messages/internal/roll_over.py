@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import ErrorText, Int8, Int16, Int32, Uuid
+from walrusmq.protocol.primitives import Array, ErrorText, Int8, Int16, Int32, Uuid
 from walrusmq.protocol.schema import field, message
 
 ANY_NODE = -1
@@ -20,6 +20,8 @@ class RollOverRequest:
     partition: int = field(Int32, "0+")
     next_leader: int = field(Int32, "0+", default=ANY_NODE)
     reason: int = field(Int8, "0+")
+    assigned: list[int] = field(Array(Int32), "0+", tag=0)
+    """With the reason REBALANCE, the partition's new nodes, beginning with ``next_leader``. It may be empty."""
 
 
 @message(api_key=10016, kind="response", versions="0", flexible="0+")

@@ -12,14 +12,14 @@ from support.metadata.handler_fakes import FakeNode
 
 from walrusmq.broker.metadata.commands import CreateTopic, EndSession, SetFeatureLevel
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.metadata.placement import assigned_with
 from walrusmq.broker.metadata.topics import (
     MAX_PARTITIONS_PER_REQUEST,
-    TopicPlanner,
     check_partition_total,
     is_internal,
     validate_topic_name,
 )
+from walrusmq.broker.placement.members import assigned_with
+from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.protocol.errors import ErrorCode, InvalidTopic, KafkaError, PolicyViolation
 from walrusmq.protocol.messages.create_topics import (
     CreatableReplicaAssignment,

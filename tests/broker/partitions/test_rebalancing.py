@@ -19,6 +19,7 @@ from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rebalancing, rollovers
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
+from walrusmq.broker.placement.balance import Plan
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.files import OsFiles
 
@@ -53,12 +54,12 @@ def join(node: Node) -> str:
 async def joined_node(folder: Path, **settings: Any):
     """A node that gets no offer before it has started. With checks this frequent, it would refuse an early one."""
 
-    def no_moves(*_):
+    def no_moves(*_, **__):
         yield
-        return []
+        return Plan()
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("walrusmq.broker.metadata.balance.Balance.plan_moves", no_moves)
+        patch.setattr("walrusmq.broker.placement.balance.Balance.plan", no_moves)
         async with running_node(folder, **settings) as node:
             patch.undo()
             yield node
@@ -106,13 +107,33 @@ class FullDisk(OsFiles):
         return 0 if self.is_full else super().free_bytes(path)
 
 
+class UnreportedFullDisk(FullDisk):
+    """The controller learns that it is full only when its node refuses a segment."""
+
+    def total_bytes(self, path: str, /) -> int:
+        return 0
+
+
+async def test_a_node_that_reports_a_full_disk_gets_its_partitions_once_it_has_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rebalancing, "REPORT_TIMEOUT_MS", PATIENCE_S * 1000)
+    async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
+        await create_topic(wire, "idle", 6)
+        async with joined_node(tmp_path / "2", join=join(one), files=FullDisk(), **QUICK):
+            await until(lambda: getattr(one.partitions.rebalancing._balance, "_balanced_index", None))
+            assert (led(one), moved(one)) == ([6, 0], 0)
+            monkeypatch.setattr(FullDisk, "is_full", False)
+            await until(lambda: led(one) == [3, 3])
+
+
 async def test_a_node_with_a_full_disk_is_not_asked_again_during_the_pause(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rebalancing, "SHORTEST_RETRY_S", 600)
     async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
         await create_topic(wire, "idle", 6)
-        async with joined_node(tmp_path / "2", join=join(one), files=FullDisk(), **QUICK) as two:
+        async with joined_node(tmp_path / "2", join=join(one), files=UnreportedFullDisk(), **QUICK) as two:
             await until(lambda: moved(one) == 1)
             await looks(10)
             assert (led(one), moved(one)) == ([6, 0], 1)
@@ -126,7 +147,7 @@ async def test_a_node_that_has_refused_gets_its_partitions_later(
     monkeypatch.setattr(rebalancing, "SHORTEST_RETRY_S", 0)
     async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
         await create_topic(wire, "idle", 6)
-        async with joined_node(tmp_path / "2", join=join(one), files=FullDisk(), **QUICK):
+        async with joined_node(tmp_path / "2", join=join(one), files=UnreportedFullDisk(), **QUICK):
             await until(lambda: moved(one))
             assert led(one) == [6, 0]
             monkeypatch.setattr(FullDisk, "is_full", False)

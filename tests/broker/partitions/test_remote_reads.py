@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from support.timing.skipped_waits import with_skipped_waits
 from support.waiting import until
 
-from walrusmq.broker.partitions import pending_reads, remote_reads
+from walrusmq.broker.partitions import fetched_chunks, holder_requests, pending_reads, remote_reads
 from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.segment import SealedSegment
 
 
 def a_partition() -> Mock:
@@ -22,12 +25,12 @@ async def test_a_large_batch_outlasts_prefetches_and_smaller_reads(monkeypatch: 
         return Mock(records=bytes(1 if request.offset else 1000), next_offset=request.offset + 1, aborts=[])
 
     monkeypatch.setattr(remote_reads, "KEEP_S", 0.0)
-    monkeypatch.setattr(remote_reads, "MAX_KEPT_BYTES", 100)
+    monkeypatch.setattr(fetched_chunks, "MAX_KEPT_BYTES", 100)
     reads, partition = remote_reads.RemoteReads(ask), a_partition()
     segment = Mock(size_bytes=1000, holders=(2,), end_offset=9)
     assert reads.read(partition, segment, 0, 100, minimum_one=True) is None
     await until(lambda: reads.read(partition, segment, 5, 100, minimum_one=True))
-    await until(lambda: not reads._pending and len(reads._kept) == 1)
+    await until(lambda: not reads._pending and len(reads._chunks) == 1)
     assert reads.read(partition, segment, 0, 100, minimum_one=True) == bytes(1000)
     await reads.stop()
 
@@ -39,7 +42,7 @@ async def test_data_that_no_consumer_comes_back_for_is_dropped(monkeypatch: pyte
     )
     partition = a_partition()
     assert reads.read(partition, Mock(size_bytes=1000, holders=(2,)), 0, 100, minimum_one=True) is None
-    await until(lambda: partition.notify.called and not reads._kept)
+    await until(lambda: partition.notify.called and not reads._chunks)
 
 
 async def test_reads_are_limited_for_each_holder_and_each_partition() -> None:
@@ -64,7 +67,7 @@ async def test_reads_are_limited_for_each_holder_and_each_partition() -> None:
 
 
 async def test_a_dead_holder_is_asked_last_and_a_silent_one_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(remote_reads, "PATIENCE_S", 0.01)
+    monkeypatch.setattr(holder_requests, "PATIENCE_S", 0.01)
     asked: list[int] = []
 
     async def ask(holder: int, *_: object) -> Mock:
@@ -78,3 +81,55 @@ async def test_a_dead_holder_is_asked_last_and_a_silent_one_is_not_waited_for(mo
     for _ in range(2):
         await until(lambda: reads.read(partition, segment, 0, 100, minimum_one=True))
     assert asked == [3, 4, 4]
+
+
+class Holders:
+    """Holders that send one chunk at a time, each in 0.1 s."""
+
+    def __init__(self):
+        self.asked = []
+        self._link = asyncio.Lock()
+
+    async def ask(self, holder, request, timeout_ms):
+        self.asked.append(holder)
+        async with self._link:
+            await asyncio.sleep(0.1)
+        return SimpleNamespace(records=CHUNK, next_offset=request.offset + 1, aborts=[])
+
+
+CHUNK = bytes(1 << 20)
+SEGMENT = SealedSegment(1, 2, 0, 0, 3, 3 * len(CHUNK), 0, 0, holders=(2, 3, 4))
+
+
+async def replay(reads):
+    partition = a_partition()
+    changed = asyncio.Event()
+    partition.notify = changed.set
+    for offset in range(SEGMENT.end_offset):
+        while reads.read(partition, SEGMENT, offset, len(CHUNK), minimum_one=True) is None:
+            changed.clear()
+            await changed.wait()
+            await asyncio.sleep(0.2)
+
+
+@with_skipped_waits
+async def test_many_replays_fetch_each_chunk_once_from_the_nearest_holder():
+    holders = Holders()
+    reads = remote_reads.RemoteReads(holders.ask, nearest_first=lambda *_: (3, 2, 4))
+
+    await asyncio.gather(*(replay(reads) for _ in range(100)))
+
+    assert holders.asked == [3] * 100 * SEGMENT.end_offset
+
+
+@with_skipped_waits
+async def test_chunks_stay_within_their_limit_and_give_way_if_their_consumers_are_gone():
+    reads = remote_reads.RemoteReads(Holders().ask)
+    for _ in range(2):
+        for _ in range(100):
+            reads.read(a_partition(), SEGMENT, 0, len(CHUNK), minimum_one=True)
+        await asyncio.sleep(4)
+    assert len(reads._chunks) == fetched_chunks.MAX_KEPT_BYTES // len(CHUNK) + 1
+
+    async with asyncio.timeout(1.9):
+        await replay(reads)

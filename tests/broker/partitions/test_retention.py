@@ -19,6 +19,7 @@ from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfi
 from walrusmq.broker.partitions import retention
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, encode_batch
 from walrusmq.segments.leader.partition_lookups import is_open_past
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.testing.maintenance import roll_over, seal_expired
 
 DAY_MS = 86_400_000
@@ -206,7 +207,7 @@ async def test_retention_seals_an_open_segment_only_past_its_limit(tmp_path, mon
         await put_undated(node)
         age(log_of(node, 1), days=2)
         await node.partitions.retention.apply()
-        assert reasons == ({"age"} if is_sealed else set())
+        assert reasons == ({RolloverReason.AGE} if is_sealed else set())
 
 
 @pytest.mark.parametrize("is_stored", [False, True])
@@ -220,4 +221,4 @@ async def test_local_retention_seals_an_open_segment_only_in_a_stored_topic(tmp_
         partition = node.led.get("t", 0)
         partition.config = replace(partition.config, is_stored=is_stored, local_retention_ms=DAY_MS)
         await node.partitions.retention.apply()
-        assert reasons == ({"age"} if is_stored else set())
+        assert reasons == ({RolloverReason.AGE} if is_stored else set())

@@ -8,8 +8,9 @@ import logging
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topic_ids import new_topic_id
-from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner
+from walrusmq.broker.metadata.topics import DEFAULT_COUNT
 from walrusmq.broker.metadata.users import setting
+from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.kafka_images.provisioning import formatted_users
 from walrusmq.protocol.errors import DuplicateResource, KafkaError, TopicAlreadyExists

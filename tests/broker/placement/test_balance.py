@@ -11,8 +11,6 @@ from hypothesis import strategies as st
 from support.metadata.image_commands import Applied, create, register, roll, topic_id
 from support.nodes.embedded import settings
 
-from walrusmq.broker.metadata import balance
-from walrusmq.broker.metadata.balance import Balance, Move, evened
 from walrusmq.broker.metadata.commands import (
     FEATURE_LEVEL,
     EndSession,
@@ -22,6 +20,10 @@ from walrusmq.broker.metadata.commands import (
     SetFeatureLevel,
 )
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.placement import balance
+from walrusmq.broker.placement.balance import Balance, Move
+from walrusmq.broker.placement.disks import Disks
+from walrusmq.broker.placement.leader_counts import evened
 from walrusmq.runtime.time_slicer import run_to_end
 
 SETTINGS = settings(Path("unused"))
@@ -35,8 +37,8 @@ class Cluster(Applied):
         self.balance = Balance()
 
     def plan_moves(self) -> list[Move]:
-        moves = run_to_end(self.balance.plan_moves(self.image, SETTINGS))
-        for topic, partition, taker in moves:
+        moves = run_to_end(self.balance.plan(self.image, SETTINGS, Disks({}))).moves
+        for topic, partition, taker, _ in moves:
             number = int.from_bytes(topic, "big")
             self.apply(roll(self.image, number, partition, 0, next_leader=taker, next_members=[taker]))
         return moves
@@ -71,6 +73,7 @@ def test_nodes_that_join_get_their_share_of_idle_partitions_and_then_nothing_mov
 def test_the_founder_doesnt_keep_all_groups() -> None:
     offsets = create(1, 50)
     offsets.name = OFFSETS_TOPIC
+    offsets.is_automatic = True
     cluster = Cluster(register(1), SetFeatureLevel(level=FEATURE_LEVEL), offsets, *map(register, range(2, 6)))
     assert cluster.settle() == 40
     assert cluster.led == [10] * 5
@@ -122,7 +125,7 @@ def test_rotation_does_not_trigger_rebalancing() -> None:
 def test_a_node_that_refuses_a_partition_is_skipped_until_the_nodes_change() -> None:
     cluster = Cluster(register(1), register(2), register(3), create(1, 6))
     cluster.plan_moves()
-    moves = run_to_end(cluster.balance.plan_moves(cluster.image, SETTINGS))
+    moves = run_to_end(cluster.balance.plan(cluster.image, SETTINGS, Disks({}))).moves
     assert {move.next_leader for move in moves} == {2, 3}
     cluster.balance.refused(3)
     cluster.settle()

@@ -6,7 +6,7 @@ from collections import Counter
 
 from support.metadata.image_commands import Applied, register, topic_id
 
-from walrusmq.broker.metadata.placement import spread_over_others
+from walrusmq.broker.placement.leaders import spread_over_others
 
 
 def test_moved_partitions_spread_across_all_other_nodes() -> None:

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from walrusmq.broker.cluster.voters import MAX_VOTERS, next_change
+from walrusmq.broker.placement.voters import MAX_VOTERS, next_change
 from walrusmq.consensus.raft.configuration import Change, Configuration, DemoteVoter, PromoteLearners, QuorumMember
 
 NOBODY: frozenset[int] = frozenset()

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from walrusmq.broker.metadata.holders import Shortage, in_sync_nodes, shortage, wanted_holders
+from walrusmq.broker.metadata.holders import Shortage, in_sync_nodes, shortage
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage, PartitionImage
+from walrusmq.broker.placement.holders import wanted_holders
 from walrusmq.segments.log_config import Compaction, LogConfig
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 

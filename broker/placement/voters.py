@@ -1,0 +1,74 @@
+"""Chooses the voters: decides which membership change the controller should make next, if any.
+
+An even number of voters is never better than one fewer. Four tolerate one failure, just like three. Two tolerate none,
+just like one, and are twice as likely to have a failure. So the number is kept odd: a second node stays a learner until
+a third one joins. Among the sets of that size, one that keeps a majority without any single rack is preferred.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Set
+
+from walrusmq.broker.metadata.features import Feature
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.placement.layout import Layout, layout_of
+from walrusmq.consensus.raft.configuration import Change, Configuration, DemoteVoter, PromoteLearners
+
+MAX_VOTERS = 7
+"""Seven voters tolerate three failures. More would be slower and hardly safer: each command waits for a majority."""
+NO_RACKS = Layout(())
+
+
+def voting_layout(image: ClusterImage) -> Layout:
+    """The layout for `next_change`. Racks count only when no older controller can undo the choice."""
+    return layout_of(image) if image.supports(Feature.BALANCED_PLACEMENT) else NO_RACKS
+
+
+def next_change(
+    members: Configuration,
+    controller: int,
+    *,
+    leaving: Set[int],
+    able: Set[int],
+    silent: Set[int],
+    lost: Set[int],
+    layout: Layout = NO_RACKS,
+) -> Change | None:
+    """Choose one change. The next is chosen after this one is committed.
+
+    ``leaving`` are members that have been removed from the cluster, and go as soon as they can. ``able`` are learners
+    that could vote: they are live and caught up. ``silent`` are members that the controller can't hear from now,
+    ``lost`` those that have been silent for so long that they count as gone.
+    """
+    voters = members.voters
+    able = able & members.learners - leaving
+    if leaving & {member.node_id for member in members.members}:
+        # leaving voters go first, but only if another node can replace them
+        return None if voters - leaving or not able else PromoteLearners((min(able),))
+
+    others = voters - {controller}
+    if lost & others:
+        return DemoteVoter(max(lost & others))
+
+    # Promotions and demotions aim at the same set. Otherwise one could undo the other.
+    available = min(len(voters | able), MAX_VOTERS)
+    count = available if available % 2 else available - 1
+    target = layout.extend(voters & {controller}, [*sorted(others), *sorted(able)], count)
+    newcomers = [node_id for node_id in target if node_id in able]
+
+    if len(voters) > count:
+        return DemoteVoter(max(others & silent or others - set(target)))
+    if len(voters) == 1 and newcomers:  # promote two at once, so that any two of the three form a majority
+        return PromoteLearners(tuple(sorted(newcomers[:2])))
+
+    is_worth_a_swap = survives_any_rack(layout, target) and not survives_any_rack(layout, voters)
+    if len(voters) < count or (is_worth_a_swap and not others & silent):
+        return PromoteLearners(tuple(newcomers[:1]))
+    return None
+
+
+def survives_any_rack(layout: Layout, voters: Iterable[int]) -> bool:
+    """Whether a majority of these voters is left, whichever rack is lost."""
+    votes = Counter(map(layout.rack_of, voters))
+    return 2 * max(votes.values(), default=0) < votes.total()
