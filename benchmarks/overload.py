@@ -68,6 +68,7 @@ class Load:
             "bootstrap.servers": ",".join(node.target.bootstrap for node in nodes),
             "batch.num.messages": 1,
             "queue.buffering.max.messages": 0,
+            "log_level": 2,
             "on_delivery": self._delivered,
         }
         self._producers = [Producer(settings) for _ in range(PRODUCERS)]

@@ -92,7 +92,10 @@ class Readiness:
     def _reasons(self, write_failures: list[str]) -> list[str]:
         problems = [self._disk.problem] if self._disk.fault else []
         if self._lifecycle.is_aside:
-            return [*problems, "it has stepped aside because of its disk, and comes back once that works"]
+            return [
+                *problems,
+                "it has stepped aside because of its disk or its network, and comes back once that works",
+            ]
         problems += write_failures
         if self._proposer.log.is_disk_failing and LOG_FAILS not in self._disk.problem:
             problems.append(LOG_FAILS)

@@ -61,6 +61,8 @@ PACKET_BYTES = 1 << 16
 #: counts as busy once it has `GATHER_FROM_REQUESTS` unanswered requests.
 GATHER_S = 0.002
 GATHER_FROM_REQUESTS = 3
+#: The backlog moves to a smaller buffer once only this fraction of it is left.
+KEPT_BACKLOG_FRACTION = 0.9
 _ADVICE = {
     "an HTTP request": "this port speaks Kafka's protocol (see http.listen for /metrics)",
     "a TLS handshake": "this port is plaintext: use security.protocol=PLAINTEXT or SASL_PLAINTEXT",
@@ -324,7 +326,7 @@ class Connection(ClientSocket):
                 outgoing.resume_later()
             is_busy = outgoing.slots or outgoing.is_paused or outgoing.is_resume_due or len(parts) >= FLUSH_AT_PARTS
             if (is_busy or self._mute) and not self._may_handle(view, position + PREFIX_BYTES):
-                self._stash(view[position:end])
+                self._stash(view[position:end], was_backlog=has_queued)
                 self._is_parsing = False
                 outgoing.flush()
                 return
@@ -436,7 +438,7 @@ class Connection(ClientSocket):
             self.memory.pool.give_back(self._frame)
             self._frame = None
 
-    def _stash(self, rest: memoryview) -> None:
+    def _stash(self, rest: memoryview, *, was_backlog: bool) -> None:
         """Add bytes to the backlog, and stop reading until they are handled."""
         if len(rest) > 2 * self.max_frame_bytes and self._lacks_login:
             self.cut_off(f"it sent more than {2 * self.max_frame_bytes} bytes before a login")
@@ -444,8 +446,12 @@ class Connection(ClientSocket):
         self.memory.kept_bytes += len(rest)
         if self._backlog is not None:
             rest = memoryview(bytearray(self._backlog) + rest)
-        # a large request has its own buffer, so it needn't be copied
-        self._backlog = rest if len(rest) > LARGEST_POOLED_BYTES else memoryview(bytearray(rest))
+
+        # A large request has its own buffer, and so has the backlog. Copying it in each turn would make a request
+        # cost more the more of them wait.
+        is_mostly_left = was_backlog and len(rest) > KEPT_BACKLOG_FRACTION * len(cast(bytearray, rest.obj))
+        self._backlog = rest if is_mostly_left or len(rest) > LARGEST_POOLED_BYTES else memoryview(bytearray(rest))
+
         self._pause_reading()
         if self._on_next_request is not None:
             self.on_next_request(self._on_next_request)

@@ -244,7 +244,7 @@ class Listener:
         self.memory.resume()
 
     def schedule(self, resume: Callable[[], None]) -> None:
-        """Resume a busy connection in a later slice. If several are busy, each handles a request or two at a time."""
+        """Resume a busy connection in a later slice. If several are busy, they share it."""
         self._busy.append(resume)
         self.slice_s = 0.0
         self._resume_soon()
@@ -262,7 +262,7 @@ class Listener:
         try:
             for _ in range(len(busy)):
                 resume = busy.popleft()
-                self.slice_s = 0.0 if busy else self._slicer.deadline() - clock()
+                self.slice_s = (self._slicer.deadline() - clock()) / (1 + len(busy))
                 resume()
                 if clock() >= ends_s:
                     break
@@ -381,6 +381,9 @@ class Listener:
 
     def _drop_slowest(self, now_s: float) -> None:
         """While memory is short, disconnect each client whose request has stalled for `SHORT_MEMORY_TIMEOUT_S`."""
+        if self.memory.pool.lent_bytes < self.memory.max_bytes // 2:
+            return  # whole requests that wait for this node fill the memory, so it has stalled the others itself
+
         for connection in sorted(self.connections, key=lambda each: each.last_request_at):
             if not self.memory.is_short or now_s - connection.last_request_at < SHORT_MEMORY_TIMEOUT_S:
                 return

@@ -32,7 +32,7 @@ from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.queued_batches import QueuedBatch
-from walrusmq.segments.leader.tickets import MARKER
+from walrusmq.segments.leader.tickets import MARKER, is_late
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.sync.commit import Acknowledged
 
@@ -134,7 +134,11 @@ class Markers:
 
         batch = memoryview(bytearray(encode_marker(marker, self._clock.now_ms())))
         try:
-            outcome = self._led.appends.append(partition, batch, appended, origin=MARKER)
+            outcome: Appended | QueuedBatch
+            if partition.is_held and partition.is_open and is_late(partition.producers, marker):
+                outcome = partition.append(batch, self._clock.now_ms(), origin=MARKER)  # writes nothing
+            else:
+                outcome = self._led.appends.append(partition, batch, appended, origin=MARKER)
         except KafkaError as error:
             done(error)
             return None
@@ -156,12 +160,16 @@ class Markers:
                 done(self._led.why_not_led(place.topic_id, place.partition))
                 continue
             marker = Marker(each.producer_id, each.producer_epoch, each.number, each.is_commit)
-            queued.append(self.append(partition, marker, done))
+            waiting = self.append(partition, marker, done)
+            # Behind a full link, a marker keeps its place. Each resend would begin at the end of the queue again.
+            if waiting is not None and not partition.is_held:
+                queued.append(waiting)
+
         try:
             async with asyncio.timeout(ANSWER_WITHIN_S):
                 await codes.are_complete.wait()
         except TimeoutError:
-            for waiting in filter(None, queued):
+            for waiting in queued:
                 waiting.withdraw()
         return WriteMarkersResponse(error_codes=list(codes.values))
 

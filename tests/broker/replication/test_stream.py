@@ -13,7 +13,9 @@ from support.waiting import until
 
 from walrusmq.broker.metadata.commands import AssignPartition, MarkLeaving, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.replication import progress
+from walrusmq.broker.transactions import markers
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.internal.write_markers import MarkedPartition, MarkerToWrite, WriteMarkersRequest
 from walrusmq.protocol.records.batch import Producer
 
 
@@ -164,6 +166,28 @@ async def test_batches_wait_while_a_follower_is_far_behind(tmp_path: Path, monke
             await until(lambda: nodes[2].store.appends.waiting_batches == 7)
             assert partition.log_end_offset == 4
         await until(lambda: partition.high_watermark == 11)
+
+
+async def test_a_resent_marker_does_not_queue_behind_a_full_link_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(markers, "ANSWER_WITHIN_S", 0.01)
+    async with replicated_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        await nodes.put(b"first")
+        partition = nodes[2].led.get("t", 0)
+        place = MarkedPartition(topic_id=partition.topic_id, partition=0)
+        request = WriteMarkersRequest(markers=[MarkerToWrite(producer_id=7, number=1, partitions=[place])])
+
+        partition.hold()
+        assert (await nodes[1].cluster.call(2, request, 30_000)).error_codes != [0]
+        partition.release()
+        nodes[2].store.appends.resume(partition)
+        await until(lambda: partition.high_watermark == 2)
+
+        partition.hold()
+        assert (await nodes[1].cluster.call(2, request, 30_000)).error_codes == [0]
+        assert partition.log_end_offset == 2
 
 
 async def test_a_batch_that_threads_write_reaches_the_followers(tmp_path: Path) -> None:
