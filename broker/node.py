@@ -340,6 +340,8 @@ class Node:
         settings = self.settings
         self.monitoring.loop_lag.start()
         self._opened.callback(self.monitoring.loop_lag.stop)
+        self.monitoring.load.start()
+        self._opened.callback(self.monitoring.load.stop)
         for listener in self._ports.listeners:
             await listener.accept()
         self.monitoring.catching_up.start()

@@ -108,6 +108,12 @@ FAILED_LOGINS = Metric(
 INTERNAL_BYTES_RECEIVED = Metric(
     "walrus_internal_bytes_received_total", Kind.COUNTER, "Bytes received from other nodes."
 )
+LINK_BROKEN = Metric(
+    "walrus_link_broken",
+    Kind.GAUGE,
+    "1 if this node has no connection to a peer that the cluster counts as live.",
+    ("node_id", "peer_id"),
+)
 INTERNAL_BYTES_SENT = Metric("walrus_internal_bytes_sent_total", Kind.COUNTER, "Bytes sent to other nodes.")
 INTERNAL_CONNECTIONS = Metric(
     "walrus_internal_connections",
@@ -429,6 +435,12 @@ LOOP_LAG_MAX = Metric(
     "walrus_event_loop_lag_max_seconds",
     Kind.GAUGE,
     "The longest delay of a timer in the last one to two minutes.",
+)
+REQUEST_WAIT = Metric(
+    "walrus_request_wait_seconds",
+    Kind.GAUGE,
+    "How long the oldest unread request has waited for the node: the median of the last 5 seconds, in steps of 0.25 s. "
+    "Waits for a quota or behind a long poll don't count.",
 )
 
 GATEWAY_CONNECTIONS = Metric("walrus_gateway_connections", Kind.GAUGE, "Open client connections at the gateway.")

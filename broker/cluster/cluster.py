@@ -303,6 +303,10 @@ class Cluster:
         """Whether this node lacks a connection to any other member."""
         return self._multi_node is not None and bool(self._multi_node.peers.transport.peers_down)
 
+    def unreachable_nodes(self) -> list[int]:
+        """See `Transport.peers_impaired`."""
+        return [] if self._multi_node is None else self._multi_node.peers.transport.peers_impaired
+
     def has_stream(self, node_id: int) -> bool:
         """Whether batches can be sent to that node now."""
         return self.stream_to(node_id) is not None

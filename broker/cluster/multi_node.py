@@ -92,6 +92,7 @@ class MultiNode:
             parts, send_request=self.request, holdings=callbacks.holdings, heard_ms_ago=self.controller.heard_ms_ago,
             is_copy=lambda: abstention.is_behind, disk_problem=lambda: self._aside.problem,
             internal_address=lambda: self.peers.bound_address,
+            unreachable=lambda: self.peers.transport.peers_impaired,
         )  # fmt: skip
         self._aside = SteppingAside(
             parts, registration, self.controller.sick_nodes, callbacks.turn_clients_away, self.peers.cannot_replicate

@@ -66,6 +66,7 @@ class NodeStatus:
         is_copy: Callable[[], bool],
         disk_problem: Callable[[], str],
         internal_address: Callable[[], HostPort],
+        unreachable: Callable[[], list[int]],
     ) -> None:  # fmt: skip
         """``holdings`` counts the entries and bytes held here.
 
@@ -83,6 +84,7 @@ class NodeStatus:
         self._disk = parts.disk
         self._disk_problem = disk_problem
         self._internal_address = internal_address
+        self._unreachable = unreachable
         self._shared_work = SharedWork()
 
     async def answer_node(self, request: DescribeNodeRequest, peer: Peer) -> DescribeNodeResponse:
@@ -102,6 +104,7 @@ class NodeStatus:
             is_abstaining=self._is_copy(),
             disk_free_bytes=space.free_bytes,
             disk_total_bytes=space.total_bytes,
+            unreachable_nodes=self._unreachable(),
             slow_sync_ms=round(sync_s * 1000) if (sync_s := self._disk.usual_sync_s) >= SLOW_SYNC_S else 0,
         )
 
@@ -214,6 +217,7 @@ class NodeStatus:
             details.version, details.disk_problem = info.version, info.disk_problem
             details.entries, details.size_bytes = info.entries, info.size_bytes
             details.slow_sync_ms, details.is_abstaining = info.slow_sync_ms, info.is_abstaining
+            details.unreachable_nodes = info.unreachable_nodes
         return details
 
     def _state(self, node_id: int) -> State:

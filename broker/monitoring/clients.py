@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from heapq import nsmallest
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.monitoring.busy_clients import describe_load
+from walrusmq.broker.monitoring.load import LoadWatch
 from walrusmq.broker.monitoring.unmoved_offsets import UNMOVED_MS, find_unmoved_offsets
 from walrusmq.broker.server.client_activity import OneRecordConnection
 from walrusmq.protocol.acls import Operation, ResourceType
@@ -44,7 +46,10 @@ MAX_TROUBLES = 20
 class Clients:
     """Answers one query of any node, including this one."""
 
-    def __init__(self, node: Services, listeners: list[Listener], coordinator: GroupCoordinator | None) -> None:
+    def __init__(
+        self, node: Services, listeners: list[Listener], coordinator: GroupCoordinator | None, load: LoadWatch
+    ) -> None:
+        self._load = load
         self._node = node
         self._listeners = listeners
         self._coordinator = coordinator
@@ -52,12 +57,15 @@ class Clients:
     async def describe(self, request: DescribeClientsRequest) -> DescribeClientsResponse:
         """List a page of connections, or the troubles."""
         report = ClientReport(node_id=self._node.me.node_id)
-        access, run = self._node.access_of(request.principal, request.host), self._node.slicer.run
+        access = self._node.access_of(request.principal, request.host)
+        run = self._node.slicer.run
+
         if not request.query.troubles:
             await run(self._list(request.query, access, report))
             return DescribeClientsResponse(report=report)
 
         if access.sees():
+            report.load = await run(describe_load(self._load, self._node.image, access))
             await run(self._find_one_record_producers(access, report))
 
         if (coordinator := self._coordinator) is not None:
@@ -65,9 +73,6 @@ class Clients:
             report.unmoved_since_ms = self._node.clock.now_ms() - UNMOVED_MS
             await run(find_unmoved_offsets(coordinator, self._node.image, access, report))
         return DescribeClientsResponse(report=report)
-
-    def _connections(self) -> list[Connection]:
-        return [connection for listener in self._listeners for connection in listener.connections]
 
     def _list(self, query: ClientQuery, access: Access, report: ClientReport) -> Steps[None]:
         topic = self._node.image.topics_by_name.get(query.topic)
@@ -88,7 +93,7 @@ class Clients:
             )
 
         first: list[Connection] = []
-        for batch in batches(self._connections(), PAGE_CONNECTIONS):
+        for batch in batches(self._load.connections(), PAGE_CONNECTIONS):
             first = nsmallest(PAGE_CONNECTIONS + 1, [*first, *filter(is_wanted, batch)], lambda it: it.activity.number)
             yield
         room = PAGE_TOPICS
@@ -102,7 +107,10 @@ class Clients:
                 return
 
     def _described(self, connection: Connection, access: Access) -> Steps[ClientConnection]:
-        activity, now_s = connection.activity, self._node.clock.monotonic()
+        activity = connection.activity
+        now_s = self._node.clock.monotonic()
+        rates = self._load.rates(connection)
+
         described = ClientConnection(
             address=connection.peer,
             principal=shortened(connection.principal),
@@ -113,7 +121,11 @@ class Clients:
             idle_ms=int((now_s - connection.last_request_at) * 1000),
             groups=[each for each in activity.groups if access.sees(group=each)],
             has_more=activity.has_forgotten,
+            requests_per_s=round(rates.requests, 1),
+            received_bytes_per_s=round(rates.received_bytes),
+            sent_bytes_per_s=round(rates.sent_bytes),
         )
+
         own = self._node.access_of(connection.principal, connection.client_host)
         for name, key in (yield from self._named(activity.writes, access)).items():
             if (writing := activity.writes.get(key)) is not None:
@@ -139,7 +151,7 @@ class Clients:
         since_s = self._node.clock.monotonic() - ONE_RECORD_S
         closed = [each for listener in self._listeners for each in listener.one_record_connections]
         still_open = []
-        for connection in self._connections():
+        for connection in self._load.connections():
             if (found := connection.as_one_record_connection()) is not None:
                 still_open.append(found)
             yield

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.monitoring import node_metrics
 from walrusmq.broker.monitoring.catching_up import CatchingUp
 from walrusmq.broker.monitoring.endpoints import OPEN_PATHS, endpoints
+from walrusmq.broker.monitoring.load import LoadWatch
 from walrusmq.broker.monitoring.node_metrics import ScrapeTotals
 from walrusmq.broker.monitoring.readiness import Readiness, without_names
 from walrusmq.broker.monitoring.share_metrics import ShareMetrics
@@ -23,6 +24,7 @@ from walrusmq.metrics.catalogue import (
     CATCHING_UP,
     OUTVOTED,
     READY,
+    REQUEST_WAIT,
     STORE_CACHE,
     STORE_FAILING,
     STORE_SNAPSHOT_AGE,
@@ -93,6 +95,7 @@ class Monitoring:
             self.catching_up, services.store_problems, partitions.led.unopened,
         )  # fmt: skip
         self.loop_lag = LoopLag(in_step)
+        self.load = LoadWatch(listener, gateway)
         metrics = services.metrics
         node_metrics.provide_node_metrics(metrics, services.image, services.store, listener, self.loop_lag)
         node_metrics.provide_disk_metrics(metrics, services.disk)
@@ -109,6 +112,7 @@ class Monitoring:
         metrics.provide(STORE_UNSTORED_AGE, lambda: max(0, services.unstored_age_ms()) / 1000)
         metrics.provide(STORE_UNSTORED_LATE, lambda: int(object_store is not None and object_store.backlog.is_late))
         metrics.provide(OUTVOTED, lambda: int(bool(self.readiness.outvoted())))
+        metrics.provide(REQUEST_WAIT, lambda: self.load.wait_s)
         metrics.provide(READY, lambda: int(not self.readiness.reasons()))
         services.cluster.register_handlers(lambda: self.own_activity.peer_handlers())
         services.cluster.register_handlers(self._client_handlers)
@@ -201,6 +205,8 @@ class Monitoring:
             partitions=self._partitions,
             encryption=self._encryption,
             object_store=self._object_store,
+            groups=self._coordinator(),
+            transactions=self._transactions(),
         )
         return own_health(subject)
 
@@ -214,7 +220,7 @@ class Monitoring:
         from walrusmq.broker.monitoring.clients import Clients
 
         listeners = [self._listener, *filter(None, [self._gateway()])]
-        return await Clients(self._services, listeners, self._coordinator()).describe(request)
+        return await Clients(self._services, listeners, self._coordinator(), self.load).describe(request)
 
     def _client_handlers(self) -> dict[type, PeerHandler]:
         from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest

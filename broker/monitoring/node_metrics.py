@@ -83,6 +83,7 @@ def provide_cluster_metrics(
 
     metrics.provide(catalogue.PARTITIONS_LED, lambda: node.image.led_counts[node.me.node_id])
     metrics.provide(catalogue.NODE_INFO, lambda: {(str(node.me.node_id), node.me.cluster_id): 1})
+    metrics.provide(catalogue.LINK_BROKEN, lambda: _links(node))
     metrics.provide(catalogue.GROUPS, lambda: present.group_count if (present := coordinator()) else 0)
     metrics.provide(catalogue.GROUP_REBALANCES, lambda: present.rebalances if (present := coordinator()) else 0)
     metrics.provide(
@@ -93,6 +94,16 @@ def provide_cluster_metrics(
     metrics.provide(catalogue.RAFT_LEADER, lambda: int(node.proposer.log.leader == node.me.node_id))
     metrics.provide(catalogue.RAFT_COMMIT, lambda: node.proposer.log.core.commit)
     metrics.provide(catalogue.RAFT_APPLIED, lambda: node.proposer.log.applied_index)
+
+
+def _links(node: Services) -> dict[tuple[str, ...], float]:
+    own_id = node.me.node_id
+    unreachable = node.cluster.unreachable_nodes()
+    return {
+        (str(own_id), str(peer.id)): int(peer.is_live and peer.id in unreachable)
+        for peer in node.image.nodes.values()
+        if peer.id != own_id
+    }
 
 
 def provide_gateway_metrics(metrics: Metrics, gateway: Callable[[], Gateway | None]) -> None:

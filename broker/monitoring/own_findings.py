@@ -13,12 +13,15 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.server.encryption import EXPIRY_WARNING_S, Encryption
 from walrusmq.findings.finding import Finding, to_wire, warning
+from walrusmq.findings.wording import roughly
 from walrusmq.protocol.messages.internal.describe_activity import NodeHealth
 
 if TYPE_CHECKING:
+    from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.object_store.assembly import ObjectStore
     from walrusmq.broker.partition_services import PartitionServices
+    from walrusmq.broker.transactions.coordinator import TransactionCoordinator
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,6 +33,8 @@ class Subject:
     partitions: PartitionServices
     encryption: Encryption
     object_store: ObjectStore | None
+    groups: GroupCoordinator | None
+    transactions: TransactionCoordinator | None
 
 
 def certificates(node: Subject) -> Iterator[Finding]:
@@ -46,6 +51,20 @@ def certificates(node: Subject) -> Iterator[Finding]:
         yield warning(what, "its log names the file. It keeps using the old ones until then")
 
 
+def clock_jump(node: Subject) -> Iterator[Finding]:
+    """Report coordinators that keep the time that they started with, although the clock has been set since."""
+    coordinators = [coordinator for coordinator in (node.groups, node.transactions) if coordinator is not None]
+    jump_ms = max((coordinator.shards.check_clock() for coordinator in coordinators), key=abs, default=0)
+    if not jump_ms:
+        return
+
+    yield warning(
+        f"the clock of node {node.node_id} has jumped {'forward' if jump_ms > 0 else 'back'} by "
+        f"{roughly(abs(jump_ms) / 1000)} since it started, so offsets and transactional ids may expire early or late",
+        "correct the clock, or restart the node if the clock is right now",
+    )
+
+
 def data_folder(node: Subject) -> Iterator[Finding]:
     """Report a data folder that can't be listed."""
     if node.services.disk.is_stalled:  # reading would block the event loop
@@ -59,6 +78,7 @@ def data_folder(node: Subject) -> Iterator[Finding]:
 
 CHECKS: tuple[Callable[[Subject], Iterator[Finding]], ...] = (
     certificates,
+    clock_jump,
     data_folder,
 )
 

@@ -17,9 +17,9 @@ Each viewer sees only the topics and groups that it may describe.
 SCRIPTS = (
     "overview", "cluster", "connection", "routes", "elements", "table", "commands", "health", "home", "topics", "card",
     "strip", "topic", "records", "record_form", "record_rows", "values", "schemas", "groups", "group", "nodes",
-    "producers",
+    "producers", "settings",
 )  # fmt: skip
 FILES = {"/": "index.html", "/overview.css": "overview.css"} | {f"/{name}.js": f"{name}.js" for name in SCRIPTS}
 """The files in ``static/``, by path."""
-PATHS = (*FILES, "/live", "/records", "/browse", "/schemas", "/members", "/producers", "/metrics/kafka")
+PATHS = (*FILES, "/live", "/records", "/browse", "/schemas", "/members", "/producers", "/settings", "/metrics/kafka")
 """The paths that this package serves on ``http.listen``."""

@@ -43,7 +43,11 @@ from walrusmq.client.lag import is_dropped
 from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import Finding, Verdict, problem
 from walrusmq.findings.wording import printable, roughly
-from walrusmq.protocol.messages.internal.describe_activity import GroupActivity, LongTransaction
+from walrusmq.protocol.messages.internal.describe_activity import (
+    DescribeActivityResponse,
+    GroupActivity,
+    LongTransaction,
+)
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.tasks import end_task
 
@@ -57,6 +61,7 @@ MAX_PARTITIONS = 5_000
 MAX_GROUPS = 500
 OUT_OF_DATE = problem("this page is out of date", "the node's log says why")
 MAX_TRANSACTIONS = 20
+ALL_INTERFACES = ("", "0.0.0.0", "[::]")
 NOTHING = -2
 """The last picture number of a viewer that hasn't seen any picture.
 
@@ -284,6 +289,7 @@ class LivePicture:
         details = {"id": node_id, "state": state, "controller": node_id == controller, "version": node.software_version}
         if reported is not None and self._sees():
             details |= {
+                "page": self._page_address(node_id, reported),
                 "received": reported.bytes_received,
                 "sent": reported.bytes_sent,
                 "repaired": reported.repaired_bytes,
@@ -292,6 +298,19 @@ class LivePicture:
                 "disk": [reported.free_disk_bytes, reported.total_disk_bytes],
             }
         return details
+
+    def _page_address(self, node_id: int, reported: DescribeActivityResponse) -> str | None:
+        """Where a node serves its own page. A port on all interfaces gets the host that the node advertises."""
+        bound = next((port.address for port in reported.health.entrances if port.name == "http.listen"), None)
+        if bound is None:
+            return None
+
+        host, _, port = bound.rpartition(":")
+        if host not in ALL_INTERFACES:
+            return bound
+
+        advertised = advertised_addresses(self._image.nodes[node_id])
+        return next((str(Address(name, int(port))) for name, _ in advertised), None)
 
     async def _changed_groups(self) -> Json:
         """The groups that are new or have changed since the last call. A group that is gone maps to None."""

@@ -129,6 +129,8 @@ class OverviewPages:
                 return await self._members(request, access)
             if request.path == "/producers":
                 return await self._producers(request, access)
+            if request.path == "/settings":
+                return await self._settings(request, access)
         except BadQuery as error:
             return _refused(400, f"{error}.")
         body, content_type = STATIC[request.path]
@@ -229,6 +231,20 @@ class OverviewPages:
             return HttpResponse(200, json.dumps(refusal).encode(), "application/json", SECURITY_HEADERS)
         return await self._as_viewer(request, self._describing, lambda admin: producers_of(admin, name))
 
+    async def _settings(self, request: HttpRequest, access: Access) -> HttpResponse:
+        name = parameters(request.query).get("topic", "")
+        if not access.sees(name):
+            return _refused(403, "You may not describe this topic.")
+        if name not in self._image.topics_by_name:
+            return _refused(404, f"There is no topic {name}.")
+
+        # Many viewers lack this right, and the page asks without being told to.
+        if not access.allows(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, name):
+            refusal = {"settings": [], "problem": "This needs the right to describe the topic's settings."}
+            return HttpResponse(200, json.dumps(refusal).encode(), "application/json", SECURITY_HEADERS)
+
+        return await self._as_viewer(request, self._describing, lambda admin: settings_of(admin, name))
+
     async def _as_viewer(
         self, request: HttpRequest, thread: ViewersThread, work: Callable[[Admin], Awaitable[object]]
     ) -> HttpResponse:
@@ -286,3 +302,13 @@ async def producers_of(admin: Admin, topic: str) -> Json:
             entry["connections"] += 1
     listed = sorted(list(found.values())[:MAX_PRODUCERS], key=lambda each: (each["client"], each["host"]))
     return {"producers": listed, "producerCount": len(found), "problem": None}
+
+
+async def settings_of(admin: Admin, topic: str) -> Json:
+    """List a topic's settings by name. Raises a ClientError."""
+    configs = await admin.describe_configs(topic)
+    settings = [
+        {"name": name, "value": config.value, "isDefault": config.is_default}
+        for name, config in sorted(configs.items())
+    ]
+    return {"settings": settings, "problem": None}

@@ -31,11 +31,26 @@ class Writing(NamedTuple):
 class ClientActivity:
     """The activity of one connection. Topics are named as in its requests: by name or by id."""
 
-    __slots__ = ("groups", "has_forgotten", "left_group", "number", "only_topic", "reads", "writes")
+    __slots__ = (
+        "groups",
+        "has_forgotten",
+        "left_group",
+        "number",
+        "only_topic",
+        "reads",
+        "received_bytes",
+        "requests",
+        "was_throttled",
+        "writes",
+    )
 
     def __init__(self) -> None:
         self.number = next(_numbers)
         """Later connections have higher numbers."""
+        self.requests = 0
+        self.received_bytes = 0
+        self.was_throttled = False
+        """Whether a quota has paused it since its wait was last measured. Such a wait is no sign of overload."""
         self.writes: dict[str | bytes, Writing] = {}
         self.reads: dict[str | bytes, None] = {}
         self.groups: dict[str, None] = {}

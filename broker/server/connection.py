@@ -42,6 +42,7 @@ from walrusmq.protocol.foreign import foreign_protocol
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.sockets import set_low_water
+from walrusmq.runtime.system import system
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.login import Login
@@ -247,6 +248,7 @@ class Connection(ClientSocket):
         return memoryview(self._frame)[self._frame_have : min(self._frame_need, len(self._frame))]
 
     def buffer_updated(self, count: int) -> None:
+        self.activity.received_bytes += count
         self._metrics.bytes_received += count
 
         listener = self._listener
@@ -548,6 +550,25 @@ class Connection(ClientSocket):
     def is_mid_frame(self) -> bool:
         """Whether part of a request has arrived."""
         return self._frame is not None
+
+    @property
+    def backlog_bytes(self) -> int:
+        """The size of the requests that were read, but haven't begun."""
+        return 0 if self._backlog is None else len(self._backlog)
+
+    def waiting_bytes(self) -> int:
+        """The size of the requests that wait for this node, in the backlog and in the socket.
+
+        It is 0 if the client causes the wait: by a long poll, unread responses, its quota, or an unfinished request.
+        """
+        outgoing = self.outgoing
+        if self._transport is None or self._is_ending or outgoing.is_paused or self.muted_for_s > GATHER_S:
+            return 0
+        if outgoing.slots and not outgoing.is_produce_only:
+            return 0
+
+        unread_bytes = system.arrived_bytes(self._transport.get_extra_info("socket"))
+        return self.backlog_bytes + (unread_bytes if unread_bytes >= self._low_water else 0)
 
     def refuse(self, why: str, slot: Slot | None = None) -> None:
         """Log ``why`` this request can't be served, and close the connection without a response."""

@@ -101,6 +101,7 @@ class Dispatcher:
     def handle(self, connection: Connection, view: memoryview, start: int, end: int) -> None:
         """Serve the request in `view[start:end]`: answer it, queue it for a later answer, or close the connection."""
         connection.last_request_at = self._monotonic()
+        connection.activity.requests += 1
         repeated = connection.repeated
         if repeated is not None:
             try:

@@ -109,6 +109,7 @@ class ResponseWriter:
         "is_produce_only",
         "is_resume_due",
         "parts",
+        "sent_bytes",
         "slots",
         "traces",
         "unanswered_bytes",
@@ -117,6 +118,7 @@ class ResponseWriter:
     def __init__(self, client: Client, metrics: Metrics) -> None:
         self._client = client
         self._metrics = metrics
+        self.sent_bytes = 0
         self._transport: asyncio.Transport | None = None
         self._socket_fd = -1
         self.is_encrypted = False
@@ -278,6 +280,7 @@ class ResponseWriter:
     def _send(self, data: bytes) -> None:
         size = len(data)
         self._metrics.bytes_sent += size
+        self.sent_bytes += size
         try:  # Bypassing the transport is safe: its buffer is empty, or writing would be paused.
             sent = 0 if self.is_encrypted else native.write(self._socket_fd, data)
         except BlockingIOError:
@@ -305,12 +308,14 @@ class ResponseWriter:
                     return 0
         if sent:
             self._metrics.bytes_sent += sent
+            self.sent_bytes += sent
             self._has_left(region, sent)
             return sent
         data = self._read_region(region, copied_bytes)
         if data is None:
             return 0
         self._metrics.bytes_sent += len(data)
+        self.sent_bytes += len(data)
         assert self._transport is not None
         self._transport.write(data)
         return len(data)

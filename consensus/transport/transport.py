@@ -238,6 +238,13 @@ class Transport:
         """The nodes that should be connected, and aren't."""
         return [node_id for node_id in self._links if not self.is_up(node_id)]
 
+    @property
+    def peers_impaired(self) -> list[int]:
+        """The nodes to which any connection is missing. A wrong MTU, for example, breaks only those with records."""
+        return [
+            node_id for node_id, links in self._links.items() if any(link.connection is None for link in links.values())
+        ]
+
     async def is_gone(self, node_id: int) -> bool:
         """Whether the node's process has ended: no connection is left, and its port is closed or is another node's."""
         links = self._links.get(node_id)

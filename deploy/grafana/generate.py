@@ -178,11 +178,24 @@ def cluster() -> str:
             ),
         ],
         [
+            graph(
+                "Wait before a request is read",
+                "From a second on, the node is overloaded. `walrusmq doctor` names its busiest clients and topics.",
+                by_node(of("walrus_request_wait_seconds", ALL)),
+                "s",
+            ),
+            graph(
+                "Broken links",
+                "Live nodes that can't reach each other. Stop no node until they can.",
+                {"{{node_id}} to {{peer_id}}": top(of("walrus_link_broken", ALL))},
+            ).max(1),
+        ],
+        [
             graph("Consumer lag", "The age of the oldest unread record.", {IN_TOPIC: top(lag)}, "s"),
             graph("Disk used", "The whole disk of each data folder.", by_node(disk_used(ALL)), "percentunit").max(1),
             graph(
                 "CPU",
-                "A node can use little more than one core. Add a node before it gets there.",
+                "A node can use little more than one core. Make producers batch, or add a node, before it gets there.",
                 by_node(rate("process_cpu_seconds_total", ALL, by="instance")),
                 "percentunit",
             ),
@@ -451,7 +464,7 @@ def node() -> str:
             ),
             graph(
                 "Event loop delay",
-                "Every request waits this long before the node reads it.",
+                "Every request waits at least this long before the node reads it.",
                 {
                     "last": of("walrus_event_loop_lag_seconds", ONE),
                     "worst in a minute": of("walrus_event_loop_lag_max_seconds", ONE),

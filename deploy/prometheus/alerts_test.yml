@@ -202,3 +202,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="WalrusCertificateExpiring", instance="one", file="node.pem"}', value: 1}
           - {labels: '{alertname="WalrusTlsFilesRefused", instance="two"}', value: 1}
+
+  # A burst, a restart and a group's first minutes raise no alert.
+  - interval: 1m
+    input_series:
+      - {series: 'walrus_request_wait_seconds{instance="one"}', values: "12x15"}
+      - {series: 'walrus_request_wait_seconds{instance="two"}', values: "0x11 5 0"}
+      - {series: 'walrus_link_broken{node_id="2", peer_id="3"}', values: "1x15"}
+      - {series: 'walrus_link_broken{node_id="2", peer_id="1"}', values: "0x11 1 0"}
+      - {series: 'walrus_consumergroup_unknown_lag_partitions{consumergroup="stuck"}', values: "1x15"}
+      - {series: 'walrus_consumergroup_unknown_lag_partitions{consumergroup="new"}', values: "0x9 1x5"}
+    promql_expr_test:
+      - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="WalrusRequestsWaiting", instance="one"}', value: 1}
+          - {labels: '{alertname="WalrusLinkBroken", node_id="2", peer_id="3"}', value: 1}
+          - {labels: '{alertname="WalrusConsumerGroupLagUnknown", consumergroup="stuck"}', value: 1}

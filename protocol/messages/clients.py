@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String
+from walrusmq.protocol.primitives import Array, Bool, Float64, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import field, struct
 
 NO_NODE = -1
@@ -48,6 +48,33 @@ class ClientConnection:
     reads: list[str] = field(Array(String), "0+")
     groups: list[str] = field(Array(String), "0+")
     has_more: bool = field(Bool, "0+")
+    requests_per_s: float = field(Float64, "0+", tag=0, default=-1.0)
+    """The rates cover the last seconds. They are -1 before version 0.7."""
+    received_bytes_per_s: int = field(Int64, "0+", tag=1, default=-1)
+    sent_bytes_per_s: int = field(Int64, "0+", tag=2, default=-1)
+
+
+@struct
+class BusyClient:
+    """The connections with one client id and host. The bytes are those of both directions."""
+
+    client_id: str = field(String, "0+")
+    host: str = field(String, "0+")
+    requests_per_s: float = field(Float64, "0+")
+    bytes_per_s: float = field(Float64, "0+")
+    writes: bool = field(Bool, "0+")
+    lacks_idempotence: bool = field(Bool, "0+")
+
+
+@struct
+class NodeLoad:
+    """How long a node's requests wait before it begins them, and its busiest clients and topics."""
+
+    wait_ms: int = field(Int64, "0+")
+    cpu_share: float = field(Float64, "0+")
+    requests_per_s: float = field(Float64, "0+")
+    clients: list[BusyClient] = field(Array(BusyClient), "0+")
+    topics: list[str] = field(Array(String), "0+")
 
 
 @struct
@@ -114,3 +141,4 @@ class ClientReport:
     groups_left_out: int = field(Int32, "0+")
     """How many groups with members there was no room for."""
     uncommitted: list[UncommittedTopic] = field(Array(UncommittedTopic), "0+", tag=0)
+    load: NodeLoad = field(NodeLoad, "0+", tag=1)

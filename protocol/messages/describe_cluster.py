@@ -77,6 +77,8 @@ class NodeDetails:
     """How long a sync usually takes, if the disk is slow. Otherwise 0."""
     is_abstaining: bool = field(Bool, "0+", tag=5)
     """Whether the node runs, but doesn't vote, because its metadata is a copy and hasn't caught up."""
+    unreachable_nodes: list[int] = field(Array(Int32), "0+", tag=20)
+    """The nodes to which it lacks a connection."""
 
 
 @struct

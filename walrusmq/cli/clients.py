@@ -16,11 +16,13 @@ from walrusmq.cli.explanations import explained
 from walrusmq.cli.moments import duration_text
 from walrusmq.cli.tables import show_table
 from walrusmq.cli.topics import existing
-from walrusmq.client.errors import ClientError
+from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.findings.applications import one_record_producers
-from walrusmq.protocol.messages.clients import ClientQuery
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.clients import ClientConnection, ClientQuery
 
 if TYPE_CHECKING:
+    from walrusmq.client.admin import Admin
     from walrusmq.client.descriptions import ClientDescription
 
 HEADINGS = (
@@ -35,14 +37,21 @@ HEADINGS = (
     "IDEMPOTENT",
     "READS",
     "GROUPS",
+    "REQUESTS/S",
+    "KB/S IN",
+    "KB/S OUT",
 )
 MAX_NAMES = 3
 """How many topics or groups a cell of the table names. --json has all."""
+MAX_DESCRIBED_GROUPS = 500
+"""Finding the groups of a topic's readers costs a request for each running group."""
 EXAMPLES = """
     walrusmq clients --topic orders      # who writes and reads this topic
     walrusmq clients --group billing     # the connections of this group's members
     walrusmq clients --of-user alice --json
 """
+
+Connections = list[tuple["ClientDescription", ClientConnection]]
 
 
 @command("clients", examples=EXAMPLES)
@@ -57,13 +66,14 @@ async def clients(topic: str | None, group: str | None, of_user: str | None, as_
     """List the connections of all nodes, and what each writes and reads.
 
     A client has a connection to each node that it uses. ACKS and IDEMPOTENT are those of its first write to a topic.
+    The rates cover the last 5 to 10 seconds. IN is what the node receives.
     """
     from walrusmq.client.admin import Admin
-    from walrusmq.client.admin_clients import ask_about_clients, serving_nodes
+    from walrusmq.client.admin_clients import ask_about_clients, find_connections, serving_nodes
 
-    async def of_node(node: int) -> list[ClientDescription] | None:
+    async def of_node(node: int) -> Connections | None:
         try:
-            return await admin.list_clients(topic=topic, group=group, user=of_user, node=node)
+            return await find_connections(admin, topic=topic, group=group, user=of_user, node=node)
         except ValueError as error:
             raise click.UsageError(str(error)) from None
         except ClientError as error:
@@ -79,19 +89,80 @@ async def clients(topic: str | None, group: str | None, of_user: str | None, as_
         if topic is not None and group is None and of_user is None:  # such a writer's connections are too brief to see
             answering = [node for node, listed in zip(nodes, by_node, strict=True) if listed is not None]
             troubles = [await ask_about_clients(admin, ClientQuery(node_id=node, troubles=True)) for node in answering]
-    found = [each for of_one in by_node for each in of_one or ()]
-    found.sort(key=lambda each: (each.client_id, each.user, each.node, each.address))
+
+        found = [connection for of_one in by_node for connection in of_one or ()]
+        if topic is not None and any(topic in client.reads for client, _ in found):
+            found = await _with_groups(admin, found, topic)
+
+    found.sort(key=lambda pair: (pair[0].client_id, pair[0].user, pair[0].node, pair[0].address))
     if as_json:
-        click.echo(json.dumps([_as_json(each) for each in found], indent=2))
+        click.echo(json.dumps([_as_json(client) | _rates(reported) for client, reported in found], indent=2))
     elif found:
-        show_table(HEADINGS, [_row(each, topic) for each in found])
+        show_table(HEADINGS, [_row(client, topic) + _rate_cells(reported) for client, reported in found])
     elif None not in by_node:
         tell("No such client is connected.", err=True)
+
     for concern in one_record_producers(troubles, topic):
         tell(f"Besides, {concern.what}.", err=True)
-    if forgetful := sum(each.has_more for each in found):
+    if forgetful := sum(client.has_more for client, _ in found):
         tell(f"{forgetful:,} of these have used more topics or groups than a node keeps for a connection.", err=True)
     return FAILED if None in by_node else 0
+
+
+async def _with_groups(admin: Admin, found: Connections, topic: str) -> Connections:
+    """A fetch names no group. So a reader gets the groups that give this topic to a member with its id and host."""
+    try:
+        groups = await _groups_by_member(admin, topic)
+    except ClientError as error:
+        tell(f"The readers' groups are missing: {explained(error)}", err=True)
+        return found
+
+    def completed(client: ClientDescription) -> ClientDescription:
+        if client.groups or topic not in client.reads:
+            return client
+        host = client.address.rpartition(":")[0].strip("[]")
+        return client._replace(groups=tuple(sorted(groups.get((client.client_id, host), ()))))
+
+    return [(completed(client), reported) for client, reported in found]
+
+
+async def _groups_by_member(admin: Admin, topic: str) -> dict[tuple[str, str], set[str]]:
+    """The groups that read a topic, by their members' client ids and hosts. Raises a ClientError."""
+    running = [name for name, state in (await admin.list_groups()).items() if state != "Empty"]
+    if len(running) > MAX_DESCRIBED_GROUPS:
+        tell(f"GROUPS covers only {MAX_DESCRIBED_GROUPS} of the {len(running):,} running groups.", err=True)
+
+    groups: dict[tuple[str, str], set[str]] = {}
+
+    async def add(name: str) -> None:
+        try:
+            members = (await admin.describe_group(name)).members
+        except BrokerError as error:
+            if error.code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.GROUP_AUTHORIZATION_FAILED):
+                return  # it has just been deleted, or the user may not see it
+            raise
+
+        for member in members:
+            if any(where.topic == topic for where in member.partitions):
+                groups.setdefault((member.client_id, member.host.removeprefix("/")), set()).add(name)
+
+    await asyncio.gather(*map(add, running[:MAX_DESCRIBED_GROUPS]))
+    return groups
+
+
+def _rates(reported: ClientConnection) -> dict[str, float | None]:
+    """They are None from a node that is too old to measure them."""
+    rates = {
+        "requests_per_s": reported.requests_per_s,
+        "received_bytes_per_s": reported.received_bytes_per_s,
+        "sent_bytes_per_s": reported.sent_bytes_per_s,
+    }
+    return {name: None if rate < 0 else rate for name, rate in rates.items()}
+
+
+def _rate_cells(reported: ClientConnection) -> tuple[str, ...]:
+    rates = (reported.requests_per_s, reported.received_bytes_per_s / 1000, reported.sent_bytes_per_s / 1000)
+    return tuple("-" if rate < 0 else f"{rate:,.1f}" for rate in rates)
 
 
 def _as_json(client: ClientDescription) -> dict[str, Any]:

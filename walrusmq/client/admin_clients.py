@@ -55,21 +55,29 @@ async def list_clients(
     ...     print("inspector" in [each.client_id for each in await admin.list_clients()])
     True
     """
+    found = await find_connections(self, topic=topic, group=group, user=user, node=node)
+    return [description for description, _ in found]
+
+
+async def find_connections(
+    admin: Any, *, topic: str | None, group: str | None, user: str | None, node: int | None
+) -> list[tuple[ClientDescription, ClientConnection]]:
+    """Like `list_clients`, but with each connection's report, which has its rates."""
     if any(text is not None and not 0 < len(text) <= MAX_FILTER_LENGTH for text in (topic, group, user)):
         raise ValueError(f"a filter must have 1 to {MAX_FILTER_LENGTH} characters")
 
-    async def of_node(node_id: int) -> list[ClientDescription]:
+    async def of_node(node_id: int) -> list[tuple[ClientDescription, ClientConnection]]:
         query = ClientQuery(node_id=node_id, topic=topic or "", group=group or "")
         query.principal = full_principal(user) if user else ""
-        found: list[ClientDescription] = []
+        found = []
         while True:
-            report = await ask_about_clients(self, query)
-            found += [_described(node_id, each) for each in report.connections]
+            report = await ask_about_clients(admin, query)
+            found += [(_described(node_id, connection), connection) for connection in report.connections]
             if report.next_after <= query.after:
                 return found
             query.after = report.next_after
 
-    nodes = await serving_nodes(self) if node is None else [node]
+    nodes = await serving_nodes(admin) if node is None else [node]
     return [each for found in await asyncio.gather(*map(of_node, nodes)) for each in found]
 
 

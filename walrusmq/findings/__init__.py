@@ -5,6 +5,7 @@ A rule turns evidence into a `Finding`. Add it to the module that has its eviden
 - ``cluster``: the nodes, voters, racks and replicas, as DescribeCluster describes them. See `cluster.RULES`.
 - ``nodes``: each node's disk, clock and ports.
 - ``applications``: producers, groups and transactions.
+- ``load``: nodes that can't keep up, and the clients that cause it.
 - What only a node can compute goes into ``broker/monitoring/own_findings.py``, and needs no new field in a message.
 
 A new finding is a warning, because a problem changes the exit code of ``doctor``. ``wording`` formats numbers, lists

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.client.gaps import BEHIND_S
 from walrusmq.findings.finding import Finding, warning
+from walrusmq.findings.load import overloaded_nodes
 from walrusmq.findings.wording import command, count, duration_text, roughly, some_of
 from walrusmq.protocol.messages.clients import ClientReport
 
@@ -68,11 +69,15 @@ def about_applications(
     explained.update(group.group_id for report in reports for group in report.restless_groups)
     unexplained = [lag for lag in lags if lag.group not in explained]
 
+    overloads = overloaded_nodes(reports)
+    lagging = groups_behind(unexplained, has_overload=bool(overloads))
+
     return [
+        *overloads,
         *one_record_producers(reports),
         *restless_groups(reports),
         *stuck_groups(stuck),
-        *groups_behind(unexplained),
+        *lagging,
         *groups_without_commits(reports, unexplained),
         *dropped_topics(lags),
         *unchecked_groups(reports),
@@ -136,17 +141,17 @@ def _skip_advice(group: str) -> str:
     return f"If it fails at one record, {command('groups skip', group)} shows the next records, and can skip one"
 
 
-def groups_behind(lags: Sequence[Lag]) -> list[Finding]:
+def groups_behind(lags: Sequence[Lag], *, has_overload: bool) -> list[Finding]:
     """Report the groups that are furthest behind, beginning with those that have members."""
     late = [lag for lag in lags if (lag.seconds or 0) >= BEHIND_S]
     late.sort(key=lambda lag: (not lag.members, -(lag.seconds or 0)))
 
-    findings = [behind(lag) for lag in late[:MAX_NAMED]]
+    findings = [behind(lag, has_overload=has_overload) for lag in late[:MAX_NAMED]]
     unnamed = {lag.group for lag in late} - {lag.group for lag in late[:MAX_NAMED]}
     return findings + _rest(len(unnamed), "lagging group", LIST_GROUPS)
 
 
-def behind(lag: Lag) -> Finding:
+def behind(lag: Lag, *, has_overload: bool = False) -> Finding:
     """Say why a group is behind in a topic."""
     what = f"group {lag.group} is {roughly(lag.seconds or 0)} behind in {lag.topic}"
 
@@ -156,6 +161,9 @@ def behind(lag: Lag) -> Finding:
     if not lag.members:
         advice = f"start them. If the group is no longer needed, run {command('groups delete', lag.group)}"
         return warning(f"{what}. None of its consumers is running", advice)
+
+    if has_overload:
+        return warning(what, "deal with the overloaded node first: records may already be old when they are stored")
 
     advice = f"{command('groups describe', lag.group)} shows whether its offsets move. If they do, it may need more "
     return warning(what, f"{advice}consumers. {_skip_advice(lag.group)}")

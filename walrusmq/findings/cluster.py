@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from walrusmq.findings.finding import Finding, ok, problem, warning
 from walrusmq.findings.wording import command, count, some_of
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse, NodeDetails, ReplicaDetails
+from walrusmq.runtime.address import address_text
 
 UP = ("live", "draining")
 """The states of nodes that serve clients."""
@@ -123,6 +124,32 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
     return problem(what, advice)
 
 
+def broken_links(cluster: DescribeClusterResponse) -> list[Finding]:
+    """Report the pairs of running nodes that lack a connection. A third node relays heartbeats between them."""
+    running = {node.node_id: node for node in cluster.details if node.state in UP and node.entries != UNKNOWN}
+    cuts = {(node.node_id, peer) for node in running.values() for peer in node.unreachable_nodes if peer in running}
+
+    def address(node_id: int) -> str:
+        return address_text(running[node_id].internal_host, running[node_id].internal_port)
+
+    findings = []
+    for source, target in sorted(cuts):
+        if (target, source) not in cuts:
+            what = f"node {source} can't reach node {target}"
+        elif source < target:
+            what = f"nodes {source} and {target} can't reach each other"
+        else:
+            continue
+
+        advice = (
+            f"check firewalls, routes and the MTU between {address(source)} and {address(target)}. "
+            "Stop no node until then, or partitions may become unavailable"
+        )
+        findings.append(warning(f"{what}, although both are running", advice))
+
+    return findings
+
+
 def replicas(cluster: DescribeClusterResponse) -> list[Finding]:
     """Report missing replicas."""
     copies = cluster.copies
@@ -132,6 +159,8 @@ def replicas(cluster: DescribeClusterResponse) -> list[Finding]:
     if what := shortage(copies):
         if states(cluster):
             advice = "start or replace the nodes that are down"
+        elif broken_links(cluster):
+            advice = "repair the network between the nodes"
         else:
             advice = "the nodes copy them by themselves, as far as their disks have room"
 
@@ -233,6 +262,7 @@ RULES: tuple[Rule, ...] = (
     majority,
     unavailable,
     states,
+    broken_links,
     missing_reports,
     replicas,
     single_copies,

@@ -98,6 +98,7 @@ def _charge(key: str, quota: Quota, size_bytes: int, context: Context) -> float:
     if pause_s:
         node.metrics.throttled_seconds[key,] += pause_s
         context.connection.mute(pause_s)
+        context.connection.activity.was_throttled = True
     return pause_s
 
 

@@ -1,7 +1,7 @@
 // What the page asks of its node. A page in the background has no connection.
 
 import { remember, takeChange, takePicture } from "/cluster.js"
-import { showHealth } from "/health.js"
+import { showHealth, showOtherPages } from "/health.js"
 
 const RETRY_MS = 2000
 const SILENCE_MS = 15_000  // a node sends something each second
@@ -24,7 +24,10 @@ function giveUp(why) {
 function connect() {
   disconnect()
   source = new EventSource("/live")
-  const lost = () => giveUp("This node doesn't answer.")
+  const lost = () => {
+    giveUp("This node doesn't answer.")
+    showOtherPages()
+  }
   const taking = take => event => {
     clearTimeout(timer)
     timer = setTimeout(lost, SILENCE_MS)

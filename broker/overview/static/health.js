@@ -27,6 +27,13 @@ export function showHealth(lines) {
   while (shown.length > lines.length) shown[lines.length].remove()
 }
 
+/** Below the top line, link to the same view on the other nodes. */
+export function showOtherPages() {
+  const links = cluster.nodes.filter(node => node.page && node.id !== cluster.node)
+    .map(node => make("a", { href: `${location.protocol}//${node.page}/${location.hash}` }, `node ${node.id} at ${node.page}`))
+  if (links.length) $("health").append(make("p", {}, "Try ", ...links.flatMap((link, at) => [at ? " or " : "", link]), "."))
+}
+
 /** The top line of a cluster without problems. */
 function summary() {
   const { findings, nodes, partitions } = cluster

@@ -1,4 +1,4 @@
-// One topic: its segments, its records, its schemas, its producers, and commands for it.
+// One topic: its segments, its records, its schemas, its producers, its settings, and commands for it.
 
 import { Card } from "/card.js"
 import { cluster } from "/cluster.js"
@@ -8,6 +8,7 @@ import { drawLegend } from "/nodes.js"
 import { Producers } from "/producers.js"
 import { Records } from "/records.js"
 import { Schemas } from "/schemas.js"
+import { Settings } from "/settings.js"
 import { drawFacts, facts } from "/strip.js"
 
 const PARTITIONS_SHOWN = 8
@@ -22,7 +23,9 @@ export class Topic {
     this.records = new Records(name)
     this.producers = new Producers(name)
     this.schemas = new Schemas(name)
+    this.settings = new Settings(name)
     this.element = make("div", {}, section("segments", make("bdi", {}, name), [this.legend], this.place, this.facts), this.records.element, this.schemas.element, this.producers.element,
+      this.settings.element,
       section("commands", "In a terminal", [], make("div", { className: "empty" },
         command("Follow its records", commandLine("consume", name, " --follow --last 10")),
         command("Send one", commandLine("produce", name, "", " hello")),
@@ -53,6 +56,7 @@ export class Topic {
     drawFacts(this.facts)
     this.records.draw()
     this.producers.element.hidden = !topic && !cluster.topicsLeftOut
-    if (topic || cluster.topicsLeftOut) for (const part of [this.schemas, this.producers]) part.draw()
+    this.settings.element.hidden = this.producers.element.hidden
+    if (topic || cluster.topicsLeftOut) for (const part of [this.schemas, this.producers, this.settings]) part.draw()
   }
 }

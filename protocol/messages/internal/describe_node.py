@@ -42,3 +42,5 @@ class DescribeNodeResponse:
     disk_free_bytes: int = field(Int64, "0+", tag=10)
     disk_total_bytes: int = field(Int64, "0+", tag=11)
     """0 if the size of the disk isn't known."""
+    unreachable_nodes: list[int] = field(Array(Int32), "0+", tag=20)
+    """The nodes to which it lacks a connection."""

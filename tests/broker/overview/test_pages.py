@@ -36,9 +36,17 @@ async def test_the_page_and_its_files_are_served_with_a_strict_policy(tmp_path: 
 
 
 def test_all_paths_are_served_and_the_page_asks_for_no_others() -> None:
-    assert {*STATIC, "/live", "/records", "/browse", "/schemas", "/members", "/producers", "/metrics/kafka"} == set(
-        PATHS
-    )
+    assert {
+        *STATIC,
+        "/live",
+        "/records",
+        "/browse",
+        "/schemas",
+        "/members",
+        "/producers",
+        "/settings",
+        "/metrics/kafka",
+    } == set(PATHS)
     assert {each.name for each in files(overview).joinpath("static").iterdir()} == set(overview.FILES.values())
     page = STATIC["/"][0].decode()
     assert "http:" not in page.replace("http://www.w3.org", "")

@@ -29,6 +29,7 @@ from simulation.events import US_PER_S
 
 from walrusmq.broker.cluster import heartbeats, joins
 from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.monitoring import load
 from walrusmq.broker.repair import scrubber
 from walrusmq.broker.server import request_memory
 from walrusmq.broker.transactions import overdue
@@ -159,6 +160,7 @@ def _economise() -> None:
     metadata_log.EXPIRY_EVERY_S = joins.VOTER_CHECK_S = 0.25
     scrubber.PAUSE_BYTES = 6 << 20
     loop_lag.TICK_SECONDS = 60.0
+    load.SEARCH_S = 1e9  # it would ask the kernel about simulated sockets
     overdue.OVERDUE_MS, overdue.CHECK_S = 1_000, 1.0  # so that leaders also check healthy transactions
     reserve.RESERVE_BYTES, reserve.CATCH_UP_BYTES = 8 * reserve.BLOCK_BYTES, 0
     journal_files.GROWTH_BYTES, commit.FLUSH_S = 1024, 2.0

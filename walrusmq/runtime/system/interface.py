@@ -107,6 +107,10 @@ class NetworkCalls:
         """A selector that can watch any number of sockets."""
         return selectors.DefaultSelector()
 
+    def arrived_bytes(self, connection: socket.socket) -> int:
+        """How many bytes could be read now, or 0 if the system doesn't tell."""
+        return 0
+
     def send_unpaced(self, connection: socket.socket) -> None:
         """Turn off congestion control that paces data, for a connection within this machine."""
 

@@ -10,6 +10,7 @@ import os
 import resource
 import select
 import signal
+import socket
 import stat
 import sys
 import termios
@@ -138,6 +139,14 @@ class Posix(System):
         unread = array.array("i", [0])
         fcntl.ioctl(pipe, termios.FIONREAD, unread)
         return unread[0] or os.fstat(pipe).st_size
+
+    def arrived_bytes(self, connection: socket.socket) -> int:
+        arrived = array.array("i", [0])
+        try:
+            fcntl.ioctl(connection.fileno(), termios.FIONREAD, arrived)
+        except (OSError, ValueError):  # the socket has just been closed
+            return 0
+        return arrived[0]
 
     def has_reader_left(self, pipe: int, timeout_s: float) -> bool:
         poll = select.poll()

@@ -1,0 +1,169 @@
+"""Measures how long requests wait before the node begins them, and how busy each connection is.
+
+No request carries its time of arrival. So a timer notes how many bytes have arrived on some connections, and sees how
+long the node takes to get that far. Requests pay only for the counters.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from walrusmq.runtime.tasks import in_step
+
+if TYPE_CHECKING:
+    from walrusmq.broker.server.connection import Connection
+    from walrusmq.broker.server.listener import Listener
+
+SEARCH_S = 1.0
+"""How often the connections are searched for waiting requests."""
+FOLLOW_S = 0.25
+"""How often those with waiting requests are looked at. Shorter waits count as 0."""
+MAX_FOLLOWED = 32
+"""Each costs a system call. The connections take turns, so a few stand for all."""
+MAX_MARKS = 1_000
+"""The limit for one connection. Only waits of several minutes reach it, and are then less exact."""
+RECENT_SEARCHES = 5
+"""The wait is the median of this many, so that one burst or pause doesn't count."""
+RATE_S = 5.0
+"""Rates cover one to two times this long."""
+
+
+class Traffic(NamedTuple):
+    """A connection's counters, or their growth per second."""
+
+    requests: float = 0
+    received_bytes: float = 0
+    sent_bytes: float = 0
+
+
+class Mark(NamedTuple):
+    """How many bytes had arrived on a connection at a time."""
+
+    at_s: float
+    arrived_bytes: int
+
+
+class Snapshot(NamedTuple):
+    """The CPU time of the event loop's thread, and the counters by the numbers of their connections."""
+
+    at_s: float
+    cpu_s: float
+    traffic: dict[int, Traffic]
+
+
+class LoadWatch:
+    """Watches a node's clients, on its event loop. ``gateway`` returns the gateway's listener, if there is one."""
+
+    def __init__(self, listener: Listener, gateway: Callable[[], Listener | None]) -> None:
+        self._listener = listener
+        self._gateway = gateway
+        self._monotonic = listener.clock.monotonic
+        self._timer: asyncio.TimerHandle | None = None
+
+        self._marks: dict[Connection, deque[Mark]] = {}
+        self._waits_s = deque([0.0] * RECENT_SEARCHES, maxlen=RECENT_SEARCHES)
+        self._searched_s = 0.0
+        self._searches = 0
+
+        self._older = Snapshot(self._monotonic(), time.thread_time(), {})
+        self._newer = self._older
+
+    def start(self) -> None:
+        """Start the timer."""
+        self._older = Snapshot(self._monotonic(), time.thread_time(), {})
+        self._newer = self._older
+        self._schedule()
+
+    def stop(self) -> None:
+        """Stop the timer."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    @property
+    def wait_s(self) -> float:
+        """How long the oldest waiting request has usually waited in the last seconds."""
+        return sorted(self._waits_s)[RECENT_SEARCHES // 2]
+
+    @property
+    def cpu_share(self) -> float:
+        """The share of one core that the event loop has used in the last seconds."""
+        return (time.thread_time() - self._older.cpu_s) / max(self._monotonic() - self._older.at_s, RATE_S)
+
+    def connections(self) -> list[Connection]:
+        """The connections to the node and to its gateway."""
+        gateway = self._gateway()
+        return [*self._listener.connections, *(() if gateway is None else gateway.connections)]
+
+    def rates(self, connection: Connection) -> Traffic:
+        """A connection's traffic per second, in the last seconds."""
+        before = self._older.traffic.get(connection.activity.number, Traffic())
+        since_s = max(self._older.at_s, connection.opened_at)
+
+        # The first requests of a new connection would look like a flood.
+        during_s = max(self._monotonic() - since_s, 1.0)
+        return Traffic(*((now - then) / during_s for now, then in zip(_counters(connection), before, strict=True)))
+
+    def _schedule(self) -> None:
+        pause_s = in_step(FOLLOW_S if self._marks else SEARCH_S)
+        self._timer = asyncio.get_running_loop().call_later(pause_s, self._tick)
+
+    def _tick(self) -> None:
+        try:
+            self._sample(self._monotonic())
+        finally:
+            self._schedule()
+
+    def _sample(self, now_s: float) -> None:
+        is_search_due = now_s - self._searched_s >= SEARCH_S - FOLLOW_S / 2
+        if is_search_due:
+            for connection in self._some_busy_connections():
+                self._marks.setdefault(connection, deque())
+
+        wait_s = max((self._follow(connection, now_s) for connection in list(self._marks)), default=0.0)
+        if is_search_due:
+            self._waits_s.append(wait_s)
+            self._searched_s = now_s
+
+        if now_s - self._newer.at_s >= RATE_S:
+            traffic = {connection.activity.number: _counters(connection) for connection in self.connections()}
+            self._older = self._newer
+            self._newer = Snapshot(now_s, time.thread_time(), traffic)
+
+    def _some_busy_connections(self) -> Sequence[Connection]:
+        """Another sample each time. The gateway's clients are left out, since they wait for other nodes."""
+        busy = [
+            connection
+            for connection in self._listener.connections
+            if connection.last_request_at >= self._searched_s or connection.backlog_bytes
+        ]
+
+        self._searches += 1
+        step = len(busy) // MAX_FOLLOWED + 1
+        sample = busy[self._searches % step :: step]
+        return sample[: MAX_FOLLOWED - len(self._marks)]
+
+    def _follow(self, connection: Connection, now_s: float) -> float:
+        """Return how long a connection's next request has waited at least, and forget it if none waits."""
+        activity = connection.activity
+        waiting_bytes = 0 if activity.was_throttled else connection.waiting_bytes()
+        activity.was_throttled = False
+        if not waiting_bytes:
+            del self._marks[connection]
+            return 0.0
+
+        marks = self._marks[connection]
+        begun_bytes = activity.received_bytes - connection.backlog_bytes
+        while marks and marks[0].arrived_bytes <= begun_bytes:
+            marks.popleft()
+
+        if len(marks) < MAX_MARKS:
+            marks.append(Mark(now_s, begun_bytes + waiting_bytes))
+        return now_s - marks[0].at_s
+
+
+def _counters(connection: Connection) -> Traffic:
+    return Traffic(connection.activity.requests, connection.activity.received_bytes, connection.outgoing.sent_bytes)
