@@ -341,7 +341,7 @@ class Node:
         self.monitoring.loop_lag.start()
         self._opened.callback(self.monitoring.loop_lag.stop)
         self.monitoring.load.start()
-        self._opened.callback(self.monitoring.load.stop)
+        self._opened.push_async_callback(self.monitoring.load.stop)
         for listener in self._ports.listeners:
             await listener.accept()
         self.monitoring.catching_up.start()

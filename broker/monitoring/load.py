@@ -6,18 +6,22 @@ long the node takes to get that far. Requests pay only for the counters.
 
 from __future__ import annotations
 
-import asyncio
+import logging
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.runtime.tasks import in_step
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.time_slicer import Steps, TimeSlicer, batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.listener import Listener
 
+logger = logging.getLogger("walrusmq.monitoring")
+
+CONNECTIONS_PER_STEP = 200
 SEARCH_S = 1.0
 """How often the connections are searched for waiting requests."""
 FOLLOW_S = 0.25
@@ -58,11 +62,12 @@ class Snapshot(NamedTuple):
 class LoadWatch:
     """Watches a node's clients, on its event loop. ``gateway`` returns the gateway's listener, if there is one."""
 
-    def __init__(self, listener: Listener, gateway: Callable[[], Listener | None]) -> None:
+    def __init__(self, listener: Listener, gateway: Callable[[], Listener | None], slicer: TimeSlicer) -> None:
         self._listener = listener
         self._gateway = gateway
         self._monotonic = listener.clock.monotonic
-        self._timer: asyncio.TimerHandle | None = None
+        self._slicer = slicer
+        self._tasks = Tasks(logger)
 
         self._marks: dict[Connection, deque[Mark]] = {}
         self._waits_s = deque([0.0] * RECENT_SEARCHES, maxlen=RECENT_SEARCHES)
@@ -76,12 +81,11 @@ class LoadWatch:
         """Start the timer."""
         self._older = Snapshot(self._monotonic(), time.thread_time(), {})
         self._newer = self._older
-        self._schedule()
+        self._tasks.every(self._pause_s, lambda: self._slicer.run(self._sample()), "measuring the load")
 
-    def stop(self) -> None:
+    async def stop(self) -> None:
         """Stop the timer."""
-        if self._timer is not None:
-            self._timer.cancel()
+        await self._tasks.end()
 
     @property
     def wait_s(self) -> float:
@@ -107,39 +111,43 @@ class LoadWatch:
         during_s = max(self._monotonic() - since_s, 1.0)
         return Traffic(*((now - then) / during_s for now, then in zip(_counters(connection), before, strict=True)))
 
-    def _schedule(self) -> None:
-        pause_s = in_step(FOLLOW_S if self._marks else SEARCH_S)
-        self._timer = asyncio.get_running_loop().call_later(pause_s, self._tick)
+    def _pause_s(self) -> float:
+        return FOLLOW_S if self._marks else SEARCH_S
 
-    def _tick(self) -> None:
-        try:
-            self._sample(self._monotonic())
-        finally:
-            self._schedule()
-
-    def _sample(self, now_s: float) -> None:
-        is_search_due = now_s - self._searched_s >= SEARCH_S - FOLLOW_S / 2
+    def _sample(self) -> Steps[None]:
+        is_search_due = self._monotonic() - self._searched_s >= SEARCH_S - FOLLOW_S / 2
         if is_search_due:
-            for connection in self._some_busy_connections():
+            for connection in (yield from self._some_busy_connections()):
                 self._marks.setdefault(connection, deque())
 
+        now_s = self._monotonic()
         wait_s = max((self._follow(connection, now_s) for connection in list(self._marks)), default=0.0)
         if is_search_due:
             self._waits_s.append(wait_s)
             self._searched_s = now_s
 
         if now_s - self._newer.at_s >= RATE_S:
-            traffic = {connection.activity.number: _counters(connection) for connection in self.connections()}
-            self._older = self._newer
-            self._newer = Snapshot(now_s, time.thread_time(), traffic)
+            yield from self._take_snapshot()
 
-    def _some_busy_connections(self) -> Sequence[Connection]:
+    def _take_snapshot(self) -> Steps[None]:
+        snapshot = Snapshot(self._monotonic(), time.thread_time(), {})
+        for batch in batches(self.connections(), CONNECTIONS_PER_STEP):
+            snapshot.traffic.update((connection.activity.number, _counters(connection)) for connection in batch)
+            yield
+
+        self._older = self._newer
+        self._newer = snapshot
+
+    def _some_busy_connections(self) -> Steps[list[Connection]]:
         """Another sample each time. The gateway's clients are left out, since they wait for other nodes."""
-        busy = [
-            connection
-            for connection in self._listener.connections
-            if connection.last_request_at >= self._searched_s or connection.backlog_bytes
-        ]
+        busy = []
+        for batch in batches(list(self._listener.connections), CONNECTIONS_PER_STEP):
+            busy += [
+                connection
+                for connection in batch
+                if connection.last_request_at >= self._searched_s or connection.backlog_bytes
+            ]
+            yield
 
         self._searches += 1
         step = len(busy) // MAX_FOLLOWED + 1

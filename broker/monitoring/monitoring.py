@@ -95,7 +95,7 @@ class Monitoring:
             self.catching_up, services.store_problems, partitions.led.unopened,
         )  # fmt: skip
         self.loop_lag = LoopLag(in_step)
-        self.load = LoadWatch(listener, gateway)
+        self.load = LoadWatch(listener, gateway, services.slicer)
         metrics = services.metrics
         node_metrics.provide_node_metrics(metrics, services.image, services.store, listener, self.loop_lag)
         node_metrics.provide_disk_metrics(metrics, services.disk)

@@ -49,6 +49,7 @@ from walrusmq.protocol.messages.internal.describe_activity import (
     LongTransaction,
 )
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.sockets import is_wildcard
 from walrusmq.runtime.tasks import end_task
 
 logger = logging.getLogger("walrusmq.overview")
@@ -61,7 +62,6 @@ MAX_PARTITIONS = 5_000
 MAX_GROUPS = 500
 OUT_OF_DATE = problem("this page is out of date", "the node's log says why")
 MAX_TRANSACTIONS = 20
-ALL_INTERFACES = ("", "0.0.0.0", "[::]")
 NOTHING = -2
 """The last picture number of a viewer that hasn't seen any picture.
 
@@ -306,7 +306,7 @@ class LivePicture:
             return None
 
         host, _, port = bound.rpartition(":")
-        if host not in ALL_INTERFACES:
+        if not is_wildcard((host.strip("[]"), int(port))):
             return bound
 
         advertised = advertised_addresses(self._image.nodes[node_id])

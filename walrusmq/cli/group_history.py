@@ -14,6 +14,7 @@ from walrusmq.cli.commands import tell
 from walrusmq.cli.moments import duration_text
 from walrusmq.cli.tables import show_table
 from walrusmq.client.gaps import BEHIND_S
+from walrusmq.client.lag import total_lag
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin, Rebalance
@@ -37,9 +38,9 @@ async def lag_seconds(
 
 
 def oldest(ages: Mapping[TopicPartition, int], lags: Mapping[TopicPartition, int | None]) -> int | None:
-    """A group's lag in seconds. None if it has lag, but the age of none of those records is known."""
+    """A group's lag in seconds. None if it may have lag, but the age of no unread record is known."""
     known: Iterable[int] = (ages[where] for where, lag in lags.items() if lag and where in ages)
-    return max(known, default=None if any(lags.values()) else 0)
+    return max(known, default=0 if total_lag(lags.values()) == 0 else None)
 
 
 def _is_shown(seconds: int | None) -> bool:

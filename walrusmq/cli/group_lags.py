@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, TypeVar
 
 from walrusmq.cli.commands import count, tell
@@ -13,9 +14,11 @@ from walrusmq.cli.group_history import (
     oldest,
 )
 from walrusmq.client.errors import BrokerError
+from walrusmq.client.lag import is_dropped, total_lag, unread_span
+from walrusmq.findings.wording import command
 
 if TYPE_CHECKING:
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin import Admin, TopicDescription
     from walrusmq.client.metadata import TopicPartition
 
 OFFSET_FETCHES_AT_ONCE = 100
@@ -33,6 +36,54 @@ MAX_TIMED_GROUPS = 1000
 T = TypeVar("T")
 Lags = Mapping["TopicPartition", int | None]
 """A lag or an offset for each partition. None if it is unknown."""
+
+
+@dataclass(slots=True)
+class GroupLag:
+    """A group's lag in each partition that it has an offset in, or subscribes to."""
+
+    lags: dict[TopicPartition, int | None]
+    next_offsets: dict[TopicPartition, int | None]
+    """Where its unread records begin."""
+    subscribed: set[str] | None = field(default_factory=set)
+    """The topics of its members. None if it has members whose topics are unknown."""
+
+    @property
+    def counted(self) -> Lags:
+        """The lags without those in dropped topics."""
+        return {where: lag for where, lag in self.lags.items() if not is_dropped(where.topic, self.subscribed or ())}
+
+    @property
+    def total(self) -> int | None:
+        """See `total_lag`."""
+        if self.subscribed is None and not self.lags:
+            return None
+        return total_lag(self.counted.values())
+
+    @property
+    def unknown_partitions(self) -> int:
+        """How many partitions the total lacks."""
+        return list(self.counted.values()).count(None)
+
+    @property
+    def dropped_topics(self) -> list[str]:
+        """The topics that its members no longer subscribe to."""
+        return topics_of(self.lags.keys() - self.counted.keys())
+
+    def describe(self) -> str:
+        """The total, to follow the word "lag"."""
+        if self.total is None:
+            return "unknown"
+        return f"{self.total:,} or more" if self.unknown_partitions else f"{self.total:,}"
+
+
+@dataclass(slots=True)
+class Extents:
+    """The partitions of the topics that exist, and the first offset and the end of those that have a leader."""
+
+    partitions: dict[str, list[TopicPartition]] = field(default_factory=dict)
+    starts: dict[TopicPartition, int] = field(default_factory=dict)
+    ends: dict[TopicPartition, int] = field(default_factory=dict)
 
 
 async def offsets_of_groups(offsets_of: Callable[[str], Awaitable[T]], names: Sequence[str]) -> dict[str, T | None]:
@@ -54,51 +105,111 @@ async def offsets_of_groups(offsets_of: Callable[[str], Awaitable[T]], names: Se
     return found
 
 
-async def end_offsets(admin: Admin, topics: Iterable[str]) -> dict[TopicPartition, int]:
-    """The end offsets. Skips deleted topics, and skips leaderless partitions with a warning."""
-    requested = set(topics)
-    present = [each for each in await admin.describe_topics() if each.name in requested]
-    led = {topic.name: [each.partition for each in topic.partitions if each.leader >= 0] for topic in present}
-    if down := [f"{topic.name}-{each.partition}" for topic in present for each in topic.partitions if each.leader < 0]:
+async def _subscriptions(admin: Admin, running: Mapping[str, str | None]) -> dict[str, set[str] | None]:
+    from walrusmq.client.group_topics import subscribed_topics
+
+    async def ask(name: str) -> set[str] | None:
+        try:
+            return await subscribed_topics(admin, name, running[name])
+        except BrokerError as error:
+            tell(f"The lag of {name} covers only partitions with a commit: {explained(error)}", err=True)
+            return None
+
+    return await offsets_of_groups(ask, list(running))
+
+
+async def _extents(admin: Admin, topics: set[str]) -> Extents:
+    from walrusmq.client.metadata import TopicPartition
+
+    extents = Extents()
+
+    async def add(topic: TopicDescription) -> None:
+        led = [partition.partition for partition in topic.partitions if partition.leader >= 0]
+        extents.partitions[topic.name] = [TopicPartition(topic.name, found.partition) for found in topic.partitions]
+        extents.starts.update(await admin.find_offsets(topic.name, "earliest", partitions=led))
+        extents.ends.update(await admin.find_offsets(topic.name, partitions=led))
+
+    await asyncio.gather(*(add(topic) for topic in await admin.describe_topics() if topic.name in topics))
+
+    down = [str(where) for of_topic in extents.partitions.values() for where in of_topic if where not in extents.ends]
+    if down:
         tell(f"The lag leaves out partitions whose leader is down: {', '.join(down)}", err=True)
-    found = await asyncio.gather(*(admin.find_offsets(name, partitions=numbers) for name, numbers in led.items()))
-    return {where: end for each in found for where, end in each.items()}
+    return extents
 
 
-async def partition_lags(
-    admin: Admin, offsets: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]
-) -> dict[TopicPartition, int]:
-    spans = {where: (offset, ends[where]) for where, offset in offsets.items() if where in ends}
-    behind = {where: (offset, end) for where, (offset, end) in spans.items() if offset < end}
-    return dict.fromkeys(spans, 0) | await admin.count_records(behind)
+async def _group_lag(
+    admin: Admin, offsets: Mapping[TopicPartition, int], subscribed: set[str] | None, extents: Extents
+) -> GroupLag:
+    partitions = {where for where in offsets if where.topic in extents.partitions}
+    for topic in subscribed or ():
+        partitions.update(extents.partitions.get(topic, ()))
+
+    found = GroupLag(lags=dict.fromkeys(partitions), next_offsets={}, subscribed=subscribed)
+    unread = {}
+    for where in partitions:
+        if where not in extents.starts or where not in extents.ends:
+            continue
+
+        span = unread_span(offsets.get(where), start=extents.starts[where], end=extents.ends[where])
+        if span is None:
+            continue
+
+        first, end = span
+        found.next_offsets[where] = first
+        found.lags[where] = end - first
+        if first < end:
+            unread[where] = span
+
+    found.lags.update(await admin.count_records(unread))
+    return found
 
 
 async def lags_of_groups(
-    admin: Admin, offsets: Mapping[str, Mapping[TopicPartition, int] | None], ends: Mapping[TopicPartition, int]
-) -> dict[str, Lags]:
+    admin: Admin, offsets: Mapping[str, Mapping[TopicPartition, int] | None], running: Mapping[str, str | None]
+) -> tuple[dict[str, GroupLag], Extents]:
+    """The lags of the consumer groups whose offsets are known. ``running`` has the protocols of those with members."""
+    known = {name: own for name, own in offsets.items() if own is not None}
+    subscriptions = await _subscriptions(admin, {name: running[name] for name in known if name in running})
+
+    topics = {where.topic for own in known.values() for where in own}
+    topics.update(topic for subscribed in subscriptions.values() for topic in subscribed or ())
+    extents = await _extents(admin, topics)
+
     room = asyncio.Semaphore(GROUPS_AT_ONCE)
 
-    async def counted(name: str, own: Mapping[TopicPartition, int]) -> tuple[str, Lags]:
+    async def counted(name: str) -> tuple[str, GroupLag]:
         async with room:
-            return name, await partition_lags(admin, own, ends)
+            return name, await _group_lag(admin, known[name], subscriptions.get(name, set()), extents)
 
-    return dict(await asyncio.gather(*(counted(name, own) for name, own in offsets.items() if own is not None)))
+    return dict(await asyncio.gather(*map(counted, known))), extents
 
 
-async def ages_of_groups(
-    admin: Admin, names: Sequence[str], offsets: Mapping[str, Lags], lags: Mapping[str, Lags]
-) -> dict[str, int | None]:
-    """Each group's lag in seconds. If too many have a lag, the last ``names`` are left out."""
-    room, behind = asyncio.Semaphore(GROUPS_AT_ONCE), [name for name in names if any(lags[name].values())]
+async def ages_of_groups(admin: Admin, names: Sequence[str], lags: Mapping[str, GroupLag]) -> dict[str, int | None]:
+    """Each group's lag in seconds, if it is known. If too many have a lag, the last ``names`` are left out."""
+    room = asyncio.Semaphore(GROUPS_AT_ONCE)
 
     async def timed(name: str) -> tuple[str, int | None]:
+        counted = lags[name].counted
         async with room:
-            return name, oldest(await lag_seconds(admin, offsets[name], lags[name], MAX_TIMED_PARTITIONS), lags[name])
+            ages = await lag_seconds(admin, lags[name].next_offsets, counted, MAX_TIMED_PARTITIONS)
+        return name, oldest(ages, counted)
 
+    behind = [name for name in names if lags[name].total]
     if left_out := behind[MAX_TIMED_GROUPS:]:
         tell(f"BEHIND is missing for {count(len(left_out), 'group')}: `groups describe` shows it.", err=True)
-    ages: dict[str, int | None] = {**dict.fromkeys(names, 0), **dict.fromkeys(left_out)}
-    return ages | dict(await asyncio.gather(*map(timed, behind[:MAX_TIMED_GROUPS])))
+
+    caught_up = {name: 0 for name in names if lags[name].total == 0}
+    return caught_up | dict(await asyncio.gather(*map(timed, behind[:MAX_TIMED_GROUPS])))
+
+
+def explain_lag(name: str, lag: GroupLag, offsets: Mapping[TopicPartition, int]) -> None:
+    """Say on stderr what a group's total leaves out."""
+    if uncommitted := [where for where, records in lag.counted.items() if records is None and where not in offsets]:
+        tell(f"The lag is unknown in {count(len(uncommitted), 'partition')} without a committed offset.", err=True)
+
+    for topic in lag.dropped_topics:
+        delete = command("groups delete-offsets", name, "--topic", topic)
+        tell(f"The lag leaves out {topic}, which no member subscribes to. {delete} deletes its offsets.", err=True)
 
 
 def topics_of(offsets: Iterable[TopicPartition]) -> list[str]:

@@ -18,17 +18,16 @@ from walrusmq.cli.group_history import (
     show_with_ages,
 )
 from walrusmq.cli.group_lags import (
-    Lags,
+    GroupLag,
     ages_of_groups,
-    end_offsets,
+    explain_lag,
     lags_of_groups,
     offsets_of_groups,
-    partition_lags,
     topics_of,
 )
 from walrusmq.cli.group_reset import offsets_of, reset
 from walrusmq.cli.group_skip import skip
-from walrusmq.cli.share_groups import SHARE, describe_share_group, total
+from walrusmq.cli.share_groups import SHARE, describe_share_group
 from walrusmq.cli.stuck_partitions import long_stuck, show_long_stuck
 from walrusmq.client.errors import BrokerError
 from walrusmq.protocol.error_codes import ErrorCode
@@ -58,25 +57,27 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
         shared = [name for name in states if protocols.get(name) == SHARE]
         positions = await offsets_of_groups(admin.share_group_offsets, shared)
         offsets = await offsets_of_groups(admin.group_offsets, [name for name in states if name not in positions])
-        ends = await end_offsets(admin, {where.topic for each in offsets.values() for where in each or ()})
-        by_partition: dict[str, Lags] = {**await lags_of_groups(admin, offsets, ends)}
-        starts: dict[str, Lags] = {name: own for name, own in offsets.items() if own is not None}
+
+        running = {name: protocols.get(name) for name, state in states.items() if state not in ("Empty", "Dead")}
+        lags, _ = await lags_of_groups(admin, offsets, running)
         for name, own in positions.items():
             if own is not None:
-                by_partition[name] = {where: each.backlog for where, each in own.items()}
-                starts[name] = {where: each.start_offset for where, each in own.items()}
-        ages = await ages_of_groups(
-            admin, sorted(starts, key=lambda name: states[name] == "Empty"), starts, by_partition
-        )
-    lags = {name: total(own.values()) for name, own in by_partition.items()}
+                lags[name] = GroupLag(
+                    lags={where: position.backlog for where, position in own.items()},
+                    next_offsets={where: position.start_offset for where, position in own.items()},
+                )
+
+        ages = await ages_of_groups(admin, sorted(lags, key=lambda name: name not in running), lags)
+
     rows: list[dict[str, Any]] = [
         {
             "group": name,
             "state": states[name],
             "protocol": protocols.get(name),
-            "lag": lags.get(name),
+            "lag": lags[name].total if name in lags else None,
             "lag_seconds": ages.get(name),
-            "topics": topics_of(offsets.get(name) or positions.get(name) or ()),
+            "topics": topics_of([*(offsets.get(name) or ()), *lags[name].lags]) if name in lags else [],
+            "unknown_partitions": lags[name].unknown_partitions if name in lags else None,
         }
         for name in sorted(states)
     ]
@@ -93,6 +94,8 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
             for row in rows
         ]
         show_with_ages(("GROUP", "STATE", "LAG", "TOPICS"), shown, [ages.get(name) for name in sorted(states)])
+        if partial := [row for row in rows if row["lag"] and row["unknown_partitions"]]:
+            tell(f"The lag of {count(len(partial), 'group')} may be higher: `groups describe` says why.", err=True)
     else:
         click.echo("There are no consumer groups.", err=True)
 
@@ -115,20 +118,23 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
             return
         offsets = await admin.group_offsets(name)
         readers = {where: member for member in (group.members if group else ()) for where in member.partitions}
-        ends = await end_offsets(admin, {where.topic for where in (*offsets, *readers)})
-        lags = await partition_lags(admin, offsets, ends)
-        ages = await lag_seconds(admin, offsets, lags, len(lags))
+
+        running = {name: group.protocol} if group and group.members else {}
+        lags, extents = await lags_of_groups(admin, {name: offsets}, running)
+        lag = lags[name]
+        ages = await lag_seconds(admin, lag.next_offsets, lag.lags, len(lag.lags))
+
         rebalances = await admin.list_rebalances(name)
         stuck = await long_stuck(admin, group, ages)
 
-    listed = sorted({*offsets, *readers})
+    listed = sorted({*offsets, *readers, *lag.lags})
     partitions = [
         {
             "topic": where.topic,
             "partition": where.partition,
             "committed": offsets.get(where),
-            "end": ends.get(where),
-            "lag": lags.get(where),
+            "end": extents.ends.get(where),
+            "lag": lag.lags.get(where),
             "lag_seconds": ages.get(where),
             "member": readers[where].member_id if where in readers else None,
             "host": readers[where].host if where in readers else None,
@@ -142,8 +148,10 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         "protocol": group.protocol if group else None,
         "coordinator": group.coordinator if group else None,
         "members": len(group.members) if group else None,
-        "lag": sum(lags.values()),
-        "lag_seconds": oldest(ages, lags),
+        "lag": lag.total,
+        "lag_seconds": None if lag.total is None else oldest(ages, lag.counted),
+        "unknown_partitions": lag.unknown_partitions,
+        "dropped_topics": lag.dropped_topics,
         "partitions": partitions,
         "rebalances": rebalances_as_json(rebalances),
     }
@@ -151,7 +159,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         click.echo(json.dumps(details, indent=2))
         return
     members = count(len(group.members), "member") if group else "members unknown"
-    tell(f"{name}: {state}, {members}, lag {details['lag']:,}{behind_text(details['lag_seconds'])}")
+    tell(f"{name}: {state}, {members}, lag {lag.describe()}{behind_text(details['lag_seconds'])}")
     if group:
         tell(f"protocol: {group.protocol}" + (f", assignor: {group.assignor}" if group.assignor else ""))
     if partitions:
@@ -159,6 +167,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         rows = [[_cell(column, partition[column]) for column in columns] for partition in partitions]
         show_with_ages([column.upper() for column in columns], rows, list(map(ages.get, listed)), key_columns=2)
 
+    explain_lag(name, lag, offsets)
     show_long_stuck(name, stuck)
     show_rebalances(rebalances)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -12,6 +11,7 @@ import click
 from walrusmq.cli.commands import count, tell
 from walrusmq.cli.group_history import behind_text, lag_seconds, oldest, rebalances_as_json, show_rebalances
 from walrusmq.cli.tables import show_table
+from walrusmq.client.lag import total_lag
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin, GroupDescription
@@ -20,13 +20,6 @@ COLUMNS = ("topic", "partition", "start", "backlog", "in_flight", "members")
 
 SHARE = "share"
 """The protocol of a share group."""
-
-
-def total(numbers: Iterable[int | None]) -> int | None:
-    """The sum of the numbers that are known. None if there are only unknown ones."""
-    listed = list(numbers)
-    known = [each for each in listed if each is not None]
-    return sum(known) if known or not listed else None
 
 
 async def describe_share_group(admin: Admin, group: GroupDescription, as_json: bool) -> None:
@@ -39,7 +32,7 @@ async def describe_share_group(admin: Admin, group: GroupDescription, as_json: b
         dict(zip(COLUMNS, (*where, *positions.get(where, SharePosition(None, None)), readers[where]), strict=True))
         for where in sorted({*positions, *readers})
     ]
-    backlog, in_flight = (total(each[column] for each in partitions) for column in ("backlog", "in_flight"))
+    backlog, in_flight = (total_lag(each[column] for each in partitions) for column in ("backlog", "in_flight"))
     starts = {where: each.start_offset for where, each in positions.items()}
     lags = {where: each.backlog for where, each in positions.items()}
     seconds = oldest(await lag_seconds(admin, starts, lags, len(lags)), lags)

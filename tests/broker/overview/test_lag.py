@@ -1,0 +1,104 @@
+"""The commands, the metrics and the page agree on a group's lag, and on when it is unknown."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import shutil
+import subprocess
+from importlib.resources import files
+
+import pytest
+from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.nodes.live_events import get, watching
+from support.wire.group_members import commit, make_coordinator, stable_member, subscription
+
+from walrusmq.cli import main
+from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from walrusmq.protocol.records.batch import Record, encode_batch
+
+#: By group: the topic that its member subscribes to, its commits, and its lag. Each partition got ten records.
+GROUPS = {
+    "never committed": ("two", {}, None),
+    "done with one of two": ("two", {("two", 0): 10}, None),
+    "behind in one of two": ("two", {("two", 0): 6}, 4),
+    "done": ("two", {("two", 0): 10, ("two", 1): 10}, 0),
+    "before deleted records": (None, {("trimmed", 0): 2}, 3),
+    "all deleted": (None, {("emptied", 0): 2}, 0),
+    "nothing to commit": ("emptied", {}, 0),
+    "beyond the end": (None, {("trimmed", 0): 99}, 0),
+    "dropped a topic": ("trimmed", {("trimmed", 0): 10, ("two", 0): 1}, 0),
+}
+LAGS = {group: lag for group, (_, _, lag) in GROUPS.items()}
+IS_BEHIND = {group: None if lag is None else lag > 0 for group, lag in LAGS.items()}
+
+
+async def set_up(node, wire):
+    await make_coordinator(wire)
+    batch = encode_batch([Record(offset, node.clock.now_ms() - 3_600_000, None, b"", ()) for offset in range(10)])
+    for topic, partitions, start in (("two", 2, 0), ("trimmed", 1, 7), ("emptied", 1, 10)):
+        await create_topic(wire, topic, partitions)
+        for index in range(partitions):
+            await wire.ask(produce(topic, batch, partition=index), 9)
+
+        deleted = DeleteRecordsTopic(name=topic, partitions=[DeleteRecordsPartition(offset=start)])
+        await wire.ask(DeleteRecordsRequest(topics=[deleted], timeout_ms=30_000), 2)
+
+    for group, (subscribed, commits, _) in GROUPS.items():
+        for (topic, index), offset in commits.items():
+            assert await commit(wire, group, offset, topic=topic, partition=index) == 0
+        if subscribed:
+            await stable_member(wire, group, session_timeout_ms=600_000, metadata=subscription(subscribed))
+
+
+async def test_the_commands_give_the_right_lag_or_none(tmp_path, capsys):
+    async def groups(*words):
+        assert await asyncio.to_thread(main, ["groups", *words, "-b", node.bootstrap_servers]) == 0
+        return capsys.readouterr()
+
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await set_up(node, wire)
+        listed = json.loads((await groups("list", "--json")).out)
+        described = [json.loads((await groups("describe", group, "--json")).out) for group in GROUPS]
+
+        assert "lag unknown" in (await groups("describe", "never committed")).out
+        assert "lag 4 or more" in (await groups("describe", "behind in one of two")).out
+        assert "delete-offsets 'dropped a topic' --topic two" in (await groups("describe", "dropped a topic")).err
+
+    for rows in (listed, described):
+        assert {row["group"]: row["lag"] for row in rows} == LAGS
+        assert {row["group"]: row["lag_seconds"] and row["lag_seconds"] >= 3600 for row in rows} == IS_BEHIND
+
+
+async def test_the_metrics_give_the_right_lag_or_none(tmp_path):
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await set_up(node, wire)
+        page = (await get(node, "/metrics/kafka"))[2]
+
+    def total(metric, group):
+        values = re.findall(rf'\n{metric}{{consumergroup="{group}",topic="\w+"}} (\S+)', page)
+        return sum(map(float, values)) if values else None
+
+    # As in kafka_exporter, a dropped topic keeps its lag in records. The alerts use the lag in seconds.
+    assert {group: total("kafka_consumergroup_lag_sum", group) for group in GROUPS} == LAGS | {"dropped a topic": 9}
+
+    seconds = {group: total("walrus_consumergroup_lag_seconds", group) for group in GROUPS}
+    assert {group: age and age >= 3600 for group, age in seconds.items()} == IS_BEHIND
+    assert total("walrus_consumergroup_unknown_lag_partitions", "never committed") == 2
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+async def test_the_page_gives_the_right_lag_or_none(tmp_path):
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await set_up(node, wire)
+        async with watching(node) as events:
+            _, picture = await events.next()
+
+    script = files("walrusmq.broker.overview").joinpath("static", "cluster.js").read_text()
+    script += f"takePicture({json.dumps(picture)})\n"
+    script += "console.log(JSON.stringify([...cluster.groups].map(([name, group]) => [name, lagOf(group)])))"
+
+    printed = await asyncio.to_thread(subprocess.check_output, ["node", "--input-type=module"], input=script.encode())
+    assert dict(json.loads(printed)) == LAGS
