@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.feature_levels import highest_level
 from walrusmq.broker.server.encryption import EXPIRY_WARNING_S, Encryption
 from walrusmq.findings.finding import Finding, to_wire, warning
 from walrusmq.findings.wording import roughly
@@ -65,6 +66,17 @@ def clock_jump(node: Subject) -> Iterator[Finding]:
     )
 
 
+def held_back_level(node: Subject) -> Iterator[Finding]:
+    """Report ``feature.level.max``. Others take it for the highest level of this version, so they can't tell."""
+    level = node.services.image.feature_level
+    highest = highest_level(None)
+
+    # It names no node, so that a setting on all nodes makes one finding.
+    if node.services.settings.feature_level_max == level and level < highest:
+        what = f"the feature level is held back at {level} by a setting, although this version supports {highest}"
+        yield warning(what, "unset feature.level.max on all nodes, once you won't downgrade any more")
+
+
 def data_folder(node: Subject) -> Iterator[Finding]:
     """Report a data folder that can't be listed."""
     if node.services.disk.is_stalled:  # reading would block the event loop
@@ -79,6 +91,7 @@ def data_folder(node: Subject) -> Iterator[Finding]:
 CHECKS: tuple[Callable[[Subject], Iterator[Finding]], ...] = (
     certificates,
     clock_jump,
+    held_back_level,
     data_folder,
 )
 

@@ -54,7 +54,7 @@ tests:
           - exp_labels: {severity: warning, consumergroup: search, topic: orders}
             exp_annotations:
               summary: "search is 10m 0s behind in orders."
-              description: "Check that its consumers are running (`walrusmq groups describe search`). If they are, add more."
+              description: "`walrusmq doctor` says whether its consumers are stopped or stuck at a record, or a node is overloaded. Otherwise add consumers."
 
   # Abandoned groups may be left out of the metrics. Running ones may not.
   - interval: 30s

@@ -46,7 +46,7 @@ def test_a_group_is_listed_described_reset_and_deleted(capsys: pytest.CaptureFix
     (row,) = (each for each in json.loads(said(capsys, "groups", "list", "--json")) if each["group"] == "billing")
     assert row.pop("protocol") in ("classic", "consumer")
     assert 0 <= row.pop("lag_seconds") < 600
-    assert row == {"group": "billing", "state": "Empty", "lag": 2, "topics": ["sales"]}
+    assert row == {"group": "billing", "state": "Empty", "lag": 2, "unknown_partitions": 0, "topics": ["sales"]}
     assert said(capsys, "groups", "describe", "billing").startswith("billing: Empty, 0 members, lag 2")
 
     dry = said(capsys, "groups", "reset", "billing", "--to", "latest", "--dry-run")
@@ -152,7 +152,14 @@ def test_a_share_group_is_consumed_listed_described_reset_and_deleted(
     assert said(capsys, "consume", "chores", "--share-group", "helpers", "--from-beginning", "--max", "1") == "a\n"
     (row,) = (each for each in json.loads(said(capsys, "groups", "list", "--json")) if each["group"] == "helpers")
     assert 0 <= row.pop("lag_seconds") < 600
-    assert row == {"group": "helpers", "state": "Empty", "protocol": "share", "lag": 2, "topics": ["chores"]}
+    assert row == {
+        "group": "helpers",
+        "state": "Empty",
+        "protocol": "share",
+        "lag": 2,
+        "unknown_partitions": 0,
+        "topics": ["chores"],
+    }
     with ShareConsumer(broker.bootstrap_servers, "chores", group="helpers") as worker:
         worker.getone()
         summary, _, _, partition, *_ = said(capsys, "groups", "describe", "helpers").splitlines()
@@ -295,7 +302,7 @@ def test_clients_are_listed_and_what_they_send_stays_text(broker: Broker, capsys
         (found,) = json.loads(said(capsys, "clients", "-t", "watched", "--of-user", "ANONYMOUS", "--json"))
     assert headings.split()[:3] == ["ADDRESS", "NODE", "USER"]
     assert "\x1b" not in row
-    assert row.split()[-5:] == ["watched", "all", "yes", "-", "-"]
+    assert row.split()[-8:-3] == ["watched", "all", "yes", "-", "-"]
     assert found["writes"] == [{"topic": "watched", "acks": -1, "idempotent": True, "transactional": False}]
     assert said(capsys, "clients", "--group", "nobody") == "No such client is connected.\n"
     assert "1 to 1000 characters" in said(capsys, "clients", "--topic", "", code=2)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-from pathlib import Path
 
 import pytest
 from support.disks.crash_disk import CrashDisk
@@ -12,6 +11,7 @@ from support.nodes.embedded import Wire, batch_of, create_topic, produce, runnin
 from support.nodes.embedded_clusters import three_nodes
 from support.nodes.live_events import get
 from support.nodes.logins import PASSWORD, node_with_logins
+from support.nodes.sealed_replicas import sealed
 from support.nodes.tls import issue
 from support.timing.clocks import pausable
 from support.timing.long_leases import LONG_LEASES
@@ -107,7 +107,7 @@ async def test_what_ails_another_node_is_found_even_through_a_gateway(tmp_path, 
         running_node(tmp_path / "1", gateway_listen="127.0.0.1:0", **LONG_LEASES) as one,
         running_node(tmp_path / "2", clock=clock, files=disk, **joining(one), **LONG_LEASES) as two,
     ):
-        damaged = Path(two.store.folder, "topics", "set-aside", "0000000001.log")
+        damaged = tmp_path / "2" / "topics" / "set-aside" / "0000000001.log"
         damaged.parent.mkdir(parents=True)
         damaged.write_bytes(bytes(512))
         await shown_by_both(one, "node 2 has set aside 1")
@@ -138,11 +138,12 @@ async def test_a_lost_store_and_an_old_certificate_are_found(tmp_path):
     async with running_node(tmp_path / "node", **settings) as node, Producer(node.bootstrap_servers) as producer:
         await shown_by_both(node, f"node 1 uses {soon.certificate}", "`walrusmq certificates --renew`")
 
-        await producer.send("orders", b"stored")
-        await until(lambda: any((tmp_path / "bucket").rglob("*.log")))
+        await producer.send("t", b"stored")
+        await until(lambda: any(segment.stored_key for segment in sealed(node)))
         (tmp_path / "bucket").rename(tmp_path / "unmounted")
-        await producer.send("orders", b"kept")
-        await shown_by_both(node, "the object store can't be used", verdict=Verdict.BAD)
+        (tmp_path / "bucket").touch()
+        await producer.send("t", b"kept")
+        await shown_by_both(node, "node 1: ", "check the store", verdict=Verdict.BAD)
 
 
 async def test_each_trouble_of_an_application_has_its_own_cause_and_command(tmp_path, monkeypatch):
@@ -220,14 +221,14 @@ async def test_findings_and_settings_name_only_what_the_user_may_see(tmp_path):
 
 
 async def test_a_broken_link_is_named_with_both_ends():
-    with LocalCluster(3) as nodes:
-        first, second, third = nodes.brokers
-        with nodes.cut_link(second, third):
-            for broker in (first, second):
-                await shown_by_both(broker.node, "nodes 2 and 3 can't reach each other", "Stop no node")
+    with LocalCluster() as nodes:
+        first, second, _ = (host.node for host in nodes._hosts)
+        with nodes.cut_link(*nodes.brokers[1:]):
+            for node in (first, second):
+                await shown_by_both(node, "nodes 2 and 3 can't reach each other", "Stop no node")
 
-            metrics = (await get(second.node, "/metrics"))[2]
+            metrics = (await get(second, "/metrics"))[2]
             assert 'walrus_link_broken{node_id="2",peer_id="3"} 1' in metrics
             assert 'walrus_link_broken{node_id="2",peer_id="1"} 0' in metrics
 
-        await page_when(second.node, lambda findings: not findings)
+        await page_when(second, lambda findings: not findings)

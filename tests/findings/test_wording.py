@@ -9,7 +9,7 @@ import pytest
 from walrusmq.findings.wording import command
 
 
-@pytest.mark.posix
+@pytest.mark.posix("it runs bash")
 @pytest.mark.parametrize("name", ["plain", "a b", "it's", "$(echo x)", "`echo x`", "-x", "a\n\x1b[2J\\", "\u202eé", ""])
 def test_a_shell_passes_any_name_on_unchanged(name):
     line = command("groups skip", name)[1:-1]

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import platform
+import sys
 import time
 from collections.abc import AsyncIterator
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from walrusmq import __version__
 from walrusmq._extras import the_extra
@@ -71,6 +73,7 @@ async def doctor(as_json: bool, bootstrap: str) -> int:
     else:
         for finding in findings:
             _show(finding)
+        _remind_of_address(findings)
 
     return FAILED if _has_problem(findings) else 0
 
@@ -80,6 +83,13 @@ def _show(finding: Finding) -> None:
     click.echo(f"{mark} {printable(finding.what)}")
     if finding.advice:
         tell(f"         {finding.advice}")
+
+
+def _remind_of_address(findings: list[Finding]) -> None:
+    """Pasted as it is, a command would go to the default cluster."""
+    is_given = click.get_current_context().get_parameter_source("bootstrap") is ParameterSource.COMMANDLINE
+    if is_given and sys.stdout.isatty() and any("`walrusmq " in finding.advice for finding in findings):
+        tell("Give the commands above the same --bootstrap and login as this one.", err=True)
 
 
 def _has_problem(findings: list[Finding]) -> bool:

@@ -138,7 +138,7 @@ groups:
       severity: warning
     annotations:
       summary: '{{ $labels.consumergroup }} is {{ humanizeDuration $value }} behind in {{ $labels.topic }}.'
-      description: Check that its consumers are running (`walrusmq groups describe {{ $labels.consumergroup }}`). If they are, add more.
+      description: '`walrusmq doctor` says whether its consumers are stopped or stuck at a record, or a node is overloaded. Otherwise add consumers.'
   - alert: WalrusGroupsWithoutMetrics
     expr: walrus_metrics_left_out{job=~"walrusmq(-cluster)?", kind="running_groups"} > 0
     for: 5m
@@ -201,7 +201,31 @@ groups:
       severity: warning
     annotations:
       summary: '{{ $labels.instance }} is responding slowly, with delays of up to {{ humanizeDuration $value }}.'
-      description: The node needs more CPU than it gets. Add a node, or stop other work on the machine.
+      description: The node needs more CPU than it gets. `walrusmq doctor` names its busiest clients. Make them batch, or stop other work on the machine, before you add a node.
+  - alert: WalrusRequestsWaiting
+    expr: walrus_request_wait_seconds{job=~"walrusmq(-cluster)?"} >= 1
+    for: 2m
+    labels:
+      severity: warning
+    annotations:
+      summary: '{{ $labels.instance }} is overloaded: requests wait {{ humanizeDuration $value }} before it reads them.'
+      description: '`walrusmq doctor` names the busiest clients and topics. Set enable.idempotence=true or raise linger.ms in the producers before you add a node.'
+  - alert: WalrusLinkBroken
+    expr: avg_over_time(walrus_link_broken{job=~"walrusmq(-cluster)?"}[2m]) > 0.5
+    for: 2m
+    labels:
+      severity: warning
+    annotations:
+      summary: Node {{ $labels.node_id }} can't reach node {{ $labels.peer_id }}.
+      description: Check firewalls, routes and the MTU between them. Stop no node until then.
+  - alert: WalrusConsumerGroupLagUnknown
+    expr: walrus_consumergroup_unknown_lag_partitions{job=~"walrusmq(-cluster)?"} > 0
+    for: 10m
+    labels:
+      severity: info
+    annotations:
+      summary: '{{ $labels.consumergroup }} has committed nothing in {{ $value }} partitions of {{ $labels.topic }}.'
+      description: No lag alert covers them. If the group should have read records there, it may fail at the first one.
 - name: walrusmq-recording
   rules:
   - record: instance:walrus_disk_free:ratio

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
-from contextlib import asynccontextmanager
 
 import pytest
 from support.nodes.doctor import complaints, shown_by_both
@@ -19,32 +17,14 @@ from walrusmq.cli import main
 from walrusmq.findings.load import overloaded_nodes
 from walrusmq.protocol.messages.clients import BusyClient, ClientReport, NodeLoad
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from walrusmq.runtime.tasks import end_task
 
 
 @pytest.fixture(autouse=True)
 def quick_samples(monkeypatch):
     monkeypatch.setattr(load, "SEARCH_S", 0.004)
+    monkeypatch.setattr(load, "RATE_S", 600)
     monkeypatch.setattr(load, "FOLLOW_S", 0.001)
     monkeypatch.setattr("walrusmq.findings.load.LONG_WAIT_MS", 1)
-
-
-@asynccontextmanager
-async def flooding(wire):
-    """Keep a connection full of small requests."""
-    frames = wire.frame(produce("clicks", batch_of(b"x"), acks=0), 9) * 1000
-
-    async def flood():
-        while True:
-            wire.writer.write(frames)
-            await wire.writer.drain()
-
-    task = asyncio.create_task(flood())
-    try:
-        yield
-    finally:
-        await end_task(task)
-        wire.writer.transport.abort()
 
 
 @pytest.mark.slow
@@ -54,15 +34,17 @@ async def test_an_overloaded_node_names_its_busiest_client_and_topic(tmp_path):
         assert await complaints(node) == []
 
         wire.client_id = "tracker"
-        async with flooding(wire):
-            await until(lambda: node.monitoring.load.wait_s)
-            await shown_by_both(node, "Busiest clients: tracker at 127.0.0.1", "enable.idempotence=true")
-            await shown_by_both(node, "Topics: clicks")
+        watch = node.monitoring.load
+        wire.writer.write(wire.frame(produce("clicks", batch_of(b"x"), acks=0), 9) * 30_000)
+        await until(lambda: watch.wait_s)
+        await watch.stop()  # the measurement stays, so the flood needn't last
 
-            while re.search(r"\nwalrus_request_wait_seconds (\S+)", (await get(node, "/metrics"))[2])[1] == "0.0":
-                continue
+        await shown_by_both(node, "Busiest clients: tracker at 127.0.0.1", "enable.idempotence=true")
+        await shown_by_both(node, "Topics: clicks")
+        assert f"walrus_request_wait_seconds {watch.wait_s}" in (await get(node, "/metrics"))[2]
 
-        await until(lambda: not node.monitoring.load.wait_s)
+        watch.start()
+        await until(lambda: not watch.wait_s)
 
 
 @pytest.mark.parametrize("cause", ["a long poll", "its quota", "an unfinished request"])
@@ -110,8 +92,7 @@ def test_a_node_without_spare_cpu_gets_advice_that_fits_its_clients(client, advi
     assert advice in finding.advice
 
 
-async def test_clients_shows_rates_and_the_group_of_a_reader(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr(load, "RATE_S", 600)
+async def test_clients_shows_rates_and_the_group_of_a_reader(tmp_path, capsys):
     async with (
         running_node(tmp_path) as node,
         Producer(node.bootstrap_servers, client_id="shop", compression_type=None) as producer,

@@ -70,6 +70,7 @@ def test_the_page_shows_segments_replicas_records_lag_and_nodes_that_are_down(tm
         page.press(".topic h3 a", "Enter")
         see(".record", HOSTILE)
         see(".command", "walrusmq consume orders")
+        see("#settings tr", "retention.ms")
         assert page.locator("img").count() == 0
         page.press("#bar [href='#/groups']", "Enter")
 
@@ -77,6 +78,7 @@ def test_the_page_shows_segments_replicas_records_lag_and_nodes_that_are_down(tm
             admin.reset_group(HOSTILE, "earliest", "orders")
         see("#health .warn", f"Group {HOSTILE} is 2 hours behind in orders. None of its consumers is running.")
         see("#health .warn:first-child", "Serving clients, with ")
+        see("#health code", f"walrusmq groups delete '{HOSTILE}' -b {nodes.nodes[1].bootstrap}")
         see("#lag-chart li", HOSTILE)
         assert page.locator("img").count() == 0
         page.click("#bar [href='#/']")
