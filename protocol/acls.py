@@ -60,7 +60,7 @@ class Operation(IntEnum):
         for operation in cls:
             if operation is not cls.ANY and operation.name.replace("_", "") == letters:
                 return operation
-        known = ", ".join(each.name.lower() for each in cls if each is not cls.ANY)
+        known = ", ".join(member.name.lower() for member in cls if member is not cls.ANY)
         raise ValueError(f"there is no operation {text!r}: use {known}")
 
 
@@ -139,9 +139,15 @@ class Acl(NamedTuple):
     ) -> Acl:
         """A rule that denies an operation, whatever other rules allow."""
         return cls.allow(
-            principal, operation, topic=topic, group=group, transactional_id=transactional_id, cluster=cluster,
-            prefixed=prefixed, host=host,
-        )._replace(permission=Permission.DENY)  # fmt: skip
+            principal,
+            operation,
+            topic=topic,
+            group=group,
+            transactional_id=transactional_id,
+            cluster=cluster,
+            prefixed=prefixed,
+            host=host,
+        )._replace(permission=Permission.DENY)
 
     @classmethod
     def producer(
@@ -188,7 +194,8 @@ class Acl(NamedTuple):
         permission: int,
     ) -> Acl:
         """A rule from the fields of a message. Raises ValueError for an unknown number."""
-        kind, pattern = ResourceType(resource_type), PatternType(pattern_type)
+        kind = ResourceType(resource_type)
+        pattern = PatternType(pattern_type)
         return cls(kind, name, pattern, principal, host, Operation(operation), Permission(permission))
 
     def covers(self, name: str) -> bool:

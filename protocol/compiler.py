@@ -87,7 +87,8 @@ class FieldRun:
     def pop_all(self) -> tuple[str, list[str]]:
         """Return what was collected, and empty the run."""
         taken = self.format, self.items
-        self.format, self.items = "", []
+        self.format = ""
+        self.items = []
         return taken
 
 

@@ -58,7 +58,8 @@ def long_length(buffer: Any, position: int, first: int, max_length: int) -> tupl
         return first & 0x7F | second << 7, position + 1
     third = buffer[position + 1]
     if third < 0x80:
-        value, position = first & 0x7F | (second & 0x7F) << 7 | third << 14, position + 2
+        value = first & 0x7F | (second & 0x7F) << 7 | third << 14
+        position = position + 2
     else:
         value, position = read_uvarint(buffer, position - 1)
     if value > max_length + 1:
@@ -159,6 +160,7 @@ class _DecoderWriter:
             source.line("p = position")
             if self.in_steps:
                 source.line("yield")
+
             with source.block("try:"):
                 message = self._struct(self.layout)
                 self._flush()
@@ -167,6 +169,7 @@ class _DecoderWriter:
                 source.line(f"raise MalformedMessage(f'{self.label}: {{error}}') from None")
             with source.block("except (IndexError, StructError):"):
                 source.line(f"raise MalformedMessage('{self.label}: the bytes end early') from None")
+
         while self.pending_functions:
             self.pending_functions.pop()()
         return source.function("decode", self.label)
@@ -265,7 +268,8 @@ class _DecoderWriter:
         self.source.line("p = e")
 
     def _elements(self, construct: Array, target: str) -> None:
-        source, count = self.source, self.source.fresh("c")
+        source = self.source
+        count = self.source.fresh("c")
         if not construct.compact:
             self._check_count(construct)
         elif not construct.nullable:
@@ -281,9 +285,13 @@ class _DecoderWriter:
 
     def _packed_elements(self, element: StructAdapter, target: str, count: str) -> None:
         """Write an ``if`` block that splits the elements into rows, if they all have the same width."""
-        source, members = self.source, [member.subcon for member in element.subcon.subcons]
-        assert all(isinstance(each, FormatField | Absent | TaggedFields) for each in members), "a row has a fixed width"
-        row_bytes, is_flexible = min_bytes(element), any(isinstance(each, TaggedFields) for each in members)
+        source = self.source
+        members = [member.subcon for member in element.subcon.subcons]
+        assert all(isinstance(member, FormatField | Absent | TaggedFields) for member in members), (
+            "a row has a fixed width"
+        )
+        row_bytes = min_bytes(element)
+        is_flexible = any(isinstance(member, TaggedFields) for member in members)
         decode_row = source.constant("decode_row", compile_decoder(element, self.label))
         split = f"split_rows(buffer, p, {count}, {row_bytes}, {is_flexible})"
         with source.block(f"if {count} <= left * {PACKED_PER_ELEMENT} and (rows := {split}):"):
@@ -292,15 +300,19 @@ class _DecoderWriter:
             source.line(f"p += {count} * {row_bytes}")
 
     def _each_element(self, construct: Array, target: str, count: str) -> None:
-        source, elements = self.source, self.source.fresh("a")
+        source = self.source
+        elements = self.source.fresh("a")
         source.line(f"left -= {count}")
         with source.block("if left < 0:"):
             source.line(f"raise too_many_elements({self._label()})")
+
         if isinstance(construct.element, FormatField):
-            size, character = construct.element.length, format_character(construct.element)
+            size = construct.element.length
+            character = format_character(construct.element)
             source.line(f"{target} = list(unpack_from(f'>{{{count}}}{character}', buffer, p))")
             source.line(f"p += {count} * {size}")
             return
+
         source.line(f"{target} = {elements} = []")
         # faster than a range for a few elements
         with source.block(f"while {count}:"):
@@ -322,9 +334,11 @@ class _DecoderWriter:
         minimum = min_bytes(construct.element)
         assert minimum or not construct.compact, f"{self._label()}: elements of no bytes"
         if construct.compact:
-            count, condition = "n - 1", f"(n - 1) * {minimum} > limit - p"
+            count = "n - 1"
+            condition = f"(n - 1) * {minimum} > limit - p"
         else:
-            count, condition = "n", f"not 0 <= n * {max(1, minimum)} <= limit - p"
+            count = "n"
+            condition = f"not 0 <= n * {max(1, minimum)} <= limit - p"
         with self.source.block(f"if {condition}:"):
             self.source.line(f"raise bad_length({self._label()}, {count}, limit - p)")
 
@@ -359,7 +373,8 @@ class _DecoderWriter:
         name = "skip_tagged_fields_in_steps" if self.in_steps else "skip_tagged_fields"
         arguments = "buffer, p, limit, n, left"
         if construct.fields:
-            name, arguments = self.source.fresh("read_tagged_fields"), f"{arguments}, {message}"
+            name = self.source.fresh("read_tagged_fields")
+            arguments = f"{arguments}, {message}"
             path = list(self.path)
             self.pending_functions.append(lambda: self._tagged_fields_function(name, construct, path))
         with self.source.block("if n:"):
@@ -376,6 +391,7 @@ class _DecoderWriter:
                 source.line("end = p + size")
                 with source.block("if end > limit:"):
                     source.line("raise MalformedMessage(f'tag {tag}: {size} bytes go past the end')")
+
                 for tagged in construct.fields:
                     with source.block(f"if tag == {tagged.tag}:"):
                         self.path.append(tagged.field.name)
@@ -385,6 +401,7 @@ class _DecoderWriter:
                             source.line(f"raise MalformedMessage({self._label()} f': not {{size}} bytes long')")
                         self.path.pop()
                         source.line("continue")
+
                 source.line("p = end")
                 if self.in_steps:
                     source.line("yield")

@@ -97,15 +97,13 @@ class _EncoderWriter:
 
     def write(self) -> Callable[..., Any]:
         source = self.source
-        with source.block(
-            "def encode_parts(message, parts):"
-            if self.in_steps
-            else f"def encode_parts(message, parts, left={MAX_LENGTH}):"
-        ):
+        parameters = "message, parts" if self.in_steps else f"message, parts, left={MAX_LENGTH}"
+        with source.block(f"def encode_parts({parameters}):"):
             if self.in_steps:
                 source.line("yield")
             source.line("start = len(parts)")
             source.line("o = []")
+
             with source.block("try:"):
                 self._members(self.layout, "message")
                 self._flush()
@@ -118,6 +116,7 @@ class _EncoderWriter:
             with source.block("except (StructError, TypeError, AttributeError, ValueError, OverflowError) as error:"):
                 source.line("del parts[start:]")
                 source.line("raise explain(LAYOUT, message, error) from None")
+
         self.is_tagged = True
         while self.pending_functions:
             self.pending_functions.pop()()
@@ -216,7 +215,8 @@ class _EncoderWriter:
             self._flush()
 
     def _content(self, construct: Text | Blob, expression: str) -> None:
-        source, more = self.source, " + 1" if construct.compact else ""
+        source = self.source
+        more = " + 1" if construct.compact else ""
         value = self._text(construct, expression) if isinstance(construct, Text) else expression
         if construct.nullable:
             source.line(f"s = {expression}")
@@ -229,6 +229,7 @@ class _EncoderWriter:
         else:
             source.line(f"s = {value}")
             source.line(f"n = len(s){more}")
+
         self._length(construct)
         if isinstance(construct, RecordBytes):
             with source.block(f"if n > {1 if construct.compact else 0}:"):
@@ -244,7 +245,8 @@ class _EncoderWriter:
         return f"{self.source.constant('text', construct)}.encoded({expression})"
 
     def _elements(self, construct: Array, expression: str) -> None:
-        source, more = self.source, " + 1" if construct.compact else ""
+        source = self.source
+        more = " + 1" if construct.compact else ""
         elements = source.fresh("a")
         source.line(f"{elements} = {expression}")
         if construct.nullable:
@@ -252,11 +254,13 @@ class _EncoderWriter:
         else:
             source.line(f"n = len({elements}){more}")
         self._length(construct)
+
         if isinstance(construct.element, FormatField):
             with source.block(f"if {elements}:"):
                 character = format_character(construct.element)
                 source.line(f"o.append(pack(f'>{{len({elements})}}{character}', *{elements}))")
             return
+
         self._spend(f"n // {PACKED_PER_ELEMENT}" if construct.is_repetitive else "n")
         element = source.fresh("m")
         with source.block(f"for {element} in {elements}{' or ()' if construct.nullable else ''}:"):
@@ -266,6 +270,7 @@ class _EncoderWriter:
                     self._end_step()
                     source.line("continue")
                 self._spend("1")
+
             if isinstance(construct.element, StructAdapter):
                 self._members(construct.element, element)
             else:
@@ -288,7 +293,8 @@ class _EncoderWriter:
             self.source.line("yield")
 
     def _nullable_struct(self, construct: OrNull, expression: str) -> None:
-        source, inner = self.source, self.source.fresh("m")
+        source = self.source
+        inner = self.source.fresh("m")
         self._flush()
         source.line(f"{inner} = {expression}")
         with source.block(f"if {inner} is None:"):
@@ -304,12 +310,13 @@ class _EncoderWriter:
             return
         name = self.source.fresh("tagged_fields")
         self.pending_functions.append(lambda: self._tagged_fields_function(name, construct))
-        defaults = " and ".join(self._is_plainly_default(each.field, message) for each in construct.fields)
+        defaults = " and ".join(self._is_plainly_default(tagged.field, message) for tagged in construct.fields)
         self._flush_with(defaults, "x", None, f"{name}({message})")
 
     def _is_plainly_default(self, field: Any, message: str) -> str:
         """A cheap condition that holds for nearly all default values, and for no others."""
-        expression, default = f"{message}.{field.name}", self.source.constant("default", field.default)
+        expression = f"{message}.{field.name}"
+        default = self.source.constant("default", field.default)
         if field.default is None or is_declared(field.type):
             return f"{expression} is {default}"
         return f"{expression} == {default}"
@@ -318,12 +325,12 @@ class _EncoderWriter:
         source = self.source
         with source.block(f"def {name}(message):"):
             source.line("fields = []")
-            for each in construct.fields:
-                expression = f"message.{each.field.name}"
-                with source.block(f"if {self._differs(each.field, expression)}:"):
+            for tagged in construct.fields:
+                expression = f"message.{tagged.field.name}"
+                with source.block(f"if {self._differs(tagged.field, expression)}:"):
                     source.line("o = []")
-                    self._value(each.subcon, expression)
+                    self._value(tagged.subcon, expression)
                     self._flush()
                     source.line("value = join(o)")
-                    source.line(f"fields.append({write_uvarint(each.tag)!r} + write_uvarint(len(value)) + value)")
+                    source.line(f"fields.append({write_uvarint(tagged.tag)!r} + write_uvarint(len(value)) + value)")
             source.line("return write_uvarint(len(fields)) + join(fields)")

@@ -577,5 +577,5 @@ class LogDirNotFound(KafkaError):
 
 def error_for(code: int, message: str) -> KafkaError:
     """The exception for an error code from another node."""
-    known = next((each for each in KafkaError.__subclasses__() if each.code == code), KafkaError)
+    known = next((error_class for error_class in KafkaError.__subclasses__() if error_class.code == code), KafkaError)
     return known(message)

@@ -130,7 +130,8 @@ class FrameReader:
         if self._missing_bytes:
             self._missing_bytes -= count
             if not self._missing_bytes:
-                frame, self._frame = self._frame, None
+                frame = self._frame
+                self._frame = None
                 yield memoryview(b"") if frame is None else frame[FRAME_SIZE_BYTES:]
             return
         self.start = data = memoryview(b"".join((self.start, self._receive_buffer[:count])))
@@ -151,7 +152,8 @@ class FrameReader:
 
     def _await_rest(self) -> None:
         self._missing_bytes = self.announced_bytes - len(self.start)
-        self.start, self.announced_bytes = b"", 0
+        self.start = b""
+        self.announced_bytes = 0
 
 
 def encode_request(request: Any, version: int, correlation_id: int = 0, client_id: str | None = None) -> bytes:

@@ -77,24 +77,27 @@ class TaggedFields(Construct):  # type: ignore[misc]
 
     def __init__(self, fields: list[TaggedField]) -> None:
         super().__init__()
-        self.fields = sorted(fields, key=lambda each: each.tag)
-        self.by_tag = {each.tag: each for each in fields}
+        self.fields = sorted(fields, key=lambda tagged: tagged.tag)
+        self.by_tag = {tagged.tag: tagged for tagged in fields}
 
     def _parse(self, stream: BytesIO, context: Any, path: str) -> dict[str, Any]:
-        values = {each.field.name: each.field.make_default() for each in self.fields}
+        values = {tagged.field.name: tagged.field.make_default() for tagged in self.fields}
         count = Uvarint._parse(stream, context, path)
         if count * MIN_TAGGED_FIELD_BYTES > remaining_bytes(stream):
             raise MalformedMessage(f"{path}: {count} tagged fields, but {remaining_bytes(stream)} bytes are left")
         spend(context, count, path)
+
         for _ in range(count):
             tag = Uvarint._parse(stream, context, path)
             size = Uvarint._parse(stream, context, path)
             if size > remaining_bytes(stream):
                 raise MalformedMessage(f"{path}: tag {tag} has {size} bytes, but {remaining_bytes(stream)} are left")
+
             known = self.by_tag.get(tag)
             if known is None:
                 stream_read(stream, size, path)
                 continue
+
             end = stream.tell() + size
             values[known.field.name] = known.subcon._parse(stream, context, f"{path} -> {known.field.name}")
             if stream.tell() != end:
@@ -102,12 +105,12 @@ class TaggedFields(Construct):  # type: ignore[misc]
         return values
 
     def _build(self, values: dict[str, Any], stream: BytesIO, context: Any, path: str) -> Any:
-        present = [each for each in self.fields if values[each.field.name] != each.field.default]
+        present = [tagged for tagged in self.fields if values[tagged.field.name] != tagged.field.default]
         Uvarint._build(len(present), stream, context, path)
-        for each in present:
+        for tagged in present:
             inner = BytesIO()
-            each.subcon._build(values[each.field.name], inner, context, f"{path} -> {each.field.name}")
-            Uvarint._build(each.tag, stream, context, path)
+            tagged.subcon._build(values[tagged.field.name], inner, context, f"{path} -> {tagged.field.name}")
+            Uvarint._build(tagged.tag, stream, context, path)
             Uvarint._build(len(inner.getvalue()), stream, context, path)
             stream_write(stream, inner.getvalue(), len(inner.getvalue()), path)
         return values
@@ -120,7 +123,7 @@ class StructAdapter(Adapter):  # type: ignore[misc]
         super().__init__(subcon)
         self.cls = cls
         self.fields = schema_of(cls).fields
-        self.names = [each.name for each in self.fields]
+        self.names = [declared.name for declared in self.fields]
 
     def _decode(self, container: Any, context: Any, path: str) -> Any:
         values = {**container, **container.get(TAGGED_FIELDS, {})}

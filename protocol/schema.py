@@ -66,8 +66,18 @@ class Field:
         "versions",
     )
 
-    def __init__(self, type: Any, versions: range, nullable: range, tag: int | None, tagged: range, default: Any,
-                 ignorable: bool, flexible: range | None, kafka_name: str | None) -> None:  # fmt: skip
+    def __init__(
+        self,
+        type: Any,
+        versions: range,
+        nullable: range,
+        tag: int | None,
+        tagged: range,
+        default: Any,
+        ignorable: bool,
+        flexible: range | None,
+        kafka_name: str | None,
+    ) -> None:
         self.name = ""
         self.type = type
         self.versions = versions
@@ -109,9 +119,18 @@ class Field:
         return not isinstance(self.type, Array)
 
 
-def field(type: Any, versions: str, *, nullable: str = "none", tag: int | None = None, tagged: str | None = None,
-          default: Any = MISSING, ignorable: bool = False, flexible: str | None = None,
-          kafka_name: str | None = None) -> Any:  # fmt: skip
+def field(
+    type: Any,
+    versions: str,
+    *,
+    nullable: str = "none",
+    tag: int | None = None,
+    tagged: str | None = None,
+    default: Any = MISSING,
+    ignorable: bool = False,
+    flexible: str | None = None,
+    kafka_name: str | None = None,
+) -> Any:
     """Declare a field. If it has a tag, ``tagged`` defaults to ``versions``.
 
     Without ``default``, Kafka's default applies, even where null is allowed: 0, false, "", an empty list, the zero
@@ -121,8 +140,17 @@ def field(type: Any, versions: str, *, nullable: str = "none", tag: int | None =
     present = parse_versions(versions)
     tagged_versions = parse_versions(tagged or ("none" if tag is None else versions))
     flexible_versions = None if flexible is None else parse_versions(flexible)
-    return Field(type, present, parse_versions(nullable), tag, tagged_versions, default, ignorable, flexible_versions,
-                 kafka_name)  # fmt: skip
+    return Field(
+        type=type,
+        versions=present,
+        nullable=parse_versions(nullable),
+        tag=tag,
+        tagged=tagged_versions,
+        default=default,
+        ignorable=ignorable,
+        flexible=flexible_versions,
+        kafka_name=kafka_name,
+    )
 
 
 def _refuse_change(self: Structure, name: str, value: Any) -> None:
@@ -163,8 +191,8 @@ class Schema:
         """A struct of defaults that refuses changes, so that all messages can hold the same one."""
         if self._default is None:
             self._default = object.__new__(type(self.name, (self.cls,), _FROZEN))
-            for each in self.fields:
-                object.__setattr__(self._default, each.name, each.default)
+            for declared in self.fields:
+                object.__setattr__(self._default, declared.name, declared.default)
         return self._default
 
 
@@ -201,8 +229,9 @@ def struct(cls: type[T]) -> type[T]:
 
 
 @dataclass_transform(kw_only_default=True)
-def message(*, api_key: int | None, kind: str, versions: str, flexible: str = "none",
-            unstable: str = "none") -> Callable[[type[T]], type[T]]:  # fmt: skip
+def message(
+    *, api_key: int | None, kind: str, versions: str, flexible: str = "none", unstable: str = "none"
+) -> Callable[[type[T]], type[T]]:
     """Declare a message: ``kind`` is "request", "response", "header", "data", "coordinator-key" or "-value".
 
     ``versions`` are the versions that can be read and written. The ``flexible`` versions have compact types and tagged
@@ -230,20 +259,22 @@ def _declare(cls: type[T], schema: Schema) -> type[T]:
 def _make_init(schema: Schema) -> Any:
     """Generate the class's constructor, with a keyword argument and a default for each field."""
     namespace: dict[str, Any] = {"MISSING": MISSING}
-    parameters, body = ["self", "*"], ["pass"]
-    for each in schema.fields:
-        name = each.name
-        if each.is_shared:
-            namespace[f"default_{name}"] = each.default
+    parameters = ["self", "*"]
+    body = ["pass"]
+    for declared in schema.fields:
+        name = declared.name
+        if declared.is_shared:
+            namespace[f"default_{name}"] = declared.default
             parameters.append(f"{name}=default_{name}")
             body.append(f"self.{name} = {name}")
         else:
-            fresh = "[]" if isinstance(each.type, Array) else f"make_{name}()"
-            namespace[f"make_{name}"] = each.type
+            fresh = "[]" if isinstance(declared.type, Array) else f"make_{name}()"
+            namespace[f"make_{name}"] = declared.type
             parameters.append(f"{name}=MISSING")
             body.append(f"self.{name} = {fresh} if {name} is MISSING else {name}")
-    if len(parameters) == 2:
+    if not schema.fields:  # a bare * is a syntax error
         parameters.pop()
+
     exec(f"def __init__({', '.join(parameters)}):\n    " + "\n    ".join(body), namespace)
     return namespace["__init__"]
 

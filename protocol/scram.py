@@ -44,7 +44,7 @@ class ScramMechanism(IntEnum):
         return hmac.digest(salted_password, b"Client Key", self.digest)
 
 
-SCRAM_MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
+SCRAM_MECHANISMS = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,6 +64,7 @@ class Blocking(Generic[C]):
         if self._thread is not None:
             self._thread.check_caller()
             return
+
         self._thread = ClientThread.open(f"walrusmq {type(self).__name__}")
         try:
             self._run(self._client.start())
@@ -90,6 +91,7 @@ class Blocking(Generic[C]):
         thread = self._thread
         if thread is None or thread.is_forked:
             return
+
         thread.check_caller()
         try:
             self._run(close())
@@ -102,13 +104,15 @@ class Blocking(Generic[C]):
         if thread is None:
             work.close()
             raise client.Closed("the client isn't open: use `with`, or call start()")
+
         context = contextvars.copy_context()
         context.run(THREAD.set, threading.current_thread())
         return thread.wait_for(Call(work), context, undo)
 
     def _stop(self) -> None:
         _exit.producers -= {self}
-        thread, self._thread = self._thread, None
+        thread = self._thread
+        self._thread = None
         if thread is not None:
             thread.release()
 
@@ -195,9 +199,9 @@ def passing_on(method: Callable[Concatenate[C, P], R]) -> Callable[Concatenate[B
             return method(self._client, *args, **kwargs)
 
         result = self._run(work())
-        if _exit.has_begun and isinstance(
-            self, ShareConsumer
-        ):  # no later exit hook would send a share consumer's acknowledgement
+
+        # No later exit hook would send a share consumer's acknowledgement.
+        if _exit.has_begun and isinstance(self, ShareConsumer):
             _exit.flush()
         return result
 
@@ -257,13 +261,13 @@ class Producer(Blocking[AsyncProducer]):
 
     def begin_transaction(self, *consumers: Consumer[Any, Any]) -> None:
         """Begin a transaction without a ``with`` block."""
-        if not all(isinstance(each, Consumer) for each in consumers):
+        if not all(isinstance(consumer, Consumer) for consumer in consumers):
             raise TypeError("a blocking producer's transaction takes blocking consumers")
-        begin = self._client.begin_transaction(*(each._client for each in consumers))
+        begin = self._client.begin_transaction(*(consumer._client for consumer in consumers))
         try:
             self._run(begin, lambda: self._client._leave(self._in_use))
         except client.Closed:
-            self._client._send_back(each._client for each in consumers)
+            self._client._send_back(consumer._client for consumer in consumers)
             raise
 
     def commit_transaction(self) -> None:

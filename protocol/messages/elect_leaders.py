@@ -5,7 +5,8 @@ from __future__ import annotations
 from walrusmq.protocol.primitives import Array, ErrorText, Int8, Int16, Int32, String
 from walrusmq.protocol.schema import field, message, struct
 
-PREFERRED, UNCLEAN = 0, 1
+PREFERRED = 0
+UNCLEAN = 1
 
 
 @struct

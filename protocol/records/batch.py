@@ -134,6 +134,7 @@ def encode_batch(
         base_offset = records[0].offset if records else 0
     if last_offset is None:
         last_offset = records[-1].offset if records else base_offset
+
     if max_timestamp is None:
         max_timestamp = max((record.timestamp for record in records), default=NO_TIMESTAMP)
     if delete_horizon_ms is not None:
@@ -141,6 +142,7 @@ def encode_batch(
         base_timestamp = delete_horizon_ms
     else:
         base_timestamp = records[0].timestamp if records else NO_TIMESTAMP
+
     _check_offsets(records, base_offset, last_offset)
     header = BatchHeader(
         base_offset=base_offset,
@@ -157,7 +159,9 @@ def encode_batch(
         base_sequence=producer.base_sequence,
         record_count=len(records),
     )
-    return bytes(pack(header, b"".join(_encode_records(records, base_offset, base_timestamp)), codec))
+
+    body = b"".join(_encode_records(records, base_offset, base_timestamp))
+    return bytes(pack(header, body, codec))
 
 
 def _check_offsets(records: Sequence[Record], base_offset: int, last_offset: int) -> None:

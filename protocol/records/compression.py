@@ -147,14 +147,18 @@ def _compress_lz4(data: Packed) -> bytes:
 def _decompress_lz4(data: Packed, max_bytes: int) -> bytes:
     import lz4.frame
 
-    context, rest, parts, room_bytes = lz4.frame.create_decompression_context(), memoryview(data), [], max_bytes
+    context = lz4.frame.create_decompression_context()
+    rest = memoryview(data)
+    parts = []
+    room_bytes = max_bytes
     while True:
         try:
             part, read_bytes, is_over = lz4.frame.decompress_chunk(context, rest, min(room_bytes + 1, LZ4_STEP_BYTES))
         except RuntimeError as error:
             raise CorruptMessage(f"lz4 data is corrupt: {error}") from None
         parts.append(part)
-        rest, room_bytes = rest[read_bytes:], room_bytes - len(part)
+        rest = rest[read_bytes:]
+        room_bytes = room_bytes - len(part)
         if room_bytes < 0:
             raise _too_large(Codec.LZ4, max_bytes)
         if is_over:

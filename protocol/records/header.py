@@ -160,6 +160,7 @@ def check_fields(batch: memoryview) -> tuple[int, ...]:
     size = len(batch)
     if size < HEADER_BYTES:
         raise refusal(batch)
+
     fields: tuple[int, ...] = unpack_header(batch)
     base_offset, length, _, magic, crc, attributes, last_delta, _, _, producer_id, _, sequence, count = fields
     if magic != CURRENT_MAGIC or length != size - LOG_OVERHEAD_BYTES:
@@ -168,11 +169,13 @@ def check_fields(batch: memoryview) -> tuple[int, ...]:
         raise InvalidRecord(f"a producer's batch must begin at offset 0, not {base_offset}")
     if crc32c(batch[CRC_COVERS_FROM:]) != crc:
         raise CorruptMessage("the record batch doesn't match its checksum")
+
     if attributes:
         _check_attributes(attributes)
     if producer_id >= 0 and sequence < 0:
         raise InvalidRecord(f"producer {producer_id} sent sequence number {sequence}")
-    if not 0 < count == last_delta + 1:
+
+    if count <= 0 or count != last_delta + 1:
         raise InvalidRecord(f"a batch of {count} records with offsets 0 to {last_delta}")
     if attributes & CODEC_MASK:
         if count > (size - HEADER_BYTES) * MAX_RECORDS_PER_PACKED_BYTE:

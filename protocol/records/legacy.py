@@ -70,6 +70,7 @@ def refusal(buffer: memoryview) -> KafkaError:
             return NotOneBatch("more than one record batch where exactly one is allowed")
     except CorruptMessage as error:
         return error
+
     if size < MIN_BATCH_LENGTH:
         return CorruptMessage(f"a record batch says its length is {size}, less than its own header's")
     (checksum,) = _CRC.unpack_from(buffer, CRC_AT)

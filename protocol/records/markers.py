@@ -23,7 +23,8 @@ from walrusmq.protocol.records.header import (
 )
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC, LOG_OVERHEAD_BYTES
 
-ABORT, COMMIT = 0, 1
+ABORT = 0
+COMMIT = 1
 NO_NUMBER = -1
 
 _KEY = Struct(">hh")
@@ -32,7 +33,9 @@ _VALUE = Struct(">hi")
 """The version, and the number."""
 _RECORD = Struct(">BxxxBhhBhix")
 """A marker's whole record: its length, three zeros, the key and the value with their lengths, and no headers."""
-_RECORD_LENGTH, _KEY_LENGTH, _VALUE_LENGTH = 2 * (_RECORD.size - 1), 2 * _KEY.size, 2 * _VALUE.size
+_RECORD_LENGTH = 2 * (_RECORD.size - 1)
+_KEY_LENGTH = 2 * _KEY.size
+_VALUE_LENGTH = 2 * _VALUE.size
 """The lengths of the record, key and value as zigzag varints, in which a small number is doubled."""
 _BATCH_BYTES = HEADER_BYTES + _RECORD.size
 
@@ -49,7 +52,8 @@ class Marker(NamedTuple):
 def encode_marker(marker: Marker, now_ms: int) -> bytes:
     """The marker's batch, at offset 0."""
     producer_id, epoch, number, is_commit = marker
-    length, flags = _BATCH_BYTES - LOG_OVERHEAD_BYTES, TRANSACTIONAL | CONTROL
+    length = _BATCH_BYTES - LOG_OVERHEAD_BYTES
+    flags = TRANSACTIONAL | CONTROL
     batch = bytearray(pack_header(0, length, -1, CURRENT_MAGIC, 0, flags, 0, now_ms, now_ms, producer_id, epoch, -1, 1))
     batch += _RECORD.pack(_RECORD_LENGTH, _KEY_LENGTH, 0, COMMIT if is_commit else ABORT, _VALUE_LENGTH, 0, number)
     seal_checksum(memoryview(batch))

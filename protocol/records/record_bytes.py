@@ -66,7 +66,8 @@ def pack(header: BatchHeader, records: bytes | bytearray, codec: Codec) -> bytea
     """A batch of these records with the fields of `header` except codec, length and checksum. Raises CodecMissing."""
     body = compress(codec, records)
     base_offset, _, leader_epoch, _, _, attributes, *rest = header
-    length, attributes = HEADER_BYTES - LOG_OVERHEAD_BYTES + len(body), attributes & ~CODEC_MASK | codec
+    length = HEADER_BYTES - LOG_OVERHEAD_BYTES + len(body)
+    attributes = attributes & ~CODEC_MASK | codec
     batch = bytearray(pack_header(base_offset, length, leader_epoch, CURRENT_MAGIC, 0, attributes, *rest))
     batch += body
     seal_checksum(memoryview(batch))
@@ -79,22 +80,27 @@ def walk(records: bytes, header: BatchHeader, pause: Pause = no_pause) -> Iterat
     Raises InvalidRecord at the first record that is malformed or whose offset doesn't ascend within the batch;
     MessageTooLarge for more than MAX_RECORDS records or MAX_HEADERS headers.
     """
-    count, last_delta, total = header.record_count, header.last_offset_delta, len(records)
+    count = header.record_count
+    last_delta = header.last_offset_delta
+    total = len(records)
     if not 0 <= count * MIN_RECORD_BYTES <= total:
         raise InvalidRecord(f"{count} records in {total} bytes")
     if count > MAX_RECORDS:
         raise MessageTooLarge(f"a batch of {count} records, where {MAX_RECORDS} are allowed")
+
     headers_left = MAX_HEADERS
     end = next_delta = 0
     try:
         for index in range(count):
             if not index % STEPS_BEFORE_PAUSE:
                 pause()
+
             start = end
             length, at = read_varint(records, start)
             end = at + length
             if length < MIN_RECORD_BYTES - 1 or end > total:
                 raise InvalidRecord(f"record {index} has a length of {length} bytes where {total - at} are left")
+
             timestamp_delta, at = read_varint(records, at + 1)  # after the attributes, which are unused
             offset_delta, at = read_varint(records, at)
             if not next_delta <= offset_delta <= last_delta:
@@ -102,10 +108,12 @@ def walk(records: bytes, header: BatchHeader, pause: Pause = no_pause) -> Iterat
                     f"record {index} is number {offset_delta}, not one of {next_delta} to {last_delta}"
                 )
             next_delta = offset_delta + 1
+
             key_bytes, key_at = read_varint(records, at)
             value_bytes, value_at = read_varint(records, key_at + key_bytes if key_bytes > 0 else key_at)
             if key_bytes < -1 or value_bytes < -1:
                 raise InvalidRecord(f"record {index} has a key of {key_bytes} and a value of {value_bytes} bytes")
+
             at = value_at + value_bytes if value_bytes > 0 else value_at
             if records[at]:
                 header_count, at = read_varint(records, at)
@@ -115,6 +123,7 @@ def walk(records: bytes, header: BatchHeader, pause: Pause = no_pause) -> Iterat
                 at = _skip_headers(records, at, header_count, pause)
             else:
                 at += 1
+
             if at != end:
                 raise InvalidRecord(
                     f"the fields of record {index} differ from its declared length by {abs(end - at)} bytes"
@@ -122,6 +131,7 @@ def walk(records: bytes, header: BatchHeader, pause: Pause = no_pause) -> Iterat
             yield start, end, timestamp_delta, offset_delta, key_at, key_bytes, value_at, value_bytes
     except IndexError:
         raise InvalidRecord("the last record is truncated") from None
+
     if end != total:
         raise InvalidRecord(f"{total - end} bytes after the last of {count} records")
 
@@ -161,7 +171,8 @@ def first_since(
 
     Later records aren't read. Raises what `walk` does.
     """
-    base_timestamp, start_delta = header.base_timestamp, start_offset - header.base_offset
+    base_timestamp = header.base_timestamp
+    start_delta = start_offset - header.base_offset
     for _, _, timestamp_delta, offset_delta, *_ in walk(records, header, pause):
         found = wrapped(base_timestamp + timestamp_delta)
         if found >= timestamp and offset_delta >= start_delta:

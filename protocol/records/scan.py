@@ -77,10 +77,13 @@ def scan_verified(read: Read, position: int, end: int) -> Iterator[tuple[int, Ba
     """Scan batches and verify their checksums, for a log whose end may be torn. Reads the whole log once."""
     if position >= end:
         return
-    block, window = memoryview(read(min(VERIFIED_SCAN_BLOCK_BYTES, end - position), position)), None
+
+    block = memoryview(read(min(VERIFIED_SCAN_BLOCK_BYTES, end - position), position))
+    window = None
     while True:
         # The fast path handles the intact batches that lie entirely within the block.
-        at, size = 0, len(block)
+        at = 0
+        size = len(block)
         while size - at >= HEADER_BYTES:
             header = _new_tuple(BatchHeader, unpack_header(block, at))
             after = at + header.batch_length + LOG_OVERHEAD_BYTES
@@ -90,9 +93,11 @@ def scan_verified(read: Read, position: int, end: int) -> Iterator[tuple[int, Ba
                 break
             yield position + at, header
             at = after
+
         position += at
         if position >= end:
             return
+
         # The next batch crosses the end of the block, or is damaged.
         window = window or _Window(read, end, VERIFIED_SCAN_BLOCK_BYTES, block, position - at)
         header = _header_at(window, position, end)
@@ -100,7 +105,8 @@ def scan_verified(read: Read, position: int, end: int) -> Iterator[tuple[int, Ba
         if _checksum(window, position + CRC_COVERS_FROM, batch_end) != header.crc:
             raise DamagedLog(position, "a batch doesn't match its checksum")
         yield position, header
-        block, position = window.buffered(batch_end), batch_end
+        block = window.buffered(batch_end)
+        position = batch_end
 
 
 def _header_at(window: _Window, position: int, end: int) -> BatchHeader:

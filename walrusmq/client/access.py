@@ -63,12 +63,12 @@ async def create_acls(self: Any, rules: Iterable[Acl]) -> None:
 
 async def delete_acls(self: Any, rules: Iterable[Acl | AclFilter]) -> list[Acl]:
     """Remove the given rules, and all rules that the given filters match. Returns the removed rules."""
-    request = DeleteAclsRequest(filters=[DeleteAclsFilter(**_filter_fields(AclFilter(*each))) for each in rules])
+    request = DeleteAclsRequest(filters=[DeleteAclsFilter(**_filter_fields(AclFilter(*rule))) for rule in rules])
     results = (await _ask(self, "removing ACLs", request)).filter_results
-    removed = [each for result in results for each in result.matching_acls]
+    removed = [match for result in results for match in result.matching_acls]
     for result in (*results, *removed):
         check(result.error_code, "removing ACLs", result.error_message)
-    return sorted({_rule(each, each) for each in removed})
+    return sorted({_rule(matching, matching) for matching in removed})
 
 
 async def list_quotas(self: Any) -> list[Quota]:
@@ -79,7 +79,7 @@ async def list_quotas(self: Any) -> list[Quota]:
     for entry in response.entries or ():
         names = {part.entity_type: part.entity_name or DEFAULT for part in entry.entity}
         if "user" in names or "client-id" in names:
-            limits = {each.key: each.value for each in entry.values}
+            limits = {quota.key: quota.value for quota in entry.values}
             quotas.append(Quota(names.get("user"), names.get("client-id"), limits))
     return sorted(quotas, key=lambda quota: (quota.user or "", quota.client_id or ""))
 
@@ -129,6 +129,11 @@ def _filter_fields(wanted: AclFilter) -> dict[str, Any]:
 
 def _rule(resource: Any, entry: Any) -> Acl:
     return Acl.of_numbers(
-        resource.resource_type, resource.resource_name, resource.pattern_type,
-        entry.principal, entry.host, entry.operation, entry.permission_type,
-    )  # fmt: skip
+        resource.resource_type,
+        resource.resource_name,
+        resource.pattern_type,
+        entry.principal,
+        entry.host,
+        entry.operation,
+        entry.permission_type,
+    )

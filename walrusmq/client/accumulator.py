@@ -72,7 +72,8 @@ class ValueRun:
         self.batch = batch
         self.topic = batch.queue.topic
         self.timestamp_ms = timestamp_ms
-        self.from_s, self.until_s = timestamp_ms / 1000, (timestamp_ms + 1) / 1000
+        self.from_s = timestamp_ms / 1000
+        self.until_s = (timestamp_ms + 1) / 1000
         self.room_bytes = self.granted_bytes = room_bytes
         self.next_index = batch.count
         self.values: list[bytes] = []
@@ -118,7 +119,9 @@ class Accumulator:
         ``wake`` is called for each new batch, with True if a batch should be sent without lingering. ``is_available``
         says whether a partition has a reachable leader that keeps up. ``on_failure`` is called when records fail.
         """
-        self._wake, self._is_available, self._on_failure = wake, is_available, on_failure
+        self._wake = wake
+        self._is_available = is_available
+        self._on_failure = on_failure
 
     @property
     def size_bytes(self) -> int:
@@ -174,12 +177,14 @@ class Accumulator:
         """Accept a record. This is the hot path of a producer."""
         if self.run is not None:
             self._end_run()
+
         try:
             queues = self.topics[topic]
         except KeyError:
             if not isinstance(topic, str):
                 raise TypeError(f"a topic name must be a string, not {type(topic).__name__}") from None
             queues = self.topics[topic] = TopicQueue(topic)
+
         self.allowance_bytes -= size_bytes
         batch = queues.sticky if partition is None and record[1] is None else None
         if batch is None or (grown_bytes := batch.size_bytes + size_bytes) > batch.limit_bytes:
@@ -190,6 +195,7 @@ class Accumulator:
             if partition is not None:
                 batch.chosen[batch.count] = partition
             grown_bytes = batch.size_bytes + size_bytes
+
         batch.size_bytes = grown_bytes
         delivery = Delivery()
         delivery.batch = batch
@@ -222,7 +228,8 @@ class Accumulator:
         self.run = ValueRun(batch, timestamp_ms, min(self.allowance_bytes, batch.limit_bytes - batch.size_bytes))
 
     def _end_run(self) -> None:
-        run, self.run = self.run, None
+        run = self.run
+        self.run = None
         if run is not None and run.values:
             size_bytes = run.granted_bytes - run.room_bytes
             self.allowance_bytes -= size_bytes
@@ -240,6 +247,7 @@ class Accumulator:
             if queues.sticky is not None and queues.sticky.limit_bytes != CLOSED:
                 self._wake(True)
             queue = self._another_queue(queues.partitions)
+
         batch = queue.batches[-1] if queue.batches else None
         if batch is None or batch.size_bytes + size_bytes > batch.limit_bytes:
             self._wake(batch is not None)
@@ -250,6 +258,7 @@ class Accumulator:
             queue.batches.append(batch)
             if queue.in_flight is None:
                 self.ready[queue] = None
+
         if key is None and partition is None:
             queues.sticky = batch
         return batch
@@ -289,23 +298,28 @@ class Accumulator:
         would reorder records, so nothing is done and the result is False.
         """
         self._end_run()
-        queues, batches = self.topics[topic], []
+        queues = self.topics[topic]
+        batches = []
         known = queues.partitions
-        if known and (known[0].topic_id != topic_id or (topic_id == NO_TOPIC_ID and count < len(known))):
+
+        is_recreated = known and (known[0].topic_id != topic_id or (topic_id == NO_TOPIC_ID and count < len(known)))
+        if is_recreated:
             if any(queue.in_flight for queue in known):
                 return False
-            batches = [batch for queue in known for batch in self._begin_anew(queue, topic_id, count)]
+            batches = [batch for queue in known for batch in self._reset_for_new_topic(queue, topic_id, count)]
             del known[count:]
             queues.sticky = None
+
         known += [PartitionQueue(topic, number, topic_id) for number in range(len(known), count)]
         if queues.waiting is not None:
             batches.append(self.unplaced.pop(topic))
             queues.waiting = None
+
         for batch in batches:
             self._place_records(batch, count)
         return True
 
-    def _begin_anew(self, queue: PartitionQueue, topic_id: bytes, count: int) -> list[Batch]:
+    def _reset_for_new_topic(self, queue: PartitionQueue, topic_id: bytes, count: int) -> list[Batch]:
         """Reuse a queue for a re-created topic. Returns the batches whose records must be placed again.
 
         Produce requests identify topics by name, so a batch that was sent may already be stored in the new topic. That
@@ -313,7 +327,8 @@ class Accumulator:
         """
         batches = list(queue.batches)
         queue.batches.clear()
-        queue.topic_id, queue.end_offset = topic_id, 0
+        queue.topic_id = topic_id
+        queue.end_offset = 0
         first = batches[0] if batches and queue.partition < count else None
         if first is not None and first.packed is not None and (first.may_be_stored or not first.found_no_topic):
             queue.batches.append(batches.pop(0))
@@ -323,7 +338,8 @@ class Accumulator:
         return batches
 
     def _place_records(self, batch: Batch, count: int) -> None:
-        topic, moved = batch.queue.topic, []
+        topic = batch.queue.topic
+        moved = []
         refused: dict[int, Batch] = {}
         for index, record in enumerate(one_by_one(batch.records)):
             requested = batch.chosen.get(index)
@@ -336,8 +352,10 @@ class Accumulator:
                 delivery.index = delivery.batch.count
                 delivery.batch.count += 1
             moved.append(delivery)
+
         for requested, part in refused.items():
             self._give_up(part, IndexError(f"{topic} has no partition {requested}, only {count} in all"))
+
         self._release(batch)
         batch.moved = moved
         batch.finish()
@@ -412,7 +430,8 @@ class Accumulator:
     def fail_unplaced(self, topic: str, error: BaseException) -> None:
         """Fail the records of a topic whose partitions can't be determined."""
         self._end_run()
-        batch, queues = self.unplaced.pop(topic), self.topics[topic]
+        batch = self.unplaced.pop(topic)
+        queues = self.topics[topic]
         queues.waiting = None
         if not queues.partitions:
             del self.topics[topic]
@@ -427,13 +446,14 @@ class Accumulator:
         for batch in self.unfinished:
             batch.finish(error)
             self.losses.add(batch)
-        for each in (self.unfinished, self.ready, self.unplaced, self.topics):
-            each.clear()
+        for collection in (self.unfinished, self.ready, self.unplaced, self.topics):
+            collection.clear()
         self._reserved_bytes = self.allowance_bytes = 0
 
     def pop_unreported(self) -> BaseException | None:
         """The first failure since the last call that the user hasn't looked at."""
-        losses, self.losses = self.losses, Losses()
+        losses = self.losses
+        self.losses = Losses()
         return losses.first_error()
 
     def _give_up(self, batch: Batch, error: BaseException) -> None:

@@ -62,10 +62,10 @@ def plain_addresses(servers: str) -> str:
     '[::1]:19092,127.0.0.1:9192'
     """
     addresses = parse_addresses(servers)
-    for each in addresses:
-        if each.needs_tls or each.needs_login:
-            raise ValueError(f"{each} needs TLS or a login, which this tool doesn't support")
-    return ",".join(address_text(each.host, each.port) for each in addresses)
+    for address in addresses:
+        if address.needs_tls or address.needs_login:
+            raise ValueError(f"{address} needs TLS or a login, which this tool doesn't support")
+    return ",".join(address_text(address.host, address.port) for address in addresses)
 
 
 def _parse(text: str) -> Address:
@@ -84,7 +84,8 @@ def _split(text: str) -> tuple[str, str]:
     if not host and port.isdecimal():  # as in the broker's setting `listen`
         return THIS_MACHINE, port
     if not colon or text.endswith("]") or (_is_ipv6(text) and not _is_ipv6(host)):
-        host, port = text, str(DEFAULT_PORT)
+        host = text
+        port = str(DEFAULT_PORT)
     return host.removeprefix("[").removesuffix("]"), port
 
 

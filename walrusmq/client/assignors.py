@@ -47,7 +47,7 @@ def round_robin(members: Members, counts: Counts) -> Assignment:
     assignment: Assignment = {member: [] for member in members}
     circle = cycle(_in_order(members))
     for where in _partitions(members, counts):
-        member = next(each for each in circle if where.topic in members[each].topics)
+        member = next(candidate for candidate in circle if where.topic in members[candidate].topics)
         assignment[member].append(where)
     return assignment
 
@@ -60,7 +60,9 @@ def sticky(members: Members, counts: Counts) -> Assignment:
         if where in left and where.topic in members[member].topics:
             assignment[member].append(where)
             del left[where]
-    readers = {topic: [each for each in _in_order(members) if topic in members[each].topics] for topic in counts}
+    readers = {
+        topic: [member_id for member_id in _in_order(members) if topic in members[member_id].topics] for topic in counts
+    }
 
     def least_loaded(topic: str) -> str:
         return min(readers[topic], key=lambda member: len(assignment[member]))
@@ -111,7 +113,7 @@ def _in_order(members: Members) -> list[str]:
 
 def _partitions(members: Members, counts: Counts) -> list[TopicPartition]:
     """All partitions of the subscribed topics."""
-    requested = frozenset[str]().union(*(each.topics for each in members.values()))
+    requested = frozenset[str]().union(*(subscription.topics for subscription in members.values()))
     return [
         TopicPartition(topic, number) for topic in sorted(requested & counts.keys()) for number in range(counts[topic])
     ]

@@ -53,7 +53,7 @@ class BackgroundJobs:
         except ClientError as error:
             if job not in self.problems:
                 log.warning("the %s has to wait: %s", self._whose, error)
-            self.problems.pop(job, None)
+            self.problems.pop(job, None)  # so that it moves to the end
             self.problems[job] = error
             self._on_problem()
             await asyncio.sleep(PAUSE_S)
@@ -64,6 +64,7 @@ class BackgroundJobs:
         finally:
             if self._tasks.get(job) is task:
                 del self._tasks[job]
+
         self._then()
 
     def abandon(self, job: int) -> None:

@@ -68,7 +68,8 @@ class Delivery:
         """Where the record was stored. Raises its error if it failed, or InvalidStateError if it is still pending."""
         if (error := self.exception()) is not None:
             raise error.with_traceback(None)  # thousands of records may share this error object
-        queue, offset = self.batch.queue, self.batch.base_offset
+        queue = self.batch.queue
+        offset = self.batch.base_offset
         offset = offset + self.index if offset >= 0 else offset
         return RecordMetadata(queue.topic, queue.partition, offset, self.batch.timestamps[self.index])
 
@@ -95,7 +96,8 @@ class Delivery:
         """The batch that has the record now."""
         while self.batch.moved is not None:
             successor = self.batch.moved[self.index]
-            self.batch, self.index = successor.batch, successor.index
+            self.batch = successor.batch
+            self.index = successor.index
         return self.batch
 
 
@@ -109,7 +111,8 @@ class Losses:
 
     def add(self, batch: Batch) -> None:
         """Count the records of a failed batch."""
-        batch.losses, batch.seen = self, set()
+        batch.losses = self
+        batch.seen = set()
         self.count += batch.count
         if len(self._batches) < MAX_FAILURES:
             self._batches[batch] = None
@@ -204,6 +207,7 @@ class Batch:
         self.losses: Losses | None = None
         """The `Losses` that counts this batch's records, if the batch has failed."""
         self.watchers: list[Callable[[], None]] = []
+
         self.deadline = deadline
         self.limit_bytes = limit_bytes
         """The batch's size limit, or CLOSED if it accepts no more records."""
@@ -214,6 +218,7 @@ class Batch:
         """The partitions that the user has asked for, by the index of the record."""
         self.moved: list[Delivery] | None = None
         """Where each record is now, if the batch has been split or its records were assigned to partitions."""
+
         self.may_create = True
         """Whether the topic may be auto-created for these records. This becomes False once the topic is known to exist,
         so that a retry doesn't re-create a deleted topic.
@@ -224,6 +229,7 @@ class Batch:
         self.packed: bytearray | None = None
         self.may_be_stored = False
         """Whether an attempt ended without an answer, so that the broker may have the records."""
+
         self.base_offset = -1
         self.timestamps: list[int] = []
         """Each record's timestamp. They are copied here on success, so that the records can be freed."""
@@ -251,26 +257,34 @@ class Batch:
 
     def finish(self, error: BaseException | None = None) -> None:
         """Drop the records, and notify the waiters."""
-        self.is_done, self.error = True, error
-        self.records, self.packed, self.limit_bytes = [], None, CLOSED
+        self.is_done = True
+        self.error = error
+        self.records = []
+        self.packed = None
+        self.limit_bytes = CLOSED
         for watcher in self.watchers:
             watcher()
         self.watchers.clear()
 
     def split(self, groups: Iterable[Iterable[int]]) -> list[Batch]:
         """Move the records to new batches, one for each group of indexes. Every record must be in a group."""
-        records, parts = one_by_one(self.records), []
+        records = one_by_one(self.records)
+        parts = []
         self.moved = [Delivery() for _ in records]
+
         for group in groups:
             part = Batch(self.queue, self.deadline, CLOSED)
-            part.may_be_stored, part.may_create = self.may_be_stored, False
+            part.may_be_stored = self.may_be_stored
+            part.may_create = False
             for index in group:
-                self.moved[index].batch, self.moved[index].index = part, part.count
+                self.moved[index].batch = part
+                self.moved[index].index = part.count
                 if index in self.chosen:
                     part.chosen[part.count] = self.chosen[index]
                 part.records += records[index]
                 part.size_bytes += size_of(records[index])
                 part.count += 1
             parts.append(part)
+
         self.finish()
         return parts

@@ -48,7 +48,8 @@ CREATION_TIMEOUT_S = 5.0
 """How long to retry an unknown topic, which a broker may be creating."""
 MAX_COORDINATORS = 10_000
 """How many groups' and transactional ids' coordinators are remembered. An `Admin` may meet ever new ones."""
-GROUP, TRANSACTION = 0, 1
+GROUP = 0
+TRANSACTION = 1
 """The kinds of coordinators in FindCoordinator."""
 COORDINATED = {GROUP: "group", TRANSACTION: "transactional id"}
 UNKNOWN_NODE = -1
@@ -72,7 +73,8 @@ def bounded(method: Method) -> Method:
     async def call(client: Any, *args: Any, **kwargs: Any) -> Any:
         cluster: Cluster = client._cluster
         cluster.check_caller()
-        loop, limit_s = asyncio.get_running_loop(), cluster.request_timeout_s + GRACE_S
+        loop = asyncio.get_running_loop()
+        limit_s = cluster.request_timeout_s + GRACE_S
         latest = loop.time() + limit_s + MAX_THROTTLE_S
         limit = asyncio.timeout(None)
         timer: asyncio.TimerHandle
@@ -94,7 +96,8 @@ def bounded(method: Method) -> Method:
                 raise
         finally:
             timer.cancel()
-        name, timeout_s = method.__name__.strip("_"), cluster.request_timeout_s
+        name = method.__name__.strip("_")
+        timeout_s = cluster.request_timeout_s
         raise Timeout(f"{name} took longer than {timeout_s:g} s: check the brokers, or raise request_timeout_ms")
 
     return cast("Method", call)
@@ -120,17 +123,21 @@ class Cluster:
         self.request_timeout_s = request_timeout_ms / 1000
         self._custom_connect: Callable[[str, int], Awaitable[Connection]] | None = None
         self._client_id = client_id
+
         self.login = Login.of(sasl_mechanism, sasl_plain_username, sasl_plain_password, sasl_oauth_token_provider)
         if isinstance(bootstrap_servers, SecuredServers):
-            ssl_context, self.login = bootstrap_servers.ssl_context, bootstrap_servers.login
+            ssl_context = bootstrap_servers.ssl_context
+            self.login = bootstrap_servers.login
         self._ssl_context = ssl_context
+
         addresses = parse_addresses(bootstrap_servers)
-        for each in addresses:
-            if each.needs_tls and ssl_context is None:
-                raise ValueError(f"{each} needs TLS: pass ssl_context=ssl.create_default_context()")
-            if each.needs_login and self.login is None:
-                raise ValueError(f"{each} needs a login: pass sasl_plain_username and sasl_plain_password")
-        self.bootstrap = [(each.host, each.port) for each in addresses]
+        for address in addresses:
+            if address.needs_tls and ssl_context is None:
+                raise ValueError(f"{address} needs TLS: pass ssl_context=ssl.create_default_context()")
+            if address.needs_login and self.login is None:
+                raise ValueError(f"{address} needs a login: pass sasl_plain_username and sasl_plain_password")
+        self.bootstrap = [(address.host, address.port) for address in addresses]
+
         self._connections: dict[tuple[int, str], Connection] = {}
         self._opening: dict[tuple[int, str], asyncio.Task[Connection]] = {}
         self._search: asyncio.Task[Connection] | None = None
@@ -138,9 +145,11 @@ class Cluster:
         self._failed = FailedPaths()
         self._last_asked = ""
         """The address that `any_connection` chose last."""
+
         self._coordinators: dict[tuple[int, str], int] = {}
         self._next_refresh: dict[bool, tuple[set[str], asyncio.Task[dict[str, int]]]] = {}
         """The pending metadata refreshes and their topics. The key says whether the refresh may auto-create topics."""
+
         self._tasks: set[asyncio.Task[Any]] = set()
         self._is_closed = False
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -149,7 +158,8 @@ class Cluster:
     async def start(self) -> None:
         """Connect to any of the addresses, and discover the nodes. On failure, close and raise ConnectError."""
         self.check_caller()
-        self._loop, self._pid = asyncio.get_running_loop(), os.getpid()
+        self._loop = asyncio.get_running_loop()
+        self._pid = os.getpid()
         try:
             await self._learn_nodes()
             if (UNKNOWN_NODE, "") in self._connections:
@@ -194,7 +204,7 @@ class Cluster:
         """Check the advertised addresses now, so that wrong ones don't fail the first record."""
         nodes = list(self.metadata.nodes)[:MAX_TRIED_NODES]
         results = await asyncio.gather(*map(self.connection, nodes), return_exceptions=True)
-        problems = [each for each in results if isinstance(each, BaseException)]
+        problems = [result for result in results if isinstance(result, BaseException)]
         if problems and len(problems) == len(results):
             raise problems[0]
 
@@ -214,7 +224,7 @@ class Cluster:
     @property
     def throttled_until(self) -> float:
         """When the last pause that a broker has asked for ends, by the event loop's clock."""
-        return max((each.throttled_until for each in self._connections.values()), default=-math.inf)
+        return max((connection.throttled_until for connection in self._connections.values()), default=-math.inf)
 
     async def ask(self, request: Any, *, version: int | None = None) -> Any:
         """Ask any node. Raises ConnectError."""
@@ -439,7 +449,9 @@ class Cluster:
         requested, _ = self._next_refresh.pop(create)
         topics = [MetadataRequestTopic(name=name) for name in requested]
         response = await self.describe(MetadataRequest(topics=topics, allow_auto_topic_creation=create))
-        return {each.name: each.error_code for each in response.topics if each.error_code and each.name is not None}
+        return {
+            topic.name: topic.error_code for topic in response.topics if topic.error_code and topic.name is not None
+        }
 
     async def describe(self, request: MetadataRequest) -> MetadataResponse:
         """Ask until a response names live nodes, and apply it to the metadata. Raises a ClientError."""
@@ -492,15 +504,18 @@ class Cluster:
             known = self.metadata.topics.get(name)
             if known is not None:
                 return known
+
             problem: ClientError | None = None
             try:
-                code = (await self.refresh([name], create=create)).get(name, 0)
+                codes = await self.refresh([name], create=create)
+                code = codes.get(name, 0)
                 if code:
                     problem = BrokerError(code, f"topic {name}")
                     if not problem.is_retriable:
                         raise problem
             except ConnectError as error:
                 problem = error
+
             if name not in self.metadata.topics:
                 await backoff.wait(f"finding topic {name}", problem)
 
@@ -523,9 +538,11 @@ class Cluster:
 
     async def coordinator(self, key: str, kind: int = GROUP) -> int:
         """The node that coordinates a group or a transactional id. Raises BrokerError."""
-        known, what = self._coordinators.get((kind, key)), f"finding the coordinator of {COORDINATED[kind]} {key}"
+        known = self._coordinators.get((kind, key))
+        what = f"finding the coordinator of {COORDINATED[kind]} {key}"
         if known is not None and known in self.metadata.nodes:
             return known
+
         backoff = RequestBackoff(self.request_timeout_s)
         while True:
             response = await self.ask(FindCoordinatorRequest(coordinator_keys=[key], key_type=kind))
@@ -536,6 +553,7 @@ class Cluster:
                 if len(self._coordinators) > MAX_COORDINATORS:
                     del self._coordinators[next(iter(self._coordinators))]
                 return int(found.node_id)
+
             problem = BrokerError(found.error_code, what, found.error_message)
             if not problem.is_retriable:
                 raise problem

@@ -61,22 +61,24 @@ class Committer:
         """Commit these offsets, or those of all handled records. Raises BrokerError if a partition was reassigned."""
         positions = self._fetcher.positions
         if offsets is None:
-            needed = {each: offset for each, offset in self._handled().items() if offset != each.committed}
+            needed = {position: offset for position, offset in self._handled().items() if offset != position.committed}
         elif lost := offsets.keys() - positions.keys():
             raise _reassigned(min(lost))
         else:
             needed = {positions[at]: offset for at, offset in offsets.items() if not _is_stale(positions[at], offset)}
-        ids = {each: each.topic_id for each in needed}
+        ids = {position: position.topic_id for position in needed}
         for position, offset in needed.items():
             position.min_commit = offset
 
         def wanted() -> Offsets:
-            owned = {each: offset for each, offset in needed.items() if self._fetcher.has(each)}
-            if lost := [each.where for each in needed.keys() - owned.keys() if each.committed != needed[each]]:
+            owned = {position: offset for position, offset in needed.items() if self._fetcher.has(position)}
+            if lost := [
+                position.where for position in needed.keys() - owned.keys() if position.committed != needed[position]
+            ]:
                 raise _reassigned(min(lost))
             if offsets is None:
                 return self._handled()
-            return {each: offset for each, offset in owned.items() if each.topic_id == ids[each]}
+            return {position: offset for position, offset in owned.items() if position.topic_id == ids[position]}
 
         self._pending.add(done := asyncio.get_running_loop().create_future())
         try:
@@ -93,11 +95,11 @@ class Committer:
     @property
     def is_held_up(self) -> bool:
         """Whether no commit would move the group forward, but only because records are still in progress."""
-        is_busy = any(each.is_in_progress for each in self._fetcher.positions.values())
-        return is_busy and all(each.committed is None for each in self._news())
+        is_busy = any(position.is_in_progress for position in self._fetcher.positions.values())
+        return is_busy and all(position.committed is None for position in self._news())
 
     def _news(self) -> Offsets:
-        return {each: offset for each, offset in self._handled().items() if offset != each.committed}
+        return {position: offset for position, offset in self._handled().items() if offset != position.committed}
 
     async def commit_automatically(self, *, retries: bool) -> None:
         """Commit the newly handled records. If the group has rebalanced, their new owner will handle them again."""
@@ -120,18 +122,21 @@ class Committer:
 
         The coordinator withholds an offset until its transaction has ended, so the answer shows the outcome.
         """
-        loop, warn_at = asyncio.get_running_loop(), None
+        loop = asyncio.get_running_loop()
+        warn_at = None
         while True:
             if not self._doubts or warn_at is None:
                 await self._has_doubts.wait()
                 warn_at = loop.time() + SILENCE_S
             if loop.time() >= warn_at:
-                warn_at, waiting = math.inf, ", ".join(map(str, self._doubts))
+                warn_at = math.inf
+                waiting = ", ".join(map(str, self._doubts))
                 log.warning("reading %s waits for the outcome of a transaction: repeat its commit to find out", waiting)
+
             asked = list(self._doubts)
             try:
                 committed, pending = await fetch_some_committed(
-                    self._cluster, self._member.group, [each.where for each in asked]
+                    self._cluster, self._member.group, [position.where for position in asked]
                 )
             except ClientError as error:
                 if not error.is_retriable and not isinstance(error, ConnectError):  # the heartbeats report an outage
@@ -140,6 +145,7 @@ class Committer:
                 for position in asked:
                     if position.where not in pending or not self._fetcher.has(position):
                         self._resolve(position, committed.get(position.where))
+
             if self._doubts:
                 await asyncio.sleep(DOUBT_RETRY_S)
             else:
@@ -156,7 +162,11 @@ class Committer:
         self._fetcher.release(position, IN_DOUBT)
 
     def _handled(self) -> Offsets:
-        return {each: offset for each in self._fetcher.positions.values() if (offset := each.committable) is not None}
+        return {
+            position: offset
+            for position in self._fetcher.positions.values()
+            if (offset := position.committable) is not None
+        }
 
     async def _send_until_stored(self, offsets: Callable[[], Offsets]) -> None:
         """Send a commit, and retry it while the group rebalances."""
@@ -175,15 +185,18 @@ class Committer:
     async def _send(self, offsets: Callable[[], Offsets]) -> None:
         async with self._lock:
             requested = offsets()
-            ids = {each: each.topic_id for each in requested}
+            ids = {position: position.topic_id for position in requested}
             for position, offset in requested.items():
-                position.min_commit, position.committed = offset, None  # unknown until the coordinator has answered
+                position.committed = None  # unknown until the coordinator has answered
+                position.min_commit = offset
             codes = await self._send_to_their_topics(requested, ids) if requested else {}
             for position, code in codes.items():
                 if not code and position.topic_id == ids[position]:
                     position.confirm(requested[position])
-            refused = {each: code for each, code in codes.items() if code}
-            deleted = await self.deleted({each: ids[each] for each, code in refused.items() if code in UNKNOWN_TOPIC})
+            refused = {position: code for position, code in codes.items() if code}
+            deleted = await self.deleted(
+                {position: ids[position] for position, code in refused.items() if code in UNKNOWN_TOPIC}
+            )
             for position, code in refused.items():
                 if position not in deleted:
                     check(code, f"committing for group {self._member.group} in {position}")
@@ -198,14 +211,14 @@ class Committer:
                     raise
                 self._knows_ids = False
         deleted = await self.deleted(ids)
-        left = {each: offset for each, offset in offsets.items() if each not in deleted}
+        left = {position: offset for position, offset in offsets.items() if position not in deleted}
         return await self._ask(left, ids, None) if left else {}
 
     async def _ask(self, offsets: Offsets, ids: Mapping[Position, bytes], version: int | None) -> dict[Position, int]:
         member = self._member
         if member.generation < 0:  # the broker would treat this as a commit from outside the group
-            raise _reassigned(min(each.where for each in offsets))
-        commits = {each: (each.where, ids[each], offset) for each, offset in offsets.items()}
+            raise _reassigned(min(position.where for position in offsets))
+        commits = {position: (position.where, ids[position], offset) for position, offset in offsets.items()}
         codes = await send_commit(
             self._cluster, member.commit_request(), commits.values(), version, member.commit_metadata
         )
@@ -215,7 +228,9 @@ class Committer:
         """The positions whose topics no longer exist. A deleted topic has no offsets to commit."""
         if not ids:
             return set()
-        names, known, deleted = {each.where.topic for each in ids}, self._cluster.metadata.topics, set[Position]()
+        names = {position.where.topic for position in ids}
+        known = self._cluster.metadata.topics
+        deleted = set[Position]()
         codes = await self._cluster.refresh(names)
         for position, topic_id in ids.items():
             name, partition = position.where

@@ -18,9 +18,12 @@ from walrusmq.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
 )
 
-TOPIC, BROKER, GROUP = 2, 4, 32
+TOPIC = 2
+BROKER = 4
+GROUP = 32
 """The resource types in config requests."""
-SET, DELETE = 0, 1
+SET = 0
+DELETE = 1
 """Operations of IncrementalAlterConfigs."""
 OWN_SOURCES = frozenset({1, 8})
 """The values of ``config_source`` which mean that a config was set for the topic or group itself."""
@@ -37,8 +40,8 @@ def configs_in(response: Any, what: str) -> dict[str, Config]:
     result = the_one(response.results, what)
     check(result.error_code, what, result.error_message)
     return {
-        each.name: Config(each.name, each.value, each.config_source not in OWN_SOURCES, each.documentation)
-        for each in result.configs
+        config.name: Config(config.name, config.value, config.config_source not in OWN_SOURCES, config.documentation)
+        for config in result.configs
     }
 
 
@@ -61,7 +64,8 @@ async def ensure_group_config(cluster: Cluster, group: str, name: str, value: st
     ``argument`` names the client's argument that asked for this value, for error messages. If it is None, the value is
     only a default, and doesn't replace one that was set explicitly.
     """
-    what, request = f"setting {name} of group {group}", describe_request(GROUP, group)
+    what = f"setting {name} of group {group}"
+    request = describe_request(GROUP, group)
 
     def has_it(response: Any) -> bool:
         config = configs_in(response, what).get(name)

@@ -130,13 +130,16 @@ class Connection(asyncio.BufferedProtocol):
         """Called after a timeout has closed the connection, with the length of the silence."""
         self.received_at = -math.inf
         """When the broker last sent something."""
+
         self._ip_address = ""
+
         self._held: deque[Held] = deque()
         self._pause: asyncio.TimerHandle | None = None
         self._has_reported_pause = False
         self._session: ExpiringLogin | None = None
         """None unless the login has to be renewed one day."""
         self._renewing: asyncio.Task[None] | None = None
+
         self._client_id = client_id
         self._loop = asyncio.get_running_loop()
         self._frames = FrameReader(memoryview(bytearray(RECEIVE_BUFFER_BYTES)), MAX_RESPONSE_BYTES)
@@ -147,6 +150,7 @@ class Connection(asyncio.BufferedProtocol):
         self._is_congested = False
         self._correlation_id = 0
         self._versions: dict[int, tuple[int, int]] = {API_VERSIONS: (0, FIRST_VERSION_WITH_A_NAME)}
+
         self._watch: asyncio.TimerHandle | None = None
         self._progressed_at = self._loop.time()
         self._written_at = -math.inf
@@ -227,8 +231,8 @@ class Connection(asyncio.BufferedProtocol):
             if has_tls:  # with TLS 1.3, a broker checks the client's certificate only after the handshake
                 message = f"closed the connection after the TLS handshake: {CLIENT_CERTIFICATE}"
             raise ConnectError(ConnectError.TLS, self.address, message) from None
-        self._versions = {each.api_key: (each.min_version, each.max_version) for each in response.api_keys}
-        self.features = {each.name: each.max_version_level for each in response.finalized_features}
+        self._versions = {api.api_key: (api.min_version, api.max_version) for api in response.api_keys}
+        self.features = {feature.name: feature.max_version_level for feature in response.finalized_features}
 
     async def _log_in(self, login: Login, timeout_s: float) -> None:
         async def exchange(message: bytes) -> bytes:
@@ -517,7 +521,8 @@ class Connection(asyncio.BufferedProtocol):
         if not self._unanswered:
             raise MalformedMessage("an unexpected response")
         request = self._unanswered[0]  # it stays queued, so that `close` fails it if decoding raises
-        correlation_id, error_code = frame[:4], frame[4:6]  # all versions of ApiVersions begin like this
+        correlation_id = frame[:4]  # all versions of ApiVersions begin like this
+        error_code = frame[4:6]
         if request.api_key == API_VERSIONS and correlation_id == request.correlation_id.to_bytes(4) and any(error_code):
             message = "the broker is older than Kafka 3.0, which these clients need: upgrade it"
             self.close(ConnectError(ConnectError.VERSION, self.address, message))
@@ -555,6 +560,7 @@ def _explained(error: OSError, address: str, ssl_context: ssl.SSLContext | None)
     """The most likely cause of a failed connection attempt."""
     if isinstance(error, gaierror):
         return ConnectError(ConnectError.NAME, address, "the host name can't be resolved; check its spelling and DNS")
+
     if isinstance(error, ssl.SSLCertVerificationError):
         advice = "load its CA into ssl_context"
         if error.verify_code in WRONG_NAME:
@@ -563,6 +569,7 @@ def _explained(error: OSError, address: str, ssl_context: ssl.SSLContext | None)
             advice = "renew it, or check this machine's clock"
         message = f"the broker's certificate isn't trusted: {error.verify_message.rstrip('.')}; {advice}"
         return ConnectError(ConnectError.TLS, address, message)
+
     if isinstance(error, ssl.SSLError) and "ALERT" in str(error):
         advice = "check the settings, or leave ssl_context out"
         if any(word in str(error) for word in ("CERTIFICATE", "UNKNOWN_CA")):
@@ -571,11 +578,13 @@ def _explained(error: OSError, address: str, ssl_context: ssl.SSLContext | None)
             advice = f"{CLIENT_CERTIFICATE}; or {advice}"
         message = f"the port refused the TLS handshake ({error.reason}): {advice}"
         return ConnectError(ConnectError.TLS, address, message)
+
     if ssl_context is not None and isinstance(error, (ssl.SSLEOFError, ConnectionResetError)):
         message = "the port ended the TLS handshake: if it doesn't speak TLS, leave ssl_context out"
         return ConnectError(ConnectError.TLS, address, f"{message}; or {CLIENT_CERTIFICATE}")
     if isinstance(error, ssl.SSLError):
         return ConnectError(ConnectError.TLS, address, "the port doesn't speak TLS: leave ssl_context out")
+
     if isinstance(error, ConnectionRefusedError):
         return ConnectError(ConnectError.REFUSED, address, "nothing listens there: start the broker, or check the port")
     return ConnectError(ConnectError.OTHER, address, error.strerror or str(error))

@@ -77,9 +77,11 @@ class Consumed:
         self._is_over = True  # if a check below fails, `leave` must not rewind the consumer
         if self._reader.is_in_transaction:
             raise ValueError("the consumer is in another transaction")
-        if any(each.is_shared for each in positions):
+        if any(position.is_shared for position in positions):
             raise ValueError("process() reads ahead, so its records can't be part of a transaction: use batches()")
-        self._is_over, self._is_entered, self._reader.is_in_transaction = False, True, True
+        self._is_over = False
+        self._is_entered = True
+        self._reader.is_in_transaction = True
 
     async def capture_offsets(self) -> None:
         """Fix the offsets to commit, which cover all records returned so far. Raises TransactionAborted."""
@@ -93,6 +95,7 @@ class Consumed:
                 continue
             if offset <= position.last_handed:
                 raise self._aborted(f"has gone back in {position}, so it would return records again")
+
             # Records that were read again after a seek can end exactly at the committed offset, and still need a
             # commit.
             is_replayed = position.uncommitted.start != offset
@@ -100,6 +103,7 @@ class Consumed:
                 self._offsets[position] = position.topic_id, offset
                 if position.committed in (offset, None):
                     self._metadata = os.urandom(8).hex()
+
         self._reader.progress.finish()
 
     async def offsets(self) -> GroupOffsets:
@@ -107,13 +111,18 @@ class Consumed:
         return await self._run(self._current_offsets())
 
     async def _current_offsets(self) -> GroupOffsets:
-        member, fetcher = self._member, self._reader.fetcher
-        deleted = await self._committer.deleted({each: topic_id for each, (topic_id, _) in self._offsets.items()})
+        member = self._member
+        fetcher = self._reader.fetcher
+        deleted = await self._committer.deleted(
+            {position: topic_id for position, (topic_id, _) in self._offsets.items()}
+        )
         self._check()
-        self._offsets = {each: it for each, it in self._offsets.items() if fetcher.has(each) and each not in deleted}
+        self._offsets = {
+            position: it for position, it in self._offsets.items() if fetcher.has(position) and position not in deleted
+        }
         if member.generation < 0 and self._offsets:
             raise self._aborted("has been dropped by its group")
-        offsets = {each.where: offset for each, (_, offset) in self._offsets.items()}
+        offsets = {position.where: offset for position, (_, offset) in self._offsets.items()}
         return GroupOffsets(
             member.group, offsets, member.generation, member.member_id, member.instance_id, self._metadata
         )
@@ -146,8 +155,13 @@ class Consumed:
     def _leave(self, outcome: Outcome) -> None:
         if self._is_over or (self._reader.is_in_transaction and not self._is_entered):
             return
-        reader, self._is_over = self._reader, True
-        offsets = {each: offset for each, (topic_id, offset) in self._offsets.items() if each.topic_id == topic_id}
+
+        reader = self._reader
+        self._is_over = True
+        offsets = {
+            position: offset for position, (topic_id, offset) in self._offsets.items() if position.topic_id == topic_id
+        }
+
         if outcome is Outcome.COMMITTED:
             for position, offset in offsets.items():
                 if (position.next_offset or 0) >= offset:
@@ -159,11 +173,13 @@ class Consumed:
             self._go_back()
             if outcome is Outcome.UNKNOWN:
                 self._committer.doubt(offsets, self._metadata)
+
         reader.is_in_transaction = False
         reader.progress.advanced.set()
 
     def _go_back(self) -> None:
-        fetcher, self._reader.lost = self._reader.fetcher, None
+        fetcher = self._reader.fetcher
+        self._reader.lost = None
         for position in fetcher.positions.values():
             if position.go_back():
                 fetcher.moved(position)
@@ -172,6 +188,7 @@ class Consumed:
         loop = self._reader.loop
         if loop is asyncio.get_running_loop():
             return await work
+
         try:
             result = asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, loop))
         except RuntimeError:
@@ -195,6 +212,6 @@ class GroupConsumer(Protocol):
 
 def send_back(consumers: Iterable[GroupConsumer]) -> None:
     """Rewind these consumers as after an abort, because their transaction's producer has closed or failed."""
-    for each in consumers:
+    for consumer in consumers:
         with contextlib.suppress(ClientError, ValueError):  # a consumer that can't take part has nothing to undo
-            each._consumed().leave(Outcome.ABORTED)
+            consumer._consumed().leave(Outcome.ABORTED)

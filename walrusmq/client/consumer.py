@@ -148,11 +148,13 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         self._subscription = Subscription(topics, pattern)
         if isinstance(bootstrap_servers, Iterator):  # it is read more than once
             bootstrap_servers = list(bootstrap_servers)
+
         self._group_id = group
         self._commits_last_record = commit_last_record
         self._isolation = isolation_of(isolation_level)
         self._is_plain = key_deserializer is None and value_deserializer is None and tracer is None
         self._reset_to = None if auto_offset_reset == "error" else timestamp_of(auto_offset_reset)
+
         self._connecting: dict[str, Any] = {
             "bootstrap_servers": bootstrap_servers,
             "request_timeout_ms": request_timeout_ms,
@@ -164,26 +166,30 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             "sasl_oauth_token_provider": sasl_oauth_token_provider,
         }
         self._cluster = Cluster(**self._connecting)
+
         self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
         self._deserializers = Deserializers(
             key_deserializer, value_deserializer, self._tracer, group, unreachable_timeout_ms
         )
         self._unreachable_timeout_s = None if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
+
         self._listeners = Listeners(on_assigned, on_revoked, on_lost, rebalance_timeout_ms / 1000)
         protocol = choose_protocol(group_protocol, assignors, session_timeout_ms, group_instance_id)
         self._settings = GroupSettings(
-            protocol,
-            assignors[0] if protocol == CONSUMER and assignors is not DEFAULT_ASSIGNORS else None,
-            rebalance_timeout_ms,
-            heartbeat_interval_ms,
-            auto_commit_interval_ms if enable_auto_commit else None,
+            protocol=protocol,
+            assignor=assignors[0] if protocol == CONSUMER and assignors is not DEFAULT_ASSIGNORS else None,
+            rebalance_timeout_ms=rebalance_timeout_ms,
+            heartbeat_interval_ms=heartbeat_interval_ms,
+            auto_commit_interval_ms=auto_commit_interval_ms if enable_auto_commit else None,
         )
+
         self._reader: Reader | None = None
         self._group: Group | None = None
         self._member: Membership | None = None
         self._watching: asyncio.Task[None] | None = None
         self._closing = asyncio.Lock()
         self._uses_transactions = False
+
         if group is not None:
             if not topics and pattern is None:
                 raise ValueError("a consumer in a group needs at least one topic, or a pattern")
@@ -201,18 +207,22 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         if self._reader is not None:
             self._running()
             return
+
         try:
             await self._cluster.start()
             fetcher = Fetcher(self._cluster, self._reset_to, self._isolation, self._unreachable_timeout_s)
             first_timestamp = EARLIEST if self._reset_to is None else self._reset_to
             self._reader = reader = Reader(self._cluster, fetcher, self._subscription, first_timestamp)
+
             await reader.subscribe(self._subscription.names)
             await reader.match()
             self._watching = watched(reader.topics.run(), "consumer", fetcher.end)
+
             if self._member is None:
                 reader.follow()
                 await reader.located(list(fetcher.positions.values()))
                 return
+
             self._group = Group(self._cluster, self._member, reader, self._listeners, self._settings)
             await self._group.joined()
             self._running()
@@ -230,9 +240,11 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             return
         self._listeners.refuse_inside()
         self._cluster.check_caller()
+
         self._closing_during(sys.exception())
         if self._commits_last_record and self._reader is not None and self._group is not None:
             self._reader.progress.finish()
+
         async with self._closing:
             if self._reader is not None:
                 self._reader.fetcher.end(Closed("the consumer is closed"))
@@ -292,7 +304,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         reader = self._running()
         if self._member is not None:
             raise ValueError("the group assigns the partitions; leave `group` out to choose them yourself")
-        await reader.assign({TopicPartition(*each) for each in partitions})
+        await reader.assign({TopicPartition(*partition) for partition in partitions})
 
     def assignment(self) -> set[TopicPartition]:
         """The partitions that this consumer reads."""
@@ -458,7 +470,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         ...     print(consumer.position(TopicPartition("greetings", 0)))
         1
         """
-        reader, timestamp = self._running(), timestamp_of(moment)
+        reader = self._running()
+        timestamp = timestamp_of(moment)
         positions = [self._position(where) for where in partitions or reader.fetcher.positions]
         topics = {position.where.topic for position in positions}
         await self._cluster.retry("looking up topics", lambda: self._cluster.refresh(topics))
@@ -548,7 +561,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     def paused(self) -> set[TopicPartition]:
         """The partitions that `pause` has stopped."""
-        return {where for where, each in self._running().fetcher.positions.items() if USER in each.holds}
+        return {where for where, position in self._running().fetcher.positions.items() if USER in position.holds}
 
     def _consumed(self) -> Consumed:
         """This consumer's part in a new transaction."""

@@ -49,7 +49,7 @@ async def count_records(cluster: Cluster, spans: Spans, isolation: int) -> dict[
         gaps[where] = joined(gaps[where], await Scan(cluster, where, isolation, MAX_FETCHES).hidden(*spans[where]))
 
     await _scan_all(
-        [each for each in spans if 0 < count_between(*spans[each], gaps[each]) <= MAX_COUNTED_OFFSETS], scan
+        [where for where in spans if 0 < count_between(*spans[where], gaps[where]) <= MAX_COUNTED_OFFSETS], scan
     )
     return {where: count_between(*span, gaps[where]) for where, span in spans.items()}
 
@@ -62,12 +62,14 @@ async def find_last(cluster: Cluster, spans: Spans, count: int, isolation: int) 
         return max(spans[where][0], start_of_last(count, spans[where][1], gaps[where]))
 
     async def scan(where: TopicPartition) -> None:
-        (first, scanned), width = spans[where], count
+        (first, scanned) = spans[where]
+        width = count
         reading = Scan(cluster, where, isolation, MAX_LAST_FETCHES)
         while first < start_of(where) < scanned and reading.fetches_left:
             start = max(first, start_of_last(width, scanned, gaps[where]))
             gaps[where] = joined(gaps[where], await reading.hidden(start, scanned))
-            scanned, width = start, 2 * width
+            scanned = start
+            width = 2 * width
 
     await _scan_all(list(spans) if count <= MAX_COUNTED_OFFSETS else [], scan)
     return {where: start_of(where) for where in spans}
@@ -86,7 +88,8 @@ async def find_firsts(cluster: Cluster, spans: Spans, isolation: int) -> dict[To
     firsts = {}
 
     async def scan(where: TopicPartition) -> None:
-        (start, end), max_bytes = spans[where], 1  # the first batch comes whole, and is usually enough
+        max_bytes = 1  # the first batch comes whole, and is usually enough
+        (start, end) = spans[where]
         for _ in range(MAX_FETCHES):
             position = await fetch_once(cluster, where, start, isolation, max_bytes)
             position.unpack()
@@ -96,7 +99,8 @@ async def find_firsts(cluster: Cluster, spans: Spans, isolation: int) -> dict[To
                 return
             if position.fetched is None or not start < position.fetched < end:
                 return
-            start, max_bytes = position.fetched, FETCH_BYTES
+            start = position.fetched
+            max_bytes = FETCH_BYTES
 
     await _scan_all([where for where, (start, end) in spans.items() if start < end], scan)
     return firsts
@@ -120,8 +124,10 @@ async def _scan_all(partitions: list[TopicPartition], scan: Callable[[TopicParti
 
     tasks = [asyncio.create_task(work()) for _ in partitions[:PARTITIONS_AT_ONCE]]
     try:
-        for task in (await asyncio.wait(tasks, timeout=MAX_COUNTING_S))[0] if tasks else ():
-            task.result()
+        if tasks:
+            done, _ = await asyncio.wait(tasks, timeout=MAX_COUNTING_S)
+            for task in done:
+                task.result()
     finally:
         for task in tasks:
             task.cancel()
@@ -158,6 +164,7 @@ async def fetch_once(
         await cluster.refresh([where.topic])
     if (leader := cluster.metadata.leader(*where)) is None:
         raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, what)
+
     asked = FetchPartition(partition=where.partition, fetch_offset=offset, partition_max_bytes=max_bytes)
     request = FetchRequest(
         max_wait_ms=FETCH_WAIT_MS,
@@ -167,9 +174,11 @@ async def fetch_once(
         topics=[FetchTopic(topic=where.topic, partitions=[asked])],
     )
     response = await cluster.ask_node(leader, request, version=LAST_VERSION_WITH_NAMES, purpose=COUNTING)
+
     check(response.error_code, what)
     data = the_one(the_one(response.responses, what).partitions, what)
     check(data.error_code, what)
+
     position = Position(where, NO_TOPIC_ID, offset, 0)
     if data.records:
         position.buffer_batches(data.records, data.aborted_transactions or ())

@@ -41,7 +41,7 @@ MAX_RUN_HEADERS_BYTES = 1024
 
 _NULL = varint(-1)
 _LONG_OR_NEGATIVE = 0x81
-_HIGHEST_BITS = bytes(each >> 7 for each in range(256))
+_HIGHEST_BITS = bytes(byte >> 7 for byte in range(256))
 """Translates each byte to 1 if its varint continues, and to 0 if it ends there."""
 _SHORT_LENGTHS = FIRST_BYTES[:ONE_BYTE_NUMBERS]
 _TWO_BYTE_LENGTHS = dict(zip(SHORT_VARINTS[ONE_BYTE_NUMBERS:], range(ONE_BYTE_NUMBERS, TWO_BYTE_NUMBERS), strict=True))
@@ -54,20 +54,26 @@ _new_tuple: Any = tuple.__new__
 
 def decode_records(topic: str, partition: int, header: BatchHeader, body: bytes) -> Iterator[list[Record]]:
     """The records of an unpacked batch, up to `MAX_RUN` at a time. Raises InvalidRecord."""
-    at, left, unlike = 0, header.record_count, 0
+    at = 0
+    left = header.record_count
+    unlike = 0
     try:
         while left > 0:
             longest = MAX_RUN if unlike < UNLIKE_RECORDS else 2 * MIN_RUN  # after failures, try only short runs
             records, at = _decode_run(body, at, min(left, longest), topic, partition, header)
-            unlike = 0 if records else UNLIKE_RECORDS if unlike else MIN_RUN
-            if not records:
+            if records:
+                unlike = 0
+            else:
+                unlike = UNLIKE_RECORDS if unlike else MIN_RUN
                 records, at = _decode_each(body, at, min(left, unlike), topic, partition, header)
+
             left -= len(records)
             if header.has_log_append_time:
                 records = [record._replace(timestamp=header.max_timestamp) for record in records]
             yield records
     except IndexError:
         raise InvalidRecord("the last record is truncated") from None
+
     if at != len(body):
         raise InvalidRecord(f"{len(body) - at} bytes after the last record")
 
@@ -78,7 +84,8 @@ def _decode_run(
     """Decode the run at ``start``. Returns its records and its end, or no records if the run is too short."""
     if left < MIN_RUN or not 0 <= (shape := _Shape(body, start)).number < TWO_BYTE_NUMBERS:
         return [], start
-    left, base = min(left, _end_of_width(shape.number) - shape.number), header.base_timestamp
+    left = min(left, _end_of_width(shape.number) - shape.number)
+    base = header.base_timestamp
     run = _equal_run(body, start, left, shape, base) or _varied_run(body, start, left, shape, base)
     if run is None:
         return [], start
@@ -111,15 +118,18 @@ def _varied_run(body: bytes, start: int, count: int, shape: _Shape, base_timesta
     has_short_key = shape.key_at - shape.number_at == len(varint(shape.number)) + 1
     if not has_short_key or not 0 < shape.headers_bytes <= MAX_RUN_HEADERS_BYTES:
         return None
+
     rests, keys, values, end = _cut(body, start, count, shape)
     stride = shape.key_at + shape.headers_bytes
     if len(values) < MIN_RUN:
         return None
+
     count, headers = _header_columns(rests, shape.key_at, stride, shape.count_fitting(rests, stride))
     if not count or not _are_consecutive(rests, shape.number_at, shape.number, stride, count):
         return None
     if count < len(values):
         return _varied_run(body, start, count, shape, base_timestamp)
+
     timestamps = _timestamps(rests, shape.time_at, shape.number_at, stride, count, base_timestamp)
     if timestamps is None or shape.declared_bytes(rests[: stride * count], stride) != end - start:
         return None
@@ -153,7 +163,8 @@ class _Shape:
 
     def declared_bytes(self, rests: bytes, stride: int) -> int:
         """The total size of these records, according to the lengths that they begin with."""
-        count, total = len(rests) // stride, sum(rests[self.attributes_at - 1 :: stride])
+        count = len(rests) // stride
+        total = sum(rests[self.attributes_at - 1 :: stride])
         for at in reversed(range(self.attributes_at - 1)):
             total = (total << 7) + sum(rests[at::stride]) - 128 * count
         return (total >> 1) + self.attributes_at * count
@@ -167,15 +178,21 @@ def _cut(body: bytes, start: int, count: int, shape: _Shape) -> tuple[bytes, lis
     """
     stream = BytesIO(body)
     stream.seek(start)
-    stride, number_at = shape.headers_bytes + shape.key_at, shape.number_at - shape.key_at
-    read, lengths = stream.read, _TWO_BYTE_LENGTHS
+    stride = shape.headers_bytes + shape.key_at
+    number_at = shape.number_at - shape.key_at
+    read = stream.read
+    lengths = _TWO_BYTE_LENGTHS
+
     rest = read(shape.key_at)
-    rests, keys, values = [rest], [], []
+    rests = [rest]
+    keys = []
+    values = []
     with suppress(IndexError):  # the batch has ended
         for number in FIRST_BYTES[shape.number : shape.number + count]:
             if rest[number_at] != number:
                 break
             keys.append(read(rest[-1] >> 1))
+
             two_bytes = read(2)
             if length := lengths.get(two_bytes):
                 values.append(read(length))
@@ -185,8 +202,10 @@ def _cut(body: bytes, start: int, count: int, shape: _Shape) -> tuple[bytes, lis
             else:  # the value is null or long
                 stream.seek(-len(keys.pop() + two_bytes), SEEK_CUR)
                 break
+
             rest = read(stride)  # this record's headers, and the next record up to its key
             rests.append(rest)
+
     return b"".join(rests), keys, values, stream.tell() - len(rest) + shape.headers_bytes
 
 
@@ -194,6 +213,7 @@ def _header_columns(rests: bytes, start: int, stride: int, count: int) -> tuple[
     """How many records in a row have headers with the names and lengths of the first one, and their headers."""
     first = rests[:stride]
     header_count, at = read_varint(first, start)
+
     columns: list[Iterable[tuple[str, bytes | None]]] = []
     same = list(range(start, at))
     for _ in range(header_count):
@@ -205,6 +225,7 @@ def _header_columns(rests: bytes, start: int, stride: int, count: int) -> tuple[
             return 0, ()
         name = first[name_at : name_at + name_bytes].decode("utf-8", "surrogateescape")
         columns.append(zip(repeat(name), _strings(rests, value_at, value_bytes, stride, count), strict=False))
+
     count = _count_same(rests, same, stride, count) if at == stride else 0
     return count, zip(*columns, strict=False) if columns else repeat(())
 
@@ -244,7 +265,8 @@ def _layout(size: int, stride: int, count: int) -> Struct:
 def _are_consecutive(body: bytes, at: int, number: int, stride: int, count: int) -> bool:
     """Whether the records are numbered consecutively, starting at ``number``."""
     last_at = at if number < ONE_BYTE_NUMBERS else at + 1
-    first, last = body[at : at + stride * count : stride], body[last_at : last_at + stride * count : stride]
+    first = body[at : at + stride * count : stride]
+    last = body[last_at : last_at + stride * count : stride]
     return (first, last) == (FIRST_BYTES[number : number + count], LAST_BYTES[number : number + count])
 
 
@@ -258,11 +280,11 @@ def _timestamps(body: bytes, start: int, end: int, stride: int, count: int, base
     if all(column == column[:1] * count for column in columns):
         return repeat(base + read_varint(body, start)[0])
     if len(columns) == 1 and columns[0].isascii():
-        times = {each: base + ((each >> 1) ^ -(each & 1)) for each in set(columns[0])}
+        times = {byte: base + ((byte >> 1) ^ -(byte & 1)) for byte in set(columns[0])}
         return map(times.__getitem__, columns[0])
     if columns[-1].isascii() and 0 not in b"".join(columns[:-1]).translate(_HIGHEST_BITS):
         deltas = _layout(end - start, stride, count).unpack_from(body, start)
-        return map({each: base + read_varint(each, 0)[0] for each in set(deltas)}.__getitem__, deltas)
+        return map({delta: base + read_varint(delta, 0)[0] for delta in set(deltas)}.__getitem__, deltas)
     return None
 
 
@@ -271,9 +293,13 @@ def _decode_each(
 ) -> tuple[list[Record], int]:
     """Decode records one by one from ``at``. Returns them and their end. Nearly all varints have one or two bytes."""
     records: list[Record] = []
-    add, new = records.append, tuple.__new__
-    base_offset, base_timestamp = header.base_offset, header.base_timestamp
+    add = records.append
+    new = tuple.__new__
+    base_offset = header.base_offset
+    base_timestamp = header.base_timestamp
+
     for _ in range(count):
+        # The record's length, and the unused attributes. Short varints are decoded inline, for speed.
         length = body[at]
         if length < 128:
             end = at + 1 + (length >> 1)
@@ -285,12 +311,16 @@ def _decode_each(
             length, at = read_varint(body, at)
             end = at + length
             at += 1
+
+        # The timestamp delta.
         time = body[at]
         if time < 128:
             time = (time >> 1) ^ -(time & 1)
             at += 1
         else:
             time, at = read_varint(body, at)
+
+        # The offset delta.
         number = body[at]
         if number < 128:
             number >>= 1
@@ -300,6 +330,8 @@ def _decode_each(
             at += 2
         else:
             number, at = read_varint(body, at)
+
+        # The key. The byte 1 encodes the length -1, which means null.
         key = value = None
         length = body[at]
         if length == 1:
@@ -312,6 +344,8 @@ def _decode_each(
             length, at = read_varint(body, at)
             key = body[at : at + length]
             at += length
+
+        # The value.
         length = body[at]
         if length == 1:
             at += 1
@@ -326,11 +360,13 @@ def _decode_each(
                 length, at = read_varint(body, at)
             value = body[at : at + length]
             at += length
+
         if body[at]:
             headers, at = _decode_headers(body, at)
         else:
             headers = ()
             at += 1
+
         if at != end:
             raise InvalidRecord(f"a record differs from its declared length by {abs(end - at)} bytes")
         add(new(Record, (topic, partition, base_offset + number, base_timestamp + time, key, value, headers)))
@@ -348,15 +384,19 @@ def _decode_headers(body: bytes, at: int) -> tuple[Headers, int]:
             if length < 0:
                 raise InvalidRecord("a header has no name")
         else:
-            length, name_at = length >> 1, at + 1
+            length = length >> 1
+            name_at = at + 1
         at = name_at + length
         name = body[name_at:at].decode("utf-8", "surrogateescape")
+
         if (length := body[at]) & _LONG_OR_NEGATIVE:
             length, at = read_varint(body, at)
         else:
-            length, at = length >> 1, at + 1
+            length = length >> 1
+            at = at + 1
         if length < 0:
             headers.append((name, None))
         else:
-            headers.append((name, body[at : (at := at + length)]))
+            headers.append((name, body[at : at + length]))
+            at += length
     return tuple(headers), at

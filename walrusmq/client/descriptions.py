@@ -253,11 +253,15 @@ def described_topic(found: Any) -> TopicDescription:
     """A topic of a Metadata response."""
     partitions = [
         PartitionDescription(
-            each.partition_index, each.leader_id, each.leader_epoch, tuple(each.replica_nodes), tuple(each.isr_nodes)
+            partition.partition_index,
+            partition.leader_id,
+            partition.leader_epoch,
+            tuple(partition.replica_nodes),
+            tuple(partition.isr_nodes),
         )
-        for each in found.partitions
+        for partition in found.partitions
     ]
-    partitions.sort(key=lambda each: each.partition)
+    partitions.sort(key=lambda partition: partition.partition)
     return TopicDescription(found.name, found.topic_id, found.is_internal, tuple(partitions))
 
 
@@ -272,7 +276,7 @@ def _member(found: Any, protocol_type: str) -> MemberDescription:
 
 def described_classic_group(found: Any, coordinator: int) -> GroupDescription:
     """A group of a DescribeGroups response."""
-    members = tuple(_member(each, found.protocol_type) for each in found.members)
+    members = tuple(_member(member, found.protocol_type) for member in found.members)
     return GroupDescription(found.group_id, found.group_state, found.protocol_data, coordinator, members)
 
 
@@ -290,12 +294,12 @@ def described_share_group(found: Any, coordinator: int) -> GroupDescription:
 
 def _assigned_members(found: Any) -> tuple[MemberDescription, ...]:
     members = []
-    for each in found.members:
-        topics = each.assignment.topic_partitions
+    for member in found.members:
+        topics = member.assignment.topic_partitions
         partitions = sorted(TopicPartition(topic.topic_name, number) for topic in topics for number in topic.partitions)
-        instance_id = getattr(each, "instance_id", None)  # share groups have no static members
+        instance_id = getattr(member, "instance_id", None)  # share groups have no static members
         members.append(
-            MemberDescription(each.member_id, instance_id, each.client_id, each.client_host, tuple(partitions))
+            MemberDescription(member.member_id, instance_id, member.client_id, member.client_host, tuple(partitions))
         )
     return tuple(members)
 
@@ -311,5 +315,5 @@ def described_transaction(found: Any, coordinator: int) -> TransactionDescriptio
         found.transaction_timeout_ms,
         found.transaction_start_time_ms if is_open else None,
         coordinator,
-        tuple(sorted(TopicPartition(each.topic, number) for each in found.topics for number in each.partitions)),
+        tuple(sorted(TopicPartition(topic.topic, number) for topic in found.topics for number in topic.partitions)),
     )

@@ -55,11 +55,14 @@ class Deserializers:
         self._outage: RequestBackoff | None = None
 
     def _missing(self, record: Record) -> tuple[LoadingDeserializer, Hashable] | None:
-        for each, data, is_key in ((self._loading_key, record.key, True), (self._loading_value, record.value, False)):
-            if each is not None and data is not None:
-                missing = each.missing(data, record.headers, is_key=is_key)
+        for deserializer, data, is_key in (
+            (self._loading_key, record.key, True),
+            (self._loading_value, record.value, False),
+        ):
+            if deserializer is not None and data is not None:
+                missing = deserializer.missing(data, record.headers, is_key=is_key)
                 if missing is not None:
-                    return each, missing
+                    return deserializer, missing
         return None
 
     async def try_to_load(self, record: Record) -> bool:
@@ -67,13 +70,15 @@ class Deserializers:
         try:
             for _ in ("key", "value"):
                 if (found := self._missing(record)) is not None:
-                    await found[0].load(found[1])
+                    deserializer, schema = found
+                    await deserializer.load(schema)
                     self._outage = None
         except (ClientError, ImportError) as error:
             failure = SchemaUnavailable(f"{record.topic}-{record.partition} at offset {record.offset}: {error}")
             failure.__cause__ = error
             if not isinstance(error, ClientError) or not error.is_retriable:
                 raise failure from error
+
             self._outage = self._outage or RequestBackoff(self._timeout_s)
             try:
                 await self._outage.wait("waiting for a schema", failure)
@@ -106,6 +111,7 @@ class Deserializers:
                         position.unreadable = record.offset
                         raise
                     break
+
             if self._tracer is not None and presented:
                 self._tracer.receive(presented, self._group)
         except BaseException:

@@ -45,8 +45,8 @@ class _Varints(dict[int, bytes]):
 _NULL = varint(-1)
 _VARINTS = _Varints({number: varint(number) for number in range(TWO_BYTE_NUMBERS)})
 SHORT_VARINTS = list(_VARINTS.values())
-FIRST_BYTES = bytes(each[0] for each in _VARINTS.values())
-LAST_BYTES = bytes(each[-1] for each in _VARINTS.values())
+FIRST_BYTES = bytes(encoded[0] for encoded in _VARINTS.values())
+LAST_BYTES = bytes(encoded[-1] for encoded in _VARINTS.values())
 """The first and last bytes of each varint, indexed by its value."""
 
 
@@ -79,6 +79,7 @@ def encode_batch(
         base_sequence=sequence,
         record_count=count,
     )
+
     packed = pack(header, body, codec)
     if codec != Codec.NONE and len(packed) >= HEADER_BYTES + len(body):
         return pack(header, body, Codec.NONE)
@@ -94,9 +95,9 @@ def size_of(record: Fields) -> int:
 def one_by_one(records: Unsent) -> list[Fields]:
     """The individual records, with runs expanded."""
     return [
-        (timestamp, key, each, headers)
+        (timestamp, key, single_value, headers)
         for timestamp, key, value, headers in zip(*[iter(records)] * FIELDS, strict=True)
-        for each in (value if type(value) is list else [value])
+        for single_value in (value if type(value) is list else [value])
     ]
 
 
@@ -121,15 +122,21 @@ def _encode_records(records: Unsent) -> tuple[bytes, int]:
     """Encode the records, numbered from 0. Returns them and their count."""
     if len(records) >= MIN_FOR_COLUMNS * FIELDS and not _has_run(records):
         return _encode_columns(records), len(records) // FIELDS
+
     parts: list[bytes | bytearray] = []
-    number, time, last_timestamp = 0, b"", None
+    number = 0
+    time = b""
+    last_timestamp = None
     for timestamp, key, value, headers in zip(*[iter(records)] * FIELDS, strict=True):
         if timestamp != last_timestamp:
-            time, last_timestamp = b"\0" + varint(timestamp - records[0]), timestamp  # attributes come first
+            time = b"\0" + varint(timestamp - records[0])  # attributes come first
+            last_timestamp = timestamp
+
         if type(value) is list:
             parts.append(_encode_run(value, number, time))
             number += len(value)
             continue
+
         packed_key = _NULL if key is None else _VARINTS[len(key)] + key
         value_length = _NULL if value is None else _VARINTS[len(value)]
         record = b"".join((time, _VARINTS[number], packed_key, value_length, value or b"", headers))
@@ -142,21 +149,24 @@ def _encode_records(records: Unsent) -> tuple[bytes, int]:
 def _encode_columns(records: Unsent) -> bytes:
     """Encode records that have no run among them, numbered from 0."""
     timestamps, keys, values, headers = (records[field::FIELDS] for field in range(FIELDS))
-    times = {each: b"\0" + varint(each - timestamps[0]) for each in set(timestamps)}
+    times = {timestamp: b"\0" + varint(timestamp - timestamps[0]) for timestamp in set(timestamps)}
     numbers = [*SHORT_VARINTS[: len(keys)], *map(varint, range(TWO_BYTE_NUMBERS, len(keys)))]
     columns = map(times.__getitem__, timestamps), numbers, *_with_lengths(keys), *_with_lengths(values), headers
     lengths, bodies = _with_lengths(list(map(b"".join, zip(*columns, strict=True))))
     parts = lengths + bodies
-    parts[0::2], parts[1::2] = lengths, bodies
+    parts[0::2] = lengths
+    parts[1::2] = bodies
     return b"".join(parts)
 
 
 def _with_lengths(column: list[Any]) -> tuple[list[bytes], list[bytes]]:
     """The encoded lengths of these byte strings, and the strings. A null has the length -1, and no bytes."""
     try:
-        return [SHORT_VARINTS[len(each)] for each in column], column
+        return [SHORT_VARINTS[len(field)] for field in column], column
     except (TypeError, IndexError):  # a string is null, or too long for the table
-        return [_NULL if each is None else _VARINTS[len(each)] for each in column], [each or b"" for each in column]
+        return [_NULL if field is None else _VARINTS[len(field)] for field in column], [
+            field or b"" for field in column
+        ]
 
 
 def _encode_run(values: list[bytes], first: int, time: bytes) -> bytes | bytearray:
@@ -165,12 +175,15 @@ def _encode_run(values: list[bytes], first: int, time: bytes) -> bytes | bytearr
     for wider in (ONE_BYTE_NUMBERS, TWO_BYTE_NUMBERS):  # no batch is large enough for four-byte varints
         if first < wider < end:
             return _encode_run(values[: wider - first], first, time) + _encode_run(values[wider - first :], wider, time)
+
     number = _VARINTS[first]
     after_number = {length: _NULL + _VARINTS[length] for length in set(map(len, values))}
     before_number = {
         length: _VARINTS[len(time) + len(number) + len(after) + length + len(NO_HEADERS)] + time
         for length, after in after_number.items()
     }
+
+    # Records of different sizes are joined from five parts each.
     if len(after_number) > 1 or end > TWO_BYTE_NUMBERS:
         parts = [NO_HEADERS] * (5 * len(values))
         parts[0::5] = map(before_number.__getitem__, map(len, values))
@@ -178,7 +191,10 @@ def _encode_run(values: list[bytes], first: int, time: bytes) -> bytes | bytearr
         parts[2::5] = map(after_number.__getitem__, map(len, values))
         parts[3::5] = values
         return b"".join(parts)
-    (before,), (after,) = before_number.values(), after_number.values()
+
+    # Records of one size differ only in their offset deltas, which are filled in afterwards.
+    (before,) = before_number.values()
+    (after,) = after_number.values()
     run = bytearray(NO_HEADERS + before + number + after).join([b"", *values])
     stride = len(run) // len(values)
     run[len(before) + 1 :: stride] = FIRST_BYTES[first:end]

@@ -64,8 +64,8 @@ class ConnectError(ClientError):
 def none_reached(problems: list[ConnectError]) -> ConnectError:
     """Combine the errors of several addresses. A message that they share appears only once."""
     addresses: dict[str, list[str]] = {}
-    for each in problems:
-        addresses.setdefault(each.message, []).append(each.address)
+    for problem in problems:
+        addresses.setdefault(problem.message, []).append(problem.address)
     told = (ConnectError("", ", ".join(filter(None, those)), message) for message, those in addresses.items())
     combined = ConnectError(problems[0].reason, "", "no broker can be reached: " + "; ".join(map(str, told)))
     combined.is_retriable = problems[0].is_retriable
@@ -249,8 +249,8 @@ def check_offset(offset: object) -> None:
 def _suggesting(constructor: Callable[..., None]) -> Callable[..., None]:
     """Wrap a constructor, so that an unknown argument such as ``group_id`` gets a "did you mean" error."""
     parameters = inspect.signature(constructor).parameters.values()
-    names = [each.name for each in parameters if each.kind is not each.VAR_POSITIONAL]
-    if any(each.kind is each.VAR_KEYWORD for each in parameters):
+    names = [parameter.name for parameter in parameters if parameter.kind is not parameter.VAR_POSITIONAL]
+    if any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters):
         return constructor
 
     @functools.wraps(constructor)

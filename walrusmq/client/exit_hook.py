@@ -43,11 +43,15 @@ class Exit:
     def flush(self) -> None:
         """Wait until each client has sent its pending records or acknowledgements, and log any failure."""
         self.has_begun = True
-        for each in self._open():
+        for client in self._open():
             try:
-                each._flush()
+                client._flush()
             except ClientError as error:
-                log.error("the program has ended, and %s: %s", each._loss, error)
+                log.error("the program has ended, and %s: %s", client._loss, error)
 
     def _open(self) -> list[Open]:
-        return [each for each in list(self.producers) if each._thread is not None and not each._thread.is_forked]
+        return [
+            producer
+            for producer in list(self.producers)
+            if producer._thread is not None and not producer._thread.is_forked
+        ]

@@ -44,6 +44,7 @@ class FetchSession:
         self._isolation = isolation
         self.is_asking = False
         """Whether a request is in flight."""
+
         self.members: dict[Position, int] = {}
         """The partitions to fetch, with the offset last sent to the node."""
         self._by_key: dict[Key, Position] = {}
@@ -52,9 +53,11 @@ class FetchSession:
         """The name of each topic id in the session. The client's metadata may already have dropped a deleted topic."""
         self._left_out: set[Position] = set()
         """Partitions that aren't fetched for now, because enough of their records are buffered."""
+
         self._changed: dict[Position, None] = {}
         self._sent: list[Position] = []
         self._forgotten: dict[Key, None] = {}
+
         self._id = NO_SESSION
         self._epoch = FULL
         self._is_stale = False
@@ -69,7 +72,8 @@ class FetchSession:
         """Add a partition to the session, or update its offset. Its topic id must not change until it is removed."""
         if position not in self.members:
             name, topic_id, _ = key = _key(position)
-            self.members[position], self._by_key[key] = NOT_SENT, position
+            self.members[position] = NOT_SENT
+            self._by_key[key] = position
             self._forgotten.pop(key, None)
             self._left_out.discard(position)
             self._is_stale |= self._ids.setdefault(name, topic_id) != topic_id
@@ -95,10 +99,13 @@ class FetchSession:
     def request(self) -> FetchRequest:
         """The next request. It lists all partitions for a new session, and otherwise only those that have changed."""
         if self._is_stale or self._epoch == FULL:
-            self._epoch, self._is_stale = FULL, False  # a full request also closes the old session
+            self._epoch = FULL  # a full request also closes the old session
+            self._is_stale = False
             self._ids = {position.where.topic: position.topic_id for position in self.members}
             self._names = {position.topic_id: position.where.topic for position in self.members}
-            self._changed, self._forgotten = dict.fromkeys(self.members), {}
+            self._changed = dict.fromkeys(self.members)
+            self._forgotten = {}
+
         topics: dict[tuple[str, bytes], FetchTopic] = {}
         for position in self._changed:
             assert position.fetched is not None
@@ -108,11 +115,16 @@ class FetchSession:
                 partition=partition, fetch_offset=position.fetched, partition_max_bytes=PARTITION_BYTES
             )
             topics.setdefault((name, topic_id), FetchTopic(topic=name, topic_id=topic_id)).partitions.append(requested)
+
         forgotten = [
             ForgottenTopic(topic=name, topic_id=topic_id, partitions=[partition])
             for name, topic_id, partition in self._forgotten
         ]
-        self._sent, self._changed, self._forgotten = list(self._changed), {}, {}
+
+        self._sent = list(self._changed)
+        self._changed = {}
+        self._forgotten = {}
+
         return FetchRequest(
             max_wait_ms=BUSY_WAIT_MS if self._left_out else MAX_WAIT_MS,
             min_bytes=1,
@@ -128,16 +140,19 @@ class FetchSession:
         """Yield each partition's result, unless a seek has outdated it. None means no new records and no error."""
         results: dict[Position | None, PartitionData | None] = dict.fromkeys(self._sent)
         if response.error_code:
-            self._id, self._epoch = NO_SESSION, FULL
+            self._id = NO_SESSION
+            self._epoch = FULL
             results = dict.fromkeys(self.members, PartitionData(error_code=response.error_code))
         else:
             self._id = response.session_id
             self._epoch = FULL if self._id == NO_SESSION else self._epoch % MAX_EPOCH + 1
+
         for topic in response.responses:
             name = topic.topic or self._names.get(topic.topic_id, "")
             topic_id = self._ids.get(name, NO_TOPIC_ID) if topic.topic else topic.topic_id
             for data in topic.partitions:
                 results[self._by_key.get((name, topic_id, data.partition_index))] = data
+
         for position, result in results.items():
             if position is not None and self.members.get(position, NOT_SENT) == position.fetched:
                 yield position, result

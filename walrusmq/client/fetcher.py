@@ -69,7 +69,7 @@ class Fetcher:
         A position stays here while its leader or offset is unknown.
         """
         self._backing_off: set[Position] = set()
-        self._jobs = BackgroundJobs("consumer", self._soon, self.end)
+        self._jobs = BackgroundJobs("consumer", self._schedule_pass, self.end)
         self._next_pass: asyncio.Handle | None = None
         self._safe_pass = guarded(self._run_pass, "consumer", self.end)
         self._change = asyncio.Event()
@@ -121,7 +121,7 @@ class Fetcher:
             self.readable[position] = position.buffered_bytes
             self._buffered_bytes += position.buffered_bytes
         self._changed[position] = None
-        self._soon()
+        self._schedule_pass()
 
     async def change(self) -> None:
         """Wait until there may be something to read. Raises the error that stopped the fetcher."""
@@ -151,20 +151,21 @@ class Fetcher:
         self._change.set()
         self._change.clear()  # current waiters still wake up; later ones wait for the next change
 
-    def _soon(self) -> None:
+    def _schedule_pass(self) -> None:
         if self._next_pass is None and self.failure is None:
             self._next_pass = self._loop.call_soon(self._safe_pass)
 
     def _run_pass(self) -> None:
         """Process the changed positions, and keep a request pending at each leader."""
         self._next_pass = None
-        changed, self._changed = self._changed, {}
+        changed = self._changed
+        self._changed = {}
         for position in changed:
             self._place(position)
         if self._buffered_bytes < MAX_BUFFERED_BYTES:
             for node_id, session in self._sessions.items():
                 if session.members and not session.is_asking:
-                    self._ask(node_id, session)
+                    self._send_fetch(node_id, session)
         else:
             self.outages.clear()  # no fetches are sent now, so an outage could never end
         self.notify()
@@ -200,10 +201,14 @@ class Fetcher:
             return None
         if position in self._backing_off:
             return None
+
         leader = self._leader(position)
         if leader is not None and position.fetched is not None:
             position.is_gone = False
-            return self._sessions.get(leader) or self._sessions.setdefault(leader, FetchSession(self.isolation))
+            if leader not in self._sessions:
+                self._sessions[leader] = FetchSession(self.isolation)
+            return self._sessions[leader]
+
         self._changed[position] = None
         if leader is None:
             self._jobs.run(LEADERS, self._find_leaders)
@@ -253,11 +258,14 @@ class Fetcher:
             for position in self._changed
             if position.fetched is None and self.has(position) and self._leader(position) == leader
         }
+
         try:
-            timestamps = {each.where: each.start_at for each in requested}
+            timestamps = {position.where: position.start_at for position in requested}
             found, problem = await find_some_offsets(self._cluster, timestamps, self.isolation)
         except BrokerError as error:
-            found, problem = {}, error
+            found = {}
+            problem = error
+
         for position, asked in requested.items():
             if position.fetched is None and (position.topic_id, position.start_at) == asked and self.has(position):
                 if position.where in found:
@@ -273,6 +281,7 @@ class Fetcher:
         except ClientError as error:
             self._fail([position for position in requested if self.has(position)], error)
             raise
+
         gone = []
         for position in requested:
             if self._leader(position) is not None or not self.has(position):
@@ -285,6 +294,7 @@ class Fetcher:
             else:
                 position.is_gone = False
                 self._fail([position], BrokerError(code, f"reading {position}"))
+
         if gone:
             self._wait_for_return(gone)
 
@@ -295,9 +305,11 @@ class Fetcher:
             what = f"{counted(len(new), 'partition')} of {topics} {'was' if len(new) == 1 else 'were'}"
             log.warning("%s deleted: reading goes on if the topic is created again", what)
             self.topics_changed.set()
+
         for position in gone:
             position.is_gone = True
             self._back_off(position)
+
         is_all = all(position.is_gone for position in self.positions.values())
         for position in gone:
             if is_all and position.is_awaited:
@@ -332,9 +344,9 @@ class Fetcher:
     def _retry(self) -> None:
         self._changed.update(dict.fromkeys(self._backing_off))
         self._backing_off.clear()
-        self._soon()
+        self._schedule_pass()
 
-    def _ask(self, node_id: int, session: FetchSession) -> None:
+    def _send_fetch(self, node_id: int, session: FetchSession) -> None:
         connection = self._cluster.open_connection(node_id, FETCHING)
         if connection is None:
             self._jobs.run(node_id, lambda: self._connect(node_id))
@@ -343,7 +355,7 @@ class Fetcher:
         request = session.request()
         version = min(connection.version(FETCH), LAST_VERSION_WITH_NAMES) if session.needs_names else None
         response = connection.send(request, MAX_WAIT_MS / 1000 + self._cluster.request_timeout_s, version=version)
-        settle = guarded(lambda: self._answered(node_id, session, response), "consumer", self.end)
+        settle = guarded(lambda: self._handle_response(node_id, session, response), "consumer", self.end)
         response.add_done_callback(lambda _: settle())
 
     async def _connect(self, node_id: int) -> None:
@@ -359,28 +371,31 @@ class Fetcher:
         session = self._sessions.pop(node_id, None)
         self._fail([position for position, its in self._session_of.items() if its is session], why)
 
-    def _answered(self, node_id: int, session: FetchSession, answer: asyncio.Future[FetchResponse]) -> None:
+    def _handle_response(self, node_id: int, session: FetchSession, answer: asyncio.Future[FetchResponse]) -> None:
         if self.failure is not None:
             return
+
         session.is_asking = False
         error = answer.exception()
         if isinstance(error, ConnectError):
             log.warning("the consumer has to wait: %s", error)
             self._give_up(node_id, error)
             return
+
         response = answer.result()
         for position, data in session.handle_response(response):
             if data is not None and data.error_code:
-                self._refused(position, data, response)
+                self._handle_partition_error(position, data, response)
                 continue
             self.outages.end(position)
             if data is not None and data.records:
                 position.buffer_batches(data.records, data.aborted_transactions or ())
                 self.recheck(position)
-        self._soon()
+        self._schedule_pass()
 
-    def _refused(self, position: Position, data: PartitionData, response: FetchResponse) -> None:
-        metadata, where = self._cluster.metadata, position.where
+    def _handle_partition_error(self, position: Position, data: PartitionData, response: FetchResponse) -> None:
+        metadata = self._cluster.metadata
+        where = position.where
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and self._reset_to is not None:
             self.outages.end(position)
             if position.is_drained:
@@ -390,8 +405,10 @@ class Fetcher:
                 self._back_off(position)
             self.recheck(position)
             return
+
         if not metadata.follow(*where, data.current_leader, response.node_endpoints):
             metadata.lose_leader(*where)
+
         problem = BrokerError(data.error_code, f"reading {where} at offset {position.fetched}")
         problem.is_retriable |= bool(response.error_code)  # a new session mends any error of the whole request
         self._leave_session(position)

@@ -17,7 +17,8 @@ BEHIND_S = 30
 
 def gaps_around(sealed: Iterable[tuple[int, int]], open_first_offset: int) -> Gaps:
     """The gaps before the open segment, given the first offset and the end of each sealed one."""
-    gaps, reached = [], 0
+    gaps = []
+    reached = 0
     for first, end in (*sealed, (open_first_offset, open_first_offset)):
         if first > reached:
             gaps.append((reached, first))
@@ -32,7 +33,7 @@ def joined(*lists: Gaps) -> Gaps:
     [(0, 4), (8, 9)]
     """
     gaps: list[tuple[int, int]] = []
-    for first, after in sorted(gap for each in lists for gap in each):
+    for first, after in sorted(gap for ranges in lists for gap in ranges):
         if gaps and first <= gaps[-1][1]:
             gaps[-1] = gaps[-1][0], max(gaps[-1][1], after)
         else:

@@ -33,9 +33,11 @@ JOINING = "join"
 HEARTBEATS = "heartbeats"
 LEAVE_TIMEOUT_S = 5.0
 RETRY_S = 0.1
-FIRST_CHECK_S, LAST_CHECK_S = 0.05, 1.0
+FIRST_CHECK_S = 0.05
+LAST_CHECK_S = 1.0
 """How often a member that has joined asks whether it has all of its partitions."""
-HEARTBEAT_API, HEARTBEAT_VERSION = 68, 1
+HEARTBEAT_API = 68
+HEARTBEAT_VERSION = 1
 NO_NEW_PROTOCOL = frozenset({ErrorCode.UNSUPPORTED_VERSION, ErrorCode.GROUP_ID_NOT_FOUND})
 """These errors mean that the broker has switched the new protocol off, or can't convert the classic group."""
 
@@ -67,13 +69,15 @@ class Group:
         listeners: Listeners,
         settings: GroupSettings,
     ) -> None:
-        self._protocol, self._assignor, rebalance_timeout_ms, heartbeat_interval_ms, auto_commit_interval_ms = settings
+        self._protocol = settings.protocol
+        self._assignor = settings.assignor
         self._reconciliation: Reconciliation | None = None
         """None in the classic protocol."""
         self._expects_change = False
         """Whether the group's assignment may not yet reflect this member's join, or a change of its topics."""
-        self._beating = asyncio.Lock()
+        self._heartbeat_lock = asyncio.Lock()
         self._interval_changed = asyncio.Event()
+
         self.member = member
         self.committer = Committer(cluster, member, reader.fetcher)
         self._has_joined = False
@@ -81,12 +85,15 @@ class Group:
         self._reader = reader
         self._outages = reader.fetcher.outages
         self._listeners = listeners
-        self._rebalance_timeout_s = rebalance_timeout_ms / 1000
-        self._heartbeat_interval_s = heartbeat_interval_ms / 1000
+
+        self._rebalance_timeout_s = settings.rebalance_timeout_ms / 1000
+        self._heartbeat_interval_s = settings.heartbeat_interval_ms / 1000
+        auto_commit_interval_ms = settings.auto_commit_interval_ms
         self._auto_commit_s = None if auto_commit_interval_ms is None else auto_commit_interval_ms / 1000
+
         self._must_join = asyncio.Event()
         reader.topics.report_changes_to(self._topics_changed)
-        self._joining = watched(self._stay(), "consumer", reader.fetcher.end)
+        self._joining = watched(self._stay_joined(), "consumer", reader.fetcher.end)
         self._heartbeats = watched(self._keep_alive(), "consumer", reader.fetcher.end)
         self._doubts = watched(self.committer.resolve_doubts(), "consumer", reader.fetcher.end)
 
@@ -97,19 +104,24 @@ class Group:
 
     async def leave(self) -> None:
         """Commit what has been handled, call ``on_revoked``, and leave. Raises only what that listener raises."""
-        member, loop = self.member, asyncio.get_running_loop()
+        member = self.member
+        loop = asyncio.get_running_loop()
         left_s = min(LEAVE_TIMEOUT_S, self._cluster.request_timeout_s)
         self._joining.cancel()
         self._doubts.cancel()
+
         try:
             await asyncio.wait([self._joining, self._doubts])
-            member.is_joining, began = False, loop.time()
+            member.is_joining = False
+            began = loop.time()
             self._reader.stop()
-            async with self._unless_late("commit for", left_s):
+
+            async with self._best_effort("commit for", left_s):
                 await self.committer.wait_for_pending()
                 if self._auto_commit_s is not None and not member.has_lost:
                     await self.committer.commit_automatically(retries=True)
             left_s -= loop.time() - began
+
             if member.has_lost:
                 await self._lose()
             elif member.owned:
@@ -118,11 +130,12 @@ class Group:
             self._heartbeats.cancel()
             await asyncio.wait([self._heartbeats])
             if (request := (self._reconciliation or member).leave_request()) is not None:
-                async with self._unless_late("leave", max(left_s, RETRY_S)):
-                    await self._cluster.ask_node(await self._cluster.coordinator(member.group), request)
+                async with self._best_effort("leave", max(left_s, RETRY_S)):
+                    coordinator = await self._cluster.coordinator(member.group)
+                    await self._cluster.ask_node(coordinator, request)
 
     @contextlib.asynccontextmanager
-    async def _unless_late(self, what: str, timeout_s: float) -> AsyncIterator[None]:
+    async def _best_effort(self, what: str, timeout_s: float) -> AsyncIterator[None]:
         try:
             async with asyncio.timeout(timeout_s):
                 yield
@@ -153,7 +166,7 @@ class Group:
         if is_frozen(asyncio.get_running_loop()):
             raise cannot_wait(error)
 
-    async def _stay(self) -> None:
+    async def _stay_joined(self) -> None:
         while True:
             self._reader.is_rebalancing = True
             try:
@@ -163,7 +176,8 @@ class Group:
                 self._record_or_raise(JOINING, error)
                 await asyncio.sleep(RETRY_S)
                 continue
-            self._has_joined, self._reader.is_rebalancing = True, self._must_join.is_set()
+            self._has_joined = True
+            self._reader.is_rebalancing = self._must_join.is_set()
             self._outages.end(JOINING)
             self._reader.fetcher.notify()
             await self._must_join.wait()
@@ -180,7 +194,9 @@ class Group:
                 if self._protocol != AUTO or self.member.generation >= 0 or error.code not in NO_NEW_PROTOCOL:
                     raise
                 log.info("%s; using the classic protocol", error)
-                self._protocol, self._reconciliation, self.member.member_id = CLASSIC, None, ""
+                self._protocol = CLASSIC
+                self._reconciliation = None
+                self.member.member_id = ""
         await self._join_classic()
 
     async def _choose_protocol(self) -> None:
@@ -190,6 +206,7 @@ class Group:
         except ClientError:
             self._cluster.forget_coordinator(group)
             raise
+
         is_offered = connection.offers(HEARTBEAT_API, HEARTBEAT_VERSION) and connection.features.get("group.version", 0)
         if self._protocol == AUTO and not is_offered:
             self._protocol = CLASSIC
@@ -202,8 +219,11 @@ class Group:
 
     async def _reconcile(self, reconciliation: Reconciliation) -> None:
         """Revoke and add partitions until the member has its target assignment and has told the coordinator."""
-        member, topics, backoff = self.member, self._reader.topics, Backoff(FIRST_CHECK_S, LAST_CHECK_S)
+        member = self.member
+        topics = self._reader.topics
+        backoff = Backoff(FIRST_CHECK_S, LAST_CHECK_S)
         began = asyncio.get_running_loop().time()
+
         while True:
             self._must_join.clear()
             if member.has_lost:
@@ -211,13 +231,16 @@ class Group:
             if member.topics != topics.subscription.topics:
                 member.topics = topics.subscription.topics
                 topics.follow(member.topics)
+
             self._expects_change |= member.generation < 0
             reconciliation.release()
             if reconciliation.surplus() or reconciliation.missing():
                 await self._move_to_target(reconciliation)
+
             await self._send_heartbeat(reconciliation, may_join=True)
             if self._must_join.is_set() and member.generation >= 0:
                 continue
+
             if (
                 member.generation >= 0
                 and not reconciliation.missing()
@@ -225,12 +248,16 @@ class Group:
             ):
                 await self._revoke(self._outdated(reconciliation))
                 return
+
             if is_frozen(asyncio.get_running_loop()):
                 raise cannot_wait(f"group {member.group} is rebalancing")
             pause_s = backoff.advance_s()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
-                    await (self._must_join.wait() if member.generation >= 0 else asyncio.sleep(pause_s))
+                    if member.generation >= 0:
+                        await self._must_join.wait()
+                    else:
+                        await asyncio.sleep(pause_s)
 
     async def _move_to_target(self, reconciliation: Reconciliation) -> None:
         fetcher = self._reader.fetcher
@@ -238,7 +265,8 @@ class Group:
         reconciliation.abandon(self._topic_names())
         await self._revoke(reconciliation.surplus())
         reconciliation.release()
-        new, orphans = reconciliation.claim(self._topic_names()), reconciliation.orphans()
+        new = reconciliation.claim(self._topic_names())
+        orphans = reconciliation.orphans()
         for where, position in fetcher.positions.items():
             if position.is_orphan != (where in orphans):
                 position.is_orphan = where in orphans
@@ -247,12 +275,15 @@ class Group:
         reconciliation.release()
 
     def _topic_names(self) -> dict[bytes, str]:
-        return {each.topic_id: each.name for each in self._cluster.metadata.topics.values()}
+        return {topic.topic_id: topic.name for topic in self._cluster.metadata.topics.values()}
 
     def _outdated(self, reconciliation: Reconciliation) -> Partitions:
         """The partitions of deleted topics that must now be revoked: their topic was re-created or unsubscribed."""
-        known, wanted = self._cluster.metadata.topics, self.member.topics
-        return frozenset(each for each in reconciliation.orphans() if each.topic in known or each.topic not in wanted)
+        known = self._cluster.metadata.topics
+        wanted = self.member.topics
+        return frozenset(
+            orphan for orphan in reconciliation.orphans() if orphan.topic in known or orphan.topic not in wanted
+        )
 
     async def _is_settled(self, reconciliation: Reconciliation, began: float) -> bool:
         """Whether the rebalance has finished, according to the group's description.
@@ -262,9 +293,12 @@ class Group:
         """
         if not self._expects_change:
             return True
+
         group = self.member.group
         response = await self._cluster.ask_coordinator(
-            group, ConsumerGroupDescribeRequest(group_ids=[group]), lambda it: [each.error_code for each in it.groups]
+            group,
+            ConsumerGroupDescribeRequest(group_ids=[group]),
+            lambda it: [described.error_code for described in it.groups],
         )
         described = the_one(response.groups, f"group {group}")
         if not described.error_code:  # an error that matters fails the next heartbeat too
@@ -274,51 +308,65 @@ class Group:
             if is_early and not reconciliation.covers(described, topics):
                 await self._cluster.refresh(self.member.topics)  # it may be this member that is out of date
                 return False
+
             if not reconciliation.is_known_to_all(described):
                 return False
+
             # Let start() return now. The same program may run other members, which can't proceed while it waits.
             self._has_joined = True
             self._reader.fetcher.notify()
             if not reconciliation.is_complete(described):
                 return False
+
         self._expects_change = self._must_join.is_set()
         return True
 
     async def _send_heartbeat(self, reconciliation: Reconciliation, *, may_join: bool) -> None:
         member = self.member
-        async with self._beating:  # a concurrent heartbeat would carry an outdated epoch
+        async with self._heartbeat_lock:  # a concurrent heartbeat would carry an outdated epoch
             if member.generation < 0 and (member.has_lost or not may_join):
                 return
-            member.is_joining, interval_ms = True, reconciliation.interval_ms
+
+            member.is_joining = True
+            interval_ms = reconciliation.interval_ms
             try:
                 response = await self._cluster.ask_coordinator(
                     member.group, reconciliation.request(), lambda answer: [answer.error_code]
                 )
             finally:
                 member.is_joining = False
+
             if reconciliation.handle_response(response):
                 self._join_again()
             if reconciliation.interval_ms < min(interval_ms, 1000 * self._heartbeat_interval_s):
                 self._interval_changed.set()
 
     async def _join_classic(self) -> None:
-        member, topics = self.member, self._reader.topics
+        member = self.member
+        topics = self._reader.topics
         if not member.is_cooperative and not member.has_lost:
             await self._revoke(member.owned)
+
         while True:
             if member.has_lost:
                 await self._lose()
-            member.is_joining, member.topics = True, topics.subscription.topics
+
+            member.is_joining = True
+            member.topics = topics.subscription.topics
             response = await self._ask(member.join_request())
             member.is_joining = False
             if not member.handle_join(response):
                 continue
-            await self._cluster.refresh(names := member.topics | member.topics_of_all())
+
+            names = member.topics | member.topics_of_all()
+            await self._cluster.refresh(names)
             self._must_join.clear()
             topics.follow(names)
-            partitions = member.handle_sync(await self._ask(member.sync_request(topics.counts)))
+            response = await self._ask(member.sync_request(topics.counts))
+            partitions = member.handle_sync(response)
             if partitions is None:
                 continue
+
             gone = member.owned - partitions
             await self._revoke(gone)
             await self._begin(partitions - member.owned)
@@ -337,16 +385,19 @@ class Group:
 
     async def _begin(self, partitions: Partitions) -> None:
         """Start reading newly assigned partitions. A partition waits while an open transaction has its offset."""
-        reader, member = self._reader, self.member
+        reader = self._reader
+        member = self.member
         while partitions:
             # Get the ids before the offsets, so that a deleted topic's offset is never applied to its successor.
             topic_ids = reader.topic_ids(partitions)
             committed, pending = await fetch_some_committed(self._cluster, member.group, partitions)
+
             if ready := partitions.difference(pending):
                 log.info("group %s: reading %s", member.group, ", ".join(map(str, sorted(ready))))
-                offsets = {where: each.offset for where, each in committed.items()}
+                offsets = {where: commit.offset for where, commit in committed.items()}
                 added = reader.add({where: offsets.get(where) for where in sorted(ready)}, topic_ids)
                 member.owned |= ready
+
                 for position in added:
                     reader.fetcher.hold(position, GROUP)
                 try:
@@ -358,8 +409,11 @@ class Group:
                 for position in added:
                     reader.fetcher.release(position, GROUP)
                 self._has_joined = True
-            if not (partitions := partitions - ready) or self._must_join.is_set():
+
+            partitions = partitions - ready
+            if not partitions or self._must_join.is_set():
                 return
+
             # Let start() return now. Ending the open transaction may take a producer that the program starts only after
             # this consumer.
             self._has_joined = True
@@ -394,7 +448,9 @@ class Group:
     async def _lose(self) -> None:
         """Release all partitions without a commit, because the group has dropped this member."""
         member = self.member
-        lost, member.owned, member.has_lost = member.owned, frozenset(), False
+        lost = member.owned
+        member.owned = frozenset()
+        member.has_lost = False
         if lost:
             log.warning("group %s has given our partitions to others", member.group)
             self._reader.drop(lost)
@@ -406,12 +462,15 @@ class Group:
         committed_at = loop.time()
         if is_frozen(loop):
             log.warning("group %s gets no heartbeats while the clock is frozen: %s", self.member.group, ADVICE)
+
         while True:
-            await self._wait_for_next_beat()
+            await self._wait_for_next_heartbeat()
             self._reader.progress.warn_of_long_claims()
+
             try:
-                await self._beat()
+                await self._heartbeat()
                 self._outages.end(HEARTBEATS)
+
                 is_due = self._auto_commit_s is not None and loop.time() - committed_at >= self._auto_commit_s
                 if is_due and self.member.generation >= 0:
                     if not self.committer.is_held_up:  # a slow record is committed soon, not a whole interval later
@@ -420,7 +479,7 @@ class Group:
             except ClientError as error:
                 self._record_or_raise(HEARTBEATS, error)
 
-    async def _wait_for_next_beat(self) -> None:
+    async def _wait_for_next_heartbeat(self) -> None:
         """Sleep for the heartbeat interval. In the new protocol, the coordinator may shorten that interval."""
         pause_s = self._heartbeat_interval_s
         if self._reconciliation is not None:
@@ -430,17 +489,21 @@ class Group:
             async with asyncio.timeout(pause_s):
                 await self._interval_changed.wait()
 
-    async def _beat(self) -> None:
-        member, generation = self.member, self.member.generation
+    async def _heartbeat(self) -> None:
+        member = self.member
+        generation = self.member.generation
+
         # A join may take minutes. Meanwhile, send another kind of request to notice if the coordinator is gone.
         if generation < 0:
             await self._cluster.ask_coordinator(member.group, MetadataRequest(topics=[]), lambda _: ())
             return
+
         if self._reconciliation is not None:
             await self._send_heartbeat(self._reconciliation, may_join=False)
             if self._outdated(self._reconciliation) and not self._reader.is_rebalancing:
                 self._topics_changed()
             return
+
         response = await self._cluster.ask_coordinator(
             member.group, member.heartbeat_request(), lambda answer: [answer.error_code]
         )

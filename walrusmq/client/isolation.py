@@ -11,7 +11,8 @@ from walrusmq.protocol.records.header import parse_header
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM
 
 IsolationLevel = Literal["read_committed", "read_uncommitted"]
-READ_UNCOMMITTED, READ_COMMITTED = 0, 1
+READ_UNCOMMITTED = 0
+READ_COMMITTED = 1
 LEVELS = {"read_committed": READ_COMMITTED, "read_uncommitted": READ_UNCOMMITTED}
 
 
@@ -26,7 +27,9 @@ class Aborts:
     """The aborted transactions that one response lists for a partition."""
 
     def __init__(self, listed: Iterable[AbortedTransaction]) -> None:
-        self._ahead = sorted(((each.first_offset, each.producer_id) for each in listed), reverse=True)
+        self._ahead = sorted(
+            ((transaction.first_offset, transaction.producer_id) for transaction in listed), reverse=True
+        )
         self._aborting: set[int] = set()
         """The producers whose aborted transaction has begun, and whose marker is still to come."""
 

@@ -37,7 +37,9 @@ class Listeners:
         """Call one of the listeners, if the user has given it."""
         if listener is None:
             return
-        self.task, limit = asyncio.current_task(), asyncio.timeout(self._timeout_s)
+
+        self.task = asyncio.current_task()
+        limit = asyncio.timeout(self._timeout_s)
         outside = _INSIDE.set(True)
         try:
             async with limit:

@@ -101,19 +101,24 @@ class Login:
         name = self.username.replace("=", "=3D").replace(",", "=2C").encode(errors="surrogateescape")
         first = b"n=%s,r=%s" % (name, nonce)
         challenge = await exchange(NO_CHANNEL_BINDING + first)
+
         try:
-            fields = {each[:2]: each[2:] for each in challenge.split(b",")}
-            both_nonces, salt, iterations = fields[b"r="], b64decode(fields[b"s="]), int(fields[b"i="])
+            fields = {attribute[:2]: attribute[2:] for attribute in challenge.split(b",")}
+            both_nonces = fields[b"r="]
+            salt = b64decode(fields[b"s="])
+            iterations = int(fields[b"i="])
         except (KeyError, ValueError):
             raise LoginFailed("the broker's SCRAM challenge is malformed") from None
         if not both_nonces.startswith(nonce) or iterations not in ITERATIONS:
             raise LoginFailed("the broker's SCRAM challenge is unsafe")
+
         salted = await asyncio.to_thread(mechanism.salted, self.password, salt, iterations)
         credential = Credential.of_salted(mechanism, iterations, salt, salted)
         final = b"c=%s,r=%s" % (b64encode(NO_CHANNEL_BINDING), both_nonces)
         transcript = b",".join((first, challenge, final))
         proof = credential.masked(transcript, mechanism.client_key(salted))
         response = await exchange(final + b",p=" + b64encode(proof))
+
         expected = b"v=" + b64encode(credential.server_signature(transcript))
         if not hmac.compare_digest(response.split(b",")[0], expected):
             raise LoginFailed("the broker couldn't prove that it knows the password, so it may be an impostor")
@@ -135,5 +140,6 @@ class SecuredServers(str):
 
     def __new__(cls, servers: str, ssl_context: ssl.SSLContext | None, login: Login | None) -> SecuredServers:
         secured = super().__new__(cls, servers)
-        secured.ssl_context, secured.login = ssl_context, login
+        secured.ssl_context = ssl_context
+        secured.login = login
         return secured

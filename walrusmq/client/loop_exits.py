@@ -37,11 +37,17 @@ ASYNC_FOR = (
     else ["GET_ANEXT", "LOAD_CONST", "SEND"]
 )
 #: The argument of RESUME tells ``yield`` and ``yield from`` apart from ``await`` and from the start of a function.
-RESUME_PLACE_BITS, AFTER_YIELDS = 0b11, (1, 2)
+RESUME_PLACE_BITS = 0b11
+AFTER_YIELDS = (1, 2)
 NO_FALL_THROUGH = (
-    "JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTERRUPT", "JUMP_FORWARD",
-    "RAISE_VARARGS", "RERAISE", "RETURN_CONST", "RETURN_VALUE",
-)  # fmt: skip
+    "JUMP_BACKWARD",
+    "JUMP_BACKWARD_NO_INTERRUPT",
+    "JUMP_FORWARD",
+    "RAISE_VARARGS",
+    "RERAISE",
+    "RETURN_CONST",
+    "RETURN_VALUE",
+)
 
 
 class Place(NamedTuple):
@@ -80,7 +86,8 @@ class WatchedLoop:
 
     def has_ended_with_break(self) -> bool:
         """Whether it is certain that ``break`` or ``return`` has left the loop."""
-        asked, freed = self._asked_at, self._freed_at
+        asked = self._asked_at
+        freed = self._freed_at
         if sys.implementation.name != "cpython" or sys.version_info[:2] not in TESTED_VERSIONS:
             return False
         if asked is None or freed is None or asked.frame_id != freed.frame_id or asked.code is not freed.code:
@@ -102,21 +109,23 @@ class ControlFlow:
 
     def is_break(self, asked_offset: int, freed_offset: int) -> bool:
         """Whether the first offset is the head of a loop, and the second is on a way out that only a break takes."""
-        names = [each.opname for each in self._instructions]
-        head, freed = self._index(asked_offset), self._index(freed_offset)
+        names = [instruction.opname for instruction in self._instructions]
+        head = self._index(asked_offset)
+        freed = self._index(freed_offset)
         if names[head] == "FOR_ITER":
             other_ends = self._jump_targets(head) + self._handlers(head)
         elif names[: head + 1][-len(ASYNC_FOR) :] == ASYNC_FOR:
             other_ends = self._handlers(head)  # an asynchronous loop also runs out by way of an exception
         else:
             return False
-        for index, each in enumerate(self._instructions):
-            if each.opname == "RESUME" and each.argval & RESUME_PLACE_BITS in AFTER_YIELDS:
+        for index, instruction in enumerate(self._instructions):
+            if instruction.opname == "RESUME" and instruction.argval & RESUME_PLACE_BITS in AFTER_YIELDS:
                 other_ends += self._handlers(index - 1)
         return names[freed] in DISCARDS and freed not in self._reachable([0, *other_ends], barrier=head)
 
     def _reachable(self, starts: Iterable[int], barrier: int) -> set[int]:
-        reached, pending = {barrier}, list(starts)
+        reached = {barrier}
+        pending = list(starts)
         while pending:
             if (index := pending.pop()) not in reached and index < len(self._instructions):
                 reached.add(index)
@@ -133,11 +142,11 @@ class ControlFlow:
 
     def _handlers(self, index: int) -> list[int]:
         offset = self._instructions[index].offset
-        return [self._index(each.target) for each in self._exception_table if each.start <= offset < each.end]
+        return [self._index(entry.target) for entry in self._exception_table if entry.start <= offset < entry.end]
 
     def _index(self, offset: int) -> int:
         """The index of the instruction at an offset.
 
         The offset may point into the inline cache after the instruction.
         """
-        return max(0, bisect_right(self._instructions, offset, key=lambda each: each.offset) - 1)
+        return max(0, bisect_right(self._instructions, offset, key=lambda instruction: instruction.offset) - 1)

@@ -69,10 +69,12 @@ class Membership:
     ) -> None:
         if not assignors or not ASSIGNORS.keys() >= set(assignors):
             raise ValueError(f"assignors must be a list of {', '.join(ASSIGNORS)}, not {assignors!r}")
+
         self.group = group
         self.commit_metadata = commit_metadata
         self.topics: frozenset[str] = frozenset()
         self.instance_id = instance_id
+
         self.member_id = ""
         self.generation = NO_GENERATION
         self.owned: frozenset[TopicPartition] = frozenset()
@@ -80,6 +82,7 @@ class Membership:
         """Whether a request that will start a new generation is in flight."""
         self.has_lost = False
         """Whether this member's partitions may have been reassigned before it released them."""
+
         self._assignors = assignors
         self._session_timeout_ms = session_timeout_ms
         self._rebalance_timeout_ms = rebalance_timeout_ms
@@ -126,12 +129,12 @@ class Membership:
         self.member_id = response.member_id
         self.generation = response.generation_id
         self._assignor = response.protocol_name or ""
-        self._subscriptions = {each.member_id: _subscription(each, self._assignor) for each in response.members}
+        self._subscriptions = {member.member_id: _subscription(member, self._assignor) for member in response.members}
         return True
 
     def topics_of_all(self) -> frozenset[str]:
         """The topics of all members, for the leader to assign. Empty unless this member is the leader."""
-        return frozenset[str]().union(*(each.topics for each in self._subscriptions.values()))
+        return frozenset[str]().union(*(subscription.topics for subscription in self._subscriptions.values()))
 
     def sync_request(self, counts: Counts) -> SyncGroupRequest:
         """Request the assignment. The leader's request carries the assignments of all members."""
@@ -142,6 +145,7 @@ class Membership:
                 SyncGroupRequestAssignment(member_id=member_id, assignment=_encoded(partitions))
                 for member_id, partitions in divided.items()
             ]
+
         return SyncGroupRequest(
             group_id=self.group,
             generation_id=self.generation,
@@ -209,11 +213,13 @@ def _subscription(member: JoinGroupResponseMember, assignor: str) -> Subscriptio
     """Decode another member's subscription. Its version may be older, or newer than ours."""
     version = min(_VERSION.unpack_from(member.metadata)[0], VERSION)
     said, _ = codec(ConsumerProtocolSubscription, version).decode(member.metadata, _VERSION.size)
-    listed, generation = said.owned_partitions, said.generation_id
+    listed = said.owned_partitions
+    generation = said.generation_id
     if assignor == STICKY and said.user_data:
         last = _sticky_user_data(said.user_data)
-        listed, generation = last.previous_assignment, last.generation
-    owned = frozenset(TopicPartition(each.topic, number) for each in listed for number in each.partitions)
+        listed = last.previous_assignment
+        generation = last.generation
+    owned = frozenset(TopicPartition(topic.topic, number) for topic in listed for number in topic.partitions)
     return Subscription(frozenset(said.topics), owned, generation, member.group_instance_id)
 
 

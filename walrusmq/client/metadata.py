@@ -85,27 +85,35 @@ class Metadata:
         """Apply a response. Topics that it reports an error for are forgotten."""
         self.cluster_id = response.cluster_id
         self.controller_id = response.controller_id
-        self.nodes = {each.node_id: Node(each.node_id, each.host, each.port, each.rack) for each in response.brokers}
-        for each in response.topics:
-            if each.name is None:
+        self.nodes = {
+            broker.node_id: Node(broker.node_id, broker.host, broker.port, broker.rack) for broker in response.brokers
+        }
+
+        for described in response.topics:
+            if described.name is None:
                 continue
-            if each.error_code:
-                self.forget(each.name)
+            if described.error_code:
+                self.forget(described.name)
                 continue
-            partitions = sorted(each.partitions, key=lambda partition: partition.partition_index)
+
+            partitions = sorted(described.partitions, key=lambda partition: partition.partition_index)
             leaders = [partition.leader_id for partition in partitions]
-            topic = Topic(each.name, each.topic_id, leaders, [partition.leader_epoch for partition in partitions])
-            known = self.topics.get(each.name)
-            if known is not None and known.topic_id == each.topic_id != NO_TOPIC_ID:  # else it may be a new topic
+            topic = Topic(
+                described.name, described.topic_id, leaders, [partition.leader_epoch for partition in partitions]
+            )
+            known = self.topics.get(described.name)
+            if known is not None and known.topic_id == described.topic_id != NO_TOPIC_ID:  # else it may be a new topic
                 self._keep_newer(known, topic)
-            self.forget(each.name)
-            self.topics[each.name] = topic
+
+            self.forget(described.name)
+            self.topics[described.name] = topic
 
     def _keep_newer(self, known: Topic, topic: Topic) -> None:
         """Keep each known leader whose epoch is newer. A Produce or Fetch response may have named it (KIP-951)."""
         for partition, epoch in enumerate(known.epochs[: len(topic.epochs)]):
             if epoch > topic.epochs[partition] and known.leaders[partition] in self.nodes:
-                topic.leaders[partition], topic.epochs[partition] = known.leaders[partition], epoch
+                topic.leaders[partition] = known.leaders[partition]
+                topic.epochs[partition] = epoch
 
     def forget(self, name: str) -> None:
         """Forget a topic that may have been deleted."""
@@ -121,8 +129,8 @@ class Metadata:
 
     def follow(self, topic: str, partition: int, hint: Any, endpoints: Iterable[Endpoint]) -> bool:
         """Follow the leader hint in an error response. Returns False unless it names a new, reachable leader."""
-        for each in endpoints:
-            self.nodes[each.node_id] = Node(each.node_id, each.host, each.port, each.rack)
+        for endpoint in endpoints:
+            self.nodes[endpoint.node_id] = Node(endpoint.node_id, endpoint.host, endpoint.port, endpoint.rack)
         known = self.topics.get(topic)
         if known is None or partition >= len(known.leaders) or hint.leader_id not in self.nodes:
             return False

@@ -105,6 +105,7 @@ async def find_some_offsets(
             codes = await cluster.refresh(unknown)
         except ConnectError as error:
             return {}, error
+
     problem: ClientError | None = None
     for where, timestamp in requested.items():
         leader = cluster.metadata.leader(*where)
@@ -113,6 +114,7 @@ async def find_some_offsets(
             problem = BrokerError(code, f"finding an offset of {where}")
         else:
             by_leader[leader][where] = timestamp
+
     found: dict[TopicPartition, int] = {}
     results = await asyncio.gather(
         *(_ask_leader(cluster, leader, part, isolation, found) for leader, part in by_leader.items()),
@@ -123,6 +125,7 @@ async def find_some_offsets(
             problem = result
         elif isinstance(result, BaseException):
             raise result
+
     if later_than_all := {where: LATEST for where, offset in found.items() if offset < 0}:
         ends, end_problem = await find_some_offsets(cluster, later_than_all, isolation)
         found = {where: offset for where, offset in found.items() if offset >= 0} | ends
@@ -143,16 +146,19 @@ async def _ask_leader(
         asked = ListOffsetsPartition(partition_index=partition, timestamp=timestamp)
         topics.setdefault(topic, ListOffsetsTopic(name=topic)).partitions.append(asked)
     request = ListOffsetsRequest(replica_id=CONSUMER, isolation_level=isolation, topics=[*topics.values()])
+
     try:
         response = await cluster.ask_node(leader, request)
     except ConnectError:
         for where in requested:
             cluster.metadata.lose_leader(*where)  # another node may have taken over
         raise
-    results = {(topic.name, each.partition_index): each for topic in response.topics for each in topic.partitions}
+
+    results = {(topic.name, result.partition_index): result for topic in response.topics for result in topic.partitions}
     problem = None
     for where, timestamp in requested.items():
-        result, what = results.get(where), f"finding an offset of {where}"
+        result = results.get(where)
+        what = f"finding an offset of {where}"
         if result is not None and result.error_code:
             cluster.metadata.lose_leader(*where)
             if problem is None or problem.is_retriable:
@@ -161,6 +167,7 @@ async def _ask_leader(
             problem = BrokerError(ErrorCode.UNKNOWN_SERVER_ERROR, what, "the broker's answer has no offset")
         else:
             found[where] = result.offset
+
     if problem is not None:
         raise problem
 
@@ -171,7 +178,9 @@ async def find_segments(cluster: Cluster, topic: str) -> list[Segment]:
         topics=[TopicRequest(name=topic)], include_segments=True, include_copies=True
     )
     return [
-        _segment(part.partition_index, each) for part in await _describe(cluster, request) for each in part.segments
+        _segment(part.partition_index, segment)
+        for part in await _describe(cluster, request)
+        for segment in part.segments
     ]
 
 
@@ -196,16 +205,17 @@ def _gaps(partition: DescribeTopicPartitionsResponsePartition) -> Gaps:
     *sealed, last = partition.segments
     if partition.has_gap_lists:
         return list(zip(partition.gap_firsts, partition.gap_ends, strict=False))
-    return gaps_around(((each.first_offset, each.end_offset) for each in sealed), last.first_offset)
+    return gaps_around(((segment.first_offset, segment.end_offset) for segment in sealed), last.first_offset)
 
 
 async def _describe(
     cluster: Cluster, request: DescribeTopicPartitionsRequest
 ) -> list[DescribeTopicPartitionsResponsePartition]:
-    backoff, what = RequestBackoff(cluster.request_timeout_s), f"topic {request.topics[0].name}"
+    backoff = RequestBackoff(cluster.request_timeout_s)
+    what = f"topic {request.topics[0].name}"
     while True:
         try:
-            topics = [each async for each in pages(request, cluster.ask)]
+            topics = [topic async for topic in pages(request, cluster.ask)]
         except ConnectError as error:
             if error.reason == ConnectError.VERSION:
                 return []

@@ -31,7 +31,9 @@ MAX_JOINED_BATCHES = 500
 MAX_JOINED_BYTES = 4 << 20
 """Limits on what `Position.hand_out` unpacks in one call, so that it doesn't hold up the event loop."""
 
-USER, GROUP, IN_DOUBT = "user", "group", "in doubt"
+USER = "user"
+GROUP = "group"
+IN_DOUBT = "in doubt"
 """The reasons to pause a partition: the user's ``pause()``, a rebalance, or a transaction with an unknown outcome."""
 NO_OFFSET = -1
 
@@ -89,6 +91,7 @@ class Position:
         """Whether the topic was deleted. The position then must not switch to a re-created topic until the group
         assigns that topic's partition to this member.
         """
+
         self.start_at = start_at
         """The ListOffsets timestamp to look up while the offset is unknown."""
         self.holds: set[str] = set()
@@ -112,6 +115,7 @@ class Position:
         self.fetched = offset
         """The next offset to fetch."""
         self.buffered_bytes = 0
+
         self.at = 0
         """How many of the unpacked records have been handed out."""
         self.hand = 0
@@ -120,6 +124,7 @@ class Position:
         """For each earlier task or thread that still has records in progress, the offset of its first such record."""
         self.error: ClientError | None = None
         """The error to raise after the buffered records."""
+
         self.unpacked: list[Record] = []
         self._unhandled: deque[int] = deque()
         self._handled: set[int] = set()
@@ -128,7 +133,8 @@ class Position:
         """The fetched batches. A range stands for markers and aborted records. Adjacent ranges are merged."""
         self._chunks: Iterator[list[Record]] | None = None
         """The rest of the batch that is being unpacked."""
-        self._skips = [each for each in self.uncommitted.skipped if offset is not None and each.stop > offset]
+
+        self._skips = [skip for skip in self.uncommitted.skipped if offset is not None and skip.stop > offset]
         """The offsets that the user has skipped with seeks. They stay skipped after an abort rewinds the position."""
 
     def _forget(self, offset: int | None) -> None:
@@ -146,7 +152,8 @@ class Position:
 
     def seek(self, offset: int | None) -> None:
         """Move to an offset, and allow the next commit to be lower than the last. The seek itself commits nothing."""
-        self._handed, self.min_commit = self.last_handed, NO_OFFSET
+        self._handed = self.last_handed
+        self.min_commit = NO_OFFSET
         if (origin := self.next_offset) is not None:
             self._origin = origin
         if offset is not None:
@@ -162,7 +169,9 @@ class Position:
         """
         if is_in_transaction and self._before_seeks is None:
             self._before_seeks = self.uncommitted
-        unreadable, self.unreadable, origin = self.unreadable, None, self.next_offset
+        unreadable = self.unreadable
+        self.unreadable = None
+        origin = self.next_offset
         if unreadable is not None and origin is not None and origin < unreadable == offset - 1:
             self.uncommitted = self.uncommitted.without(range(unreadable, offset))
             offset = origin
@@ -185,7 +194,8 @@ class Position:
         """Undo the reads and seeks of a transaction that hasn't committed. Returns False if there were none."""
         if not self.has_uncommitted and self._before_seeks is None and self.next_offset == self.uncommitted.start:
             return False
-        self.uncommitted, self._before_seeks = self._before_seeks or self.uncommitted, None
+        self.uncommitted = self._before_seeks or self.uncommitted
+        self._before_seeks = None
         self._handed = self.min_commit = NO_OFFSET
         self._start(self.uncommitted.start)
         return True
@@ -193,11 +203,14 @@ class Position:
     def reset(self, start_at: int) -> None:
         """Forget an offset that is out of range. The fetcher then looks up the timestamp ``start_at``."""
         self.seek(None)
-        self.start_at, self.committed, self.until = start_at, None, None
+        self.start_at = start_at
+        self.committed = None
+        self.until = None
 
     def begin_topic(self, topic_id: bytes, start_at: int) -> None:
         """Switch to a re-created topic, and forget all offsets of the deleted topic."""
-        self.old_topic_id, self.topic_id = self.topic_id, topic_id
+        self.old_topic_id = self.topic_id
+        self.topic_id = topic_id
         self._forget(None)
         self.reset(start_at)
 
@@ -304,7 +317,8 @@ class Position:
     def buffer_batches(self, data: memoryview, aborted: Iterable[AbortedTransaction]) -> None:
         """Buffer whole batches as a leader sent them, with its list of aborts. The last one may be truncated."""
         assert self.fetched is not None
-        at, aborts = 0, None
+        at = 0
+        aborts = None
         while len(data) - at > MAGIC_AT:
             base_offset, length = _PLACE.unpack_from(data, at)
             if data[at + MAGIC_AT] != CURRENT_MAGIC or length < MIN_BATCH_LENGTH:
@@ -313,20 +327,27 @@ class Position:
             end = at + LOG_OVERHEAD_BYTES + length
             if end > len(data):
                 break
-            batch, at = data[at:end], end
+
+            batch = data[at:end]
+            at = end
             self.fetched = base_offset + _LAST_DELTA.unpack_from(batch, LAST_DELTA_AT)[0] + 1
-            if batch[CODEC_AT] & (TRANSACTIONAL | CONTROL) and (aborts := aborts or Aborts(aborted)).hides(batch):
+            is_hidden = False
+            if batch[CODEC_AT] & (TRANSACTIONAL | CONTROL):
+                aborts = aborts or Aborts(aborted)
+                is_hidden = aborts.hides(batch)
+            if is_hidden:
                 self._hide(base_offset, self.fetched)
             else:
                 self._batches.append(batch)
                 self.buffered_bytes += len(batch)
+
             if self._skips and (after := self._past_skips(self.fetched)) > self.fetched:
                 self._hide(self.fetched, after)
                 self.fetched = after
                 break
 
     def _past_skips(self, offset: int) -> int:
-        return next((each.stop for each in self._skips if offset in each), offset)
+        return next((skip.stop for skip in self._skips if offset in skip), offset)
 
     def _hide(self, first: int, after: int) -> None:
         if self._batches and isinstance(last := self._batches[-1], range):
@@ -336,7 +357,7 @@ class Position:
 
     def hidden(self) -> list[tuple[int, int]]:
         """The first offset and the end of each buffered run of markers and aborted records."""
-        return [(each.start, each.stop) for each in self._batches if isinstance(each, range)]
+        return [(batch.start, batch.stop) for batch in self._batches if isinstance(batch, range)]
 
     def unpack(self) -> None:
         """Unpack more records if none are ready. Raises `error` once all records before it have been handed out.
@@ -357,8 +378,9 @@ class Position:
         start = self._after
         assert start is not None
         if self._skips:
-            self._skips = [each for each in self._skips if each.stop > start]
+            self._skips = [skip for skip in self._skips if skip.stop > start]
             start = self._past_skips(start)
+
         try:
             if self._chunks is None:
                 batch = self._batches.popleft()
@@ -369,39 +391,49 @@ class Position:
                 if self._skips and (end := _end_of(batch)) <= start:  # don't unpack a skipped batch: it may be damaged
                     self._after = max(self._after or 0, end)
                     return
+
                 header, body = unpack(batch, MAX_UNPACKED_BYTES)
-                self._header, self._unpacked_bytes = header, self._unpacked_bytes + len(body)
+                self._header = header
+                self._unpacked_bytes = self._unpacked_bytes + len(body)
                 self._chunks = decode_records(*self.where, header, body)
             records = next(self._chunks, None)
         except KafkaError as error:
             self.error = Unreadable(*self.where, start, str(error))
             self._batches.clear()
-            self._chunks, self.buffered_bytes = None, 0
+            self._chunks = None
+            self.buffered_bytes = 0
             return
+
         if records is None:
             self._chunks = None
             self._after = max(start, self._header.last_offset + 1)
             return
+
         self._after = max(start, records[-1].offset + 1)
         if records[0].offset < start:
             records = [record for record in records if record.offset >= start]
         for skip in self._skips:
             if skip.start < self._after:
                 records = [record for record in records if record.offset not in skip]
+
         if self.at < len(self.unpacked):
             records = self.unpacked[self.at :] + records
         self._handed = self.last_handed
-        self.unpacked, self.at = records, 0
+        self.unpacked = records
+        self.at = 0
 
     def drop_beyond(self, max_bytes: int) -> None:
         """Drop the buffered batches if more than ``max_bytes`` have been unpacked. They will be fetched again."""
         if self._unpacked_bytes > max_bytes and self._batches:
             self._batches.clear()
-            self.fetched, self.buffered_bytes, self.error = self._header.last_offset + 1, 0, None
+            self.fetched = self._header.last_offset + 1
+            self.buffered_bytes = 0
+            self.error = None
 
     def hand_out(self, max_records: int | None = None) -> list[Record]:
         """Return the next records that have arrived, even if they were stored in several batches."""
-        requested, max_bytes = max_records or MAX_RUN, self._unpacked_bytes + MAX_JOINED_BYTES
+        requested = max_records or MAX_RUN
+        max_bytes = self._unpacked_bytes + MAX_JOINED_BYTES
         for _ in range(2 * MAX_JOINED_BATCHES):  # a batch takes at least two steps
             is_enough = len(self.unpacked) - self.at >= requested or self._unpacked_bytes > max_bytes
             if is_enough or (self._chunks is None and not self._batches):

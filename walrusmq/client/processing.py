@@ -52,6 +52,7 @@ class Processor:
         self._reader.progress.finish()
         tasks = [asyncio.create_task(self._work(room)) for _ in range(concurrency)]
         tasks.append(asyncio.create_task(self._fill(records, room)))
+
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             self._is_running = False
@@ -123,6 +124,7 @@ class Processor:
                     topic = self._dead_letters[1]
                     log.error("handling %s failed, and the record was sent to %s: %r", where, topic, described(error))
                     return
+
             await backoff.sleep()
 
     async def _set_aside(self, record: Record, error: Exception) -> None:

@@ -118,11 +118,13 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             )
         if acks not in ACKS:
             raise ValueError(f'acks must be "all", 1 or 0, not {acks!r}')
+
         self._acks = ACKS[acks]
         self._codec = codec_named(compression_type)
         self._linger_s = linger_ms / 1000
         self._max_buffer_bytes = max_buffer_bytes
         self._request_timeout_ms = request_timeout_ms
+
         self._key_serializer = key_serializer
         self._value_serializer = value_serializer
         is_loading = isinstance(key_serializer, LoadingSerializer) or isinstance(value_serializer, LoadingSerializer)
@@ -130,6 +132,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         """Keeps records in order while a serializer loads a schema."""
         self._last_topic: str | None = None
         self._is_plain = key_serializer is None and value_serializer is None and tracer is None
+
         self._accumulator = Accumulator(batch_bytes, delivery_timeout_ms / 1000, _now, is_idempotent=self._acks == -1)
         self._cluster = Cluster(
             bootstrap_servers,
@@ -142,6 +145,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             sasl_oauth_token_provider=sasl_oauth_token_provider,
         )
         self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
+
         self._transactions: Transactions | None = None
         if transactional_id is not None:
             if self._acks != -1:
@@ -153,6 +157,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                 transaction_timeout_ms,
                 finish_unknown_commits=finish_unknown_commits,
             )
+
         self._sender: Sender | None = None
         self._is_closed = False
 
@@ -165,11 +170,13 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         if self._sender is not None:
             self._started()
             return
+
         await self._cluster.start()
         if self._transactions is not None:
             await self._transactions.start()
         if self._sender is not None:  # another task has started the producer meanwhile
             return
+
         bytes(WARM_UP_BYTES)
         self._watch = Watch(self._accumulator)
         self._sender = Sender(
@@ -189,9 +196,11 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         """
         if self._watch is None or self._watch.is_forked:
             return
+
         sender = self._own_sender()
         self._is_closed = True
         self._accumulator.allow(0)
+
         try:
             if self._transactions is not None:
                 await self._transactions.close()
@@ -202,6 +211,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                 await sender.stop(Closed("the producer is closed"))
             finally:
                 await self._cluster.close()
+
         error = self._accumulator.pop_unreported()
         self._watch.end("the producer is closed")
         if error is not None and self._transactions is None:
@@ -311,7 +321,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
 
     def _accept_keyless(self, topic: str, value: bytes) -> Delivery:
         """Accept a record that has only a value. The second such record in a row for a topic starts a `ValueRun`."""
-        now_ms, size_bytes = floor(time() * 1000.0), RECORD_OVERHEAD_BYTES + len(value)
+        now_ms = floor(time() * 1000.0)
+        size_bytes = RECORD_OVERHEAD_BYTES + len(value)
         delivery = self._accumulator.add(topic, None, (now_ms, None, value, NO_HEADERS), size_bytes)
         if topic == self._last_topic:
             self._accumulator.begin_run(delivery.batch, now_ms)
@@ -321,7 +332,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
     async def _wait_for_room(self, topic: str, partition: int | None, key: bytes | None) -> None:
         if self._find_room(topic, partition, key):
             return
-        sender, timeout_s = self._started(), self._accumulator.timeout_s
+        sender = self._started()
+        timeout_s = self._accumulator.timeout_s
         stall = asyncio.get_running_loop().call_later(1.1 * STALL_S, sender.notify)
         try:
             async with asyncio.timeout(timeout_s):
@@ -335,7 +347,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
 
     def _find_room(self, topic: str, partition: int | None, key: bytes | None) -> bool:
         """Check the producer's state, and renew `Accumulator.allowance_bytes`. Returns False if the buffer is full."""
-        sender, accumulator = self._started(), self._accumulator
+        sender = self._started()
+        accumulator = self._accumulator
         if self._transactions is not None:
             self._transactions.open()
         room_bytes = self._max_buffer_bytes - accumulator.size_bytes
@@ -513,7 +526,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         return self._transactions
 
     def _send_back(self, consumers: Iterable[GroupConsumer] = ()) -> None:
-        send_back(each for each in consumers if hasattr(each, "_consumed"))
+        send_back(consumer for consumer in consumers if hasattr(consumer, "_consumed"))
         if self._transactions is not None:
             self._transactions.send_back()
 
@@ -535,9 +548,9 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
 
 
 def _parts_of(consumers: Iterable[GroupConsumer]) -> list[Consumed]:
-    if not all(hasattr(each, "_consumed") for each in consumers):
+    if not all(hasattr(consumer, "_consumed") for consumer in consumers):
         raise TypeError("a transaction takes consumers of walrusmq.client, each as a separate argument")
-    return [each._consumed() for each in consumers]
+    return [consumer._consumed() for consumer in consumers]
 
 
 def _now() -> float:
@@ -549,7 +562,7 @@ def codec_named(name: str | None) -> Codec:
     try:
         codec = Codec[(name or "none").upper()]
     except KeyError:
-        allowed = ", ".join(each.name.lower() for each in Codec)
+        allowed = ", ".join(known.name.lower() for known in Codec)
         raise ValueError(f"compression_type must be one of {allowed}, not {name!r}") from None
     compress(codec, b"")
     return codec

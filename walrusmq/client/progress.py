@@ -83,7 +83,8 @@ class HandedRecords:
             self.advanced.set()
 
     def _finish_last(self) -> None:
-        position, self._ended_loop = self.position, None
+        position = self.position
+        self._ended_loop = None
         if position is not None:
             position.hand = 0
             if not position.is_amid_batch:
@@ -96,7 +97,8 @@ class HandedRecords:
         caller = current_holder()
         if caller is self._holder:
             return
-        position, holder = self.position, self._holder
+        position = self.position
+        holder = self._holder
         if position is not None and holder is not None and position.hand:
             position.claim(holder)
             self._claims[holder] = Claim(position, asyncio.get_running_loop().time() + LONG_CLAIM_S)

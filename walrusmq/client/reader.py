@@ -43,11 +43,13 @@ class Reader:
         self.fetcher = fetcher
         self.progress = HandedRecords(fetcher)
         self.topics = TopicWatch(cluster, fetcher, subscription)
+
         self.is_rebalancing = False
         """Whether a rebalance is under way, so that more partitions may be assigned soon."""
         self.is_in_transaction = False
         self.lost: TopicPartition | None = None
         """A partition that was dropped with records that no commit covers. A transaction can't commit after that."""
+
         self.loop = asyncio.get_running_loop()
         self._leaving: Collection[TopicPartition] = ()
         """The partitions that the group is waiting to take away."""
@@ -62,19 +64,23 @@ class Reader:
 
         Returns None if the wait has ended without such a position. The caller should then poll again.
         """
-        fetcher, progress = self.fetcher, self.progress
+        fetcher = self.fetcher
+        progress = self.progress
         self._cluster.check_caller()
         progress.finish()
+
         if monotonic() > self._yield_at:
             await asyncio.sleep(0)
             self._yield_at = monotonic() + YIELD_S
             progress.finish()  # another task may have read meanwhile
         if fetcher.failure is not None:
             raise fetcher.failure
+
         if (current := progress.position) is not None and (requested is None or current in requested):
             if self._unpack(current):
                 return current
             progress.position = None
+
         for position in fetcher.readable:
             if requested is None or position in requested:
                 await asyncio.sleep(0)  # with a large backlog, nothing else would yield to the event loop
@@ -84,6 +90,7 @@ class Reader:
                 has_records = self._unpack(position)
                 fetcher.recheck(position)
                 return position if has_records else None
+
         await fetcher.change()
         return None
 
@@ -107,7 +114,8 @@ class Reader:
                 continue
             records = position.unpacked
             while (at := position.at) < len(records):
-                position.at, position.hand = at + 1, 1
+                position.at = at + 1
+                position.hand = 1
                 yield records[at]
                 if position.unpacked is not records or position.holds or not position.hand:
                     break  # there was a seek, a pause, a commit or another reader while we waited
@@ -116,16 +124,21 @@ class Reader:
 
     async def each_until_end(self) -> AsyncIterator[Record]:
         """Yield records up to each partition's current end. Paused, deleted and revoked partitions are left out."""
-        assigned, backoff, is_first = self.fetcher.positions.values(), None, True
+        assigned = self.fetcher.positions.values()
+        backoff = None
+        is_first = True
         self.progress.finish()
-        for each in assigned:
-            each.until = None
+        for assigned_position in assigned:
+            assigned_position.until = None
+
         while True:
-            problem, backoff = None, backoff or RequestBackoff(self._cluster.request_timeout_s)
+            problem = None
+            backoff = backoff or RequestBackoff(self._cluster.request_timeout_s)
             if is_first or any(map(self._lacks_end, assigned)):
                 problem = await self._find_ends()
                 is_first = is_first and isinstance(problem, ConnectError)
-            left = {each for each in assigned if self._has_more(each)}
+
+            left = {position for position in assigned if self._has_more(position)}
             if left:
                 backoff = None
             elif problem is not None:
@@ -134,19 +147,24 @@ class Reader:
                 await self.fetcher.change()
             elif not any(map(self._lacks_end, assigned)):
                 return
+
             while left:
                 position = await self.poll(left)
                 if position is None:
-                    left = {each for each in left if self._has_more(each)}
+                    left = {position for position in left if self._has_more(position)}
                     continue
-                records, end = position.unpacked, position.until or 0
+
+                records = position.unpacked
+                end = position.until or 0
                 while (at := position.at) < len(records) and records[at].offset < end:
-                    position.at, position.hand = at + 1, 1
+                    position.at = at + 1
+                    position.hand = 1
                     yield records[at]
                     if position.unpacked is not records or position.holds or not position.hand:
                         break
                     if monotonic() > self._yield_at:
                         break
+
                 if not self._has_more(position):
                     left.remove(position)
             self.progress.finish()
@@ -161,7 +179,8 @@ class Reader:
         return position.until is None and self._is_read(position)
 
     def _has_more(self, position: Position) -> bool:
-        end, offset = position.until, position.next_offset
+        end = position.until
+        offset = position.next_offset
         return end is not None and self._is_read(position) and (offset is None or offset < end)
 
     @bounded
@@ -171,6 +190,7 @@ class Reader:
             await self.topics.refresh()
         except ConnectError as error:
             return error
+
         ids = {}
         for position in self.fetcher.positions.values():
             if self._cluster.metadata.leader(*position.where) is not None:
@@ -180,8 +200,9 @@ class Reader:
                 position.until = sys.maxsize
             elif self._lacks_end(position):
                 ids[position] = position.topic_id
+
         found, problem = await find_some_offsets(
-            self._cluster, {each.where: LATEST for each in ids}, self.fetcher.isolation
+            self._cluster, {position.where: LATEST for position in ids}, self.fetcher.isolation
         )
         for position, topic_id in ids.items():
             if position.topic_id == topic_id:
@@ -192,7 +213,8 @@ class Reader:
         """Wait until `poll` has work, or until this deadline on the event loop's clock."""
         self._cluster.check_caller()
         self.progress.finish()
-        loop, limit = asyncio.get_running_loop(), asyncio.timeout_at(deadline)
+        loop = asyncio.get_running_loop()
+        limit = asyncio.timeout_at(deadline)
         if is_frozen(loop) and deadline > loop.time():
             return await self._has_records_soon(deadline - loop.time())
         try:
@@ -211,7 +233,7 @@ class Reader:
         """
         deadline = perf_counter() + timeout_s
         while not self.fetcher.readable and perf_counter() < deadline:
-            if not any(each.wants_more for each in self.fetcher.positions.values()):
+            if not any(position.wants_more for position in self.fetcher.positions.values()):
                 raise cannot_wait("no partition is being read")
             await self.fetcher.change()
         return bool(self.fetcher.readable)
@@ -229,13 +251,14 @@ class Reader:
 
     async def match(self) -> None:
         """Find the topics that already match the pattern when the consumer starts."""
-        subscription, known = self.topics.subscription, self._cluster.metadata.topics
+        subscription = self.topics.subscription
+        known = self._cluster.metadata.topics
         if subscription.pattern is not None:
             await self._cluster.retry("looking up topics", self.topics.refresh)
             self._remember(known[name] for name in subscription.topics - subscription.names if name in known)
 
     def _remember(self, topics: Iterable[Topic]) -> None:
-        self._first_seen.update({each.name: (each.topic_id, len(each.leaders)) for each in topics})
+        self._first_seen.update({topic.name: (topic.topic_id, len(topic.leaders)) for topic in topics})
 
     async def assign(self, requested: set[TopicPartition]) -> None:
         """Read exactly these partitions from now on."""
@@ -259,7 +282,8 @@ class Reader:
     def _read_all(self) -> None:
         if (topics := self.topics.subscription.topics) != self.topics.counts.keys():
             self.topics.follow(topics)
-        counts, positions = self.topics.counts, self.fetcher.positions
+        counts = self.topics.counts
+        positions = self.fetcher.positions
         requested = {TopicPartition(name, number) for name, count in counts.items() for number in range(count)}
         self.drop(positions.keys() - requested)
         self.add(dict.fromkeys(sorted(requested - positions.keys())), self.topic_ids(requested))
@@ -290,9 +314,9 @@ class Reader:
         outages = self.fetcher.outages
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(SILENCE_S):
-                while any(self._is_locating(each) for each in positions):
+                while any(self._is_locating(position) for position in positions):
                     await self.fetcher.change()
-        while any(self._is_locating(each) and each not in outages for each in positions):
+        while any(self._is_locating(position) and position not in outages for position in positions):
             await self.fetcher.change()
         for position in positions:
             if position.fetched is None and position.error is not None:
@@ -307,6 +331,7 @@ class Reader:
         positions = [self.fetcher.positions[where] for where in partitions if where in self.fetcher.positions]
         for position in positions:
             self.fetcher.hold(position, GROUP)
+
         self._leaving = partitions
         try:
             async with asyncio.timeout(timeout_s):
@@ -320,6 +345,7 @@ class Reader:
             )
         finally:
             self._leaving = ()
+
         for position in positions:
             self.progress.rewind(position)
 

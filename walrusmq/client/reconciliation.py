@@ -21,9 +21,13 @@ from walrusmq.protocol.messages.consumer_group_heartbeat import (
     TopicPartitions,
 )
 
-AUTO, CLASSIC, CONSUMER = "auto", "classic", "consumer"
+AUTO = "auto"
+CLASSIC = "classic"
+CONSUMER = "consumer"
 SERVER_ASSIGNORS = ("uniform", "range")
-JOIN, LEAVE, LEAVE_FOR_NOW = 0, -1, -2
+JOIN = 0
+LEAVE = -1
+LEAVE_FOR_NOW = -2
 """Special member epochs in a heartbeat. A static member sends LEAVE_FOR_NOW, and keeps its partitions."""
 MAX_TIMEOUT_MS = 2**31 - 1
 MIN_INTERVAL_MS = 10
@@ -41,7 +45,8 @@ def choose_protocol(asked: str, assignors: Sequence[str], session_timeout_ms: in
     Three arguments make "auto" choose the classic protocol. The new protocol has no client-side assignors or session
     timeout, and doesn't let a crashed static member return before its session has expired.
     """
-    has_assignors, has_timeout = assignors is not DEFAULT_ASSIGNORS, session_timeout_ms != DEFAULT_SESSION_TIMEOUT_MS
+    has_assignors = assignors is not DEFAULT_ASSIGNORS
+    has_timeout = session_timeout_ms != DEFAULT_SESSION_TIMEOUT_MS
     if asked == AUTO:
         return CLASSIC if has_assignors or has_timeout or instance_id is not None else AUTO
     if asked not in (CLASSIC, CONSUMER):
@@ -90,15 +95,19 @@ class Reconciliation:
 
     def handle_response(self, response: ConsumerGroupHeartbeatResponse) -> bool:
         """Apply a response. Returns whether the member must rejoin or change its partitions. Raises BrokerError."""
-        member, before = self._member, self.target
+        member = self._member
+        before = self.target
         if response.error_code in FENCED:
-            member.generation, member.has_lost, self.target = NO_GENERATION, True, frozenset()
+            member.generation = NO_GENERATION
+            member.has_lost = True
+            self.target = frozenset()
             return True
         if response.error_code == ErrorCode.REBALANCE_IN_PROGRESS:
             return True
         if response.error_code:
             raise BrokerError(response.error_code, f"being a member of group {member.group}", response.error_message)
-        member.member_id, member.generation = response.member_id or member.member_id, response.member_epoch
+        member.member_id = response.member_id or member.member_id
+        member.generation = response.member_epoch
         self.interval_ms = max(response.heartbeat_interval_ms, MIN_INTERVAL_MS)
         if response.assignment is not None:
             self.target = _all([response.assignment])
@@ -113,7 +122,9 @@ class Reconciliation:
 
         No other member waits for them, so this member may finish their buffered records.
         """
-        self.held = {each: where for each, where in self.held.items() if each in self.target or each[0] in names}
+        self.held = {
+            assigned: where for assigned, where in self.held.items() if assigned in self.target or assigned[0] in names
+        }
 
     def orphans(self) -> frozenset[TopicPartition]:
         """The partitions of deleted topics that the member still has."""
@@ -124,7 +135,11 @@ class Reconciliation:
 
         If an orphan's topic was re-created and is assigned to this member, the existing position is reused.
         """
-        new = {each: TopicPartition(names[each[0]], each[1]) for each in self.missing() if each[0] in names}
+        new = {
+            assigned: TopicPartition(names[assigned[0]], assigned[1])
+            for assigned in self.missing()
+            if assigned[0] in names
+        }
         self.held |= new
         return frozenset(new.values()) - self._member.owned
 
@@ -138,8 +153,8 @@ class Reconciliation:
 
     def covers(self, group: Any, topics: Iterable[Topic]) -> bool:
         """Whether the described group assigns every partition. A coordinator may learn of new partitions late."""
-        meant = _all(each.target_assignment for each in group.members)
-        return all((each.topic_id, number) in meant for each in topics for number in range(len(each.leaders)))
+        meant = _all(member.target_assignment for member in group.members)
+        return all((topic.topic_id, number) in meant for topic in topics for number in range(len(topic.leaders)))
 
     def is_known_to_all(self, group: Any) -> bool:
         """Whether a group's description shows that all members have heard of the latest change.
@@ -149,18 +164,16 @@ class Reconciliation:
         """
         if not group.group_epoch <= group.assignment_epoch <= self._member.generation:
             return False
-        behind = [each for each in group.members if each.member_epoch < group.assignment_epoch]
-        assigned, meant = (
-            _all(each.assignment for each in group.members),
-            _all(each.target_assignment for each in group.members),
-        )
-        is_informed = all(_all([each.assignment]) <= _all([each.target_assignment]) for each in behind)
+        behind = [member for member in group.members if member.member_epoch < group.assignment_epoch]
+        assigned = _all(member.assignment for member in group.members)
+        meant = _all(member.target_assignment for member in group.members)
+        is_informed = all(_all([member.assignment]) <= _all([member.target_assignment]) for member in behind)
         return not behind or (is_informed and not meant <= assigned)
 
     def is_complete(self, group: Any) -> bool:
         """Whether all members have the latest epoch, and this one has all partitions that are meant for it."""
-        own = _all(each.target_assignment for each in group.members if each.member_id == self._member.member_id)
-        return own <= self.target and all(each.member_epoch >= group.assignment_epoch for each in group.members)
+        own = _all(member.target_assignment for member in group.members if member.member_id == self._member.member_id)
+        return own <= self.target and all(member.member_epoch >= group.assignment_epoch for member in group.members)
 
     def leave_request(self) -> ConsumerGroupHeartbeatRequest:
         """Leave. A static member keeps its partitions until its session expires."""
@@ -174,5 +187,5 @@ class Reconciliation:
 
 
 def _all(assignments: Iterable[Any]) -> frozenset[Assigned]:
-    topics = (topic for each in assignments for topic in each.topic_partitions)
+    topics = (topic for assignment in assignments for topic in assignment.topic_partitions)
     return frozenset((topic.topic_id, number) for topic in topics for number in topic.partitions)

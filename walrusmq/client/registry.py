@@ -15,7 +15,9 @@ from walrusmq.client.registry_http import RegistryHttp
 from walrusmq.client.registry_http import RegistryUnavailable as RegistryUnavailable
 
 MAX_CACHED_SCHEMAS = 1_000
-NO_SUBJECT, NO_VERSION, NO_SCHEMA = 40401, 40402, 40403
+NO_SUBJECT = 40401
+NO_VERSION = 40402
+NO_SCHEMA = 40403
 """Values of `RegistryError.code`."""
 
 Version = int | Literal["latest"]
@@ -161,20 +163,21 @@ def quoted(subject: str) -> str:
 
 
 def _body(schema: SchemaText) -> dict[str, object]:
-    references = [each._asdict() for each in schema.references]
+    references = [reference._asdict() for reference in schema.references]
     return {"schema": schema.text, "schemaType": schema.schema_type, "references": references}
 
 
 def _registered(answer: Any) -> Registered:
-    subject, version = _field(answer, "subject", str), _field(answer, "version", int)
+    subject = _field(answer, "subject", str)
+    version = _field(answer, "version", int)
     return Registered(subject, version, _field(answer, "id", int), _text(answer))
 
 
 def _text(answer: Any) -> SchemaText:
     text = _field(answer, "schema", str)
     references = tuple(
-        Reference(_field(each, "name", str), _field(each, "subject", str), _field(each, "version", int))
-        for each in _list_of(dict, answer.get("references") or [])
+        Reference(_field(reference, "name", str), _field(reference, "subject", str), _field(reference, "version", int))
+        for reference in _list_of(dict, answer.get("references") or [])
     )
     return SchemaText(text, str(answer.get("schemaType") or "AVRO"), references)
 
@@ -186,6 +189,6 @@ def _field(answer: Any, name: str, kind: type) -> Any:
 
 
 def _list_of(kind: type, answer: Any) -> list[Any]:
-    if not isinstance(answer, list) or not all(isinstance(each, kind) for each in answer):
+    if not isinstance(answer, list) or not all(isinstance(item, kind) for item in answer):
         raise RegistryError(f"the schema registry's answer isn't a list of {kind.__name__}")
     return answer

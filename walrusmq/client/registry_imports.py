@@ -22,7 +22,8 @@ class Imports:
     """Turns a file's imports into references. Each imported file is stored under a subject named after the import."""
 
     def __init__(self, registry: SchemaRegistry, *, may_register: bool) -> None:
-        self._registry, self._may_register = registry, may_register
+        self._registry = registry
+        self._may_register = may_register
         self._found: dict[tuple[str, SchemaFile], Registered] = {}
 
     async def of(self, file: SchemaFile) -> SchemaText:

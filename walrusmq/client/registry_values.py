@@ -81,7 +81,8 @@ class SchemaSerializer(LoadingSerializer):
         self._file = None if schema is None else schema_from(schema)
         if self._file is not None:
             require(self._file.schema_type)
-        self._subject, self._auto_register = subject, auto_register
+        self._subject = subject
+        self._auto_register = auto_register
         self._message = message or _message_of(schema)
         self._count_map_entries = count_map_entries
         self._loaded: dict[str, Loaded] = {}
@@ -107,7 +108,9 @@ class SchemaSerializer(LoadingSerializer):
 
     async def _load_for(self, value: Any, topic: str, *, is_key: bool = False) -> None:
         await self.load(topic, is_key=is_key)
-        subject, message = key = self._subject_of(topic, is_key), _message_of(value)
+        subject = self._subject_of(topic, is_key)
+        message = _message_of(value)
+        key = subject, message
         if message not in (None, self._message) and key not in self._loaded_for_class:
             self._loaded_for_class[key] = await self._with_agreed_position(subject, self._loaded[subject], message)
 
@@ -208,7 +211,8 @@ class SchemaDeserializer(LoadingDeserializer):
         count_map_entries: bool | None = None,
     ) -> None:
         self._registry = SchemaRegistry(registry) if isinstance(registry, str) else registry
-        self._into, self._count_map_entries = into, count_map_entries
+        self._into = into
+        self._count_map_entries = count_map_entries
         self._builder = Builder(into) if isinstance(into, type) and has_fields(into) else None
         self._loaded: OrderedDict[Hashable, Any] = OrderedDict()
         """A Schema or an `Unknown` for each id or GUID, with the most recently used last."""
@@ -244,18 +248,22 @@ class SchemaDeserializer(LoadingDeserializer):
         framed = unframe(data, headers, is_key=is_key)
         if framed is None:
             raise DoesNotFit("it names no schema: it was written without a registry's serializer")
+
         schema = self._loaded.get(framed.schema)
         if schema is None:
             raise ClientError(f"schema {framed.schema} isn't loaded: await deserializer.decode(data) instead")
         if isinstance(schema, Unknown):
             raise DoesNotFit(schema.why)
+
         if (builder := self._builder) is not None:
             if builder.may_wrap and builder.wraps(value := schema.decode(framed.payload, as_json=as_json)):
                 return builder.kind(value)
             return builder.build(schema.decode_for_class(framed.payload, builder.kind.__name__))
+
         if not hasattr(self._into, "DESCRIPTOR"):
             value = schema.decode(framed.payload, as_json=as_json)
             return value if self._into is None else self._into(value)
+
         if not hasattr(schema, "serialized"):
             raise DoesNotFit(f"schema {framed.schema} isn't Protobuf")
         return schema.decode(framed.payload, into=self._into)

@@ -73,30 +73,35 @@ class Routes:
     def connection(self, queue: PartitionQueue) -> Connection | int:
         """The connection to a queue's leader, or the job that gets what is missing."""
         if self._transactions is not None:
-            if (job := self._lack_in_transaction(self._transactions, queue)) is not None:
+            if (job := self._transaction_job(self._transactions, queue)) is not None:
                 return job
         elif queue.identity is None:
             if self._accumulator.identity is None:
                 return IDENTITY
-            queue.identity, queue.sequence = self._accumulator.identity, 0
+            queue.identity = self._accumulator.identity
+            queue.sequence = 0
+
         leader = self._leader(queue)
         if leader is None:
             return LEADERS
+
         connection = self._cluster.open_connection(leader)
         if connection is None or connection.address in self._hung_up:
             return leader
         self._used[leader] = connection
         return connection
 
-    def _lack_in_transaction(self, transactions: Transactions, queue: PartitionQueue) -> int | None:
+    def _transaction_job(self, transactions: Transactions, queue: PartitionQueue) -> int | None:
         """The job that a queue waits for before it can be part of the transaction."""
-        transaction, requests = transactions.current, transactions.requests
+        transaction = transactions.current
+        requests = transactions.requests
         if transaction is None or transaction.refusal is not None:
             return TRANSACTION
         if self._leader(queue) is None:
             return LEADERS
         if queue.identity is not requests.identity:
-            queue.identity, queue.sequence = requests.identity, 0
+            queue.identity = requests.identity
+            queue.sequence = 0
         transaction.is_known = True
         if requests.names_partitions and (queue.topic, queue.partition) not in transaction.partitions:
             return TRANSACTION
@@ -105,10 +110,11 @@ class Routes:
     async def _add_partitions(self) -> None:
         """Add the partitions that have records ready to the transaction. An error fails the transaction."""
         assert self._transactions is not None
-        transaction, ready = self._transactions.current, self._accumulator.ready
+        transaction = self._transactions.current
+        ready = self._accumulator.ready
         if transaction is None or transaction.refusal is not None:
             return
-        new = {TopicPartition(each.topic, each.partition) for each in ready if self._leader(each) is not None}
+        new = {TopicPartition(queue.topic, queue.partition) for queue in ready if self._leader(queue) is not None}
         try:
             if new := new - transaction.partitions:
                 await self._transactions.requests.add_partitions(new)
@@ -145,16 +151,19 @@ class Routes:
                 return Closed("the producer is closed"), True
             if transaction.refusal is not None:
                 return transaction.refusal, True
+
         problem = self.jobs.problems.get(job)
         # The producer is still open, so Closed only means that the program has cancelled one of our tasks.
         if isinstance(problem, Closed):
             return None, False
+
         # The job's error may be about another topic, so prefer this topic's own error.
         if job == LEADERS and (problem is None or isinstance(problem, BrokerError)):
             own = self._accumulator.topics[topic].problem
             if problem is None or own is None:
                 return own, False
             problem = own
+
         if problem is not None and problem.is_retriable and is_frozen(self._loop):
             return cannot_wait(problem), True
         return problem, problem is not None and not problem.is_retriable
@@ -176,19 +185,19 @@ class Routes:
     def run(self, job: int) -> None:
         """Start a job, unless it is running."""
         if job == IDENTITY:
-            self.jobs.run(job, self._identify)
+            self.jobs.run(job, self._init_producer_id)
         elif job == LEADERS:
             self.jobs.run(job, self._find_leaders)
         elif job == TRANSACTION:
             self.jobs.run(job, self._add_partitions)
         elif job == UPKEEP:
-            self.jobs.run(job, self._keep_up)
+            self.jobs.run(job, self._refresh_periodically)
         elif job == RECHECK:
             self.jobs.run(job, self._recheck)
         else:
             self.jobs.run(job, lambda: self._connect(job))
 
-    async def _identify(self) -> None:
+    async def _init_producer_id(self) -> None:
         response = await self._cluster.ask(InitProducerIdRequest(transactional_id=None))
         if response.error_code:
             self._cluster.prefer_another_node()
@@ -213,11 +222,11 @@ class Routes:
             response = await self._cluster.ask_node(node_id, DescribeConfigsRequest(resources=[resource]))
         except ConnectError:  # if the node is down, the next attempt to send will say so
             return USUAL_REQUEST_LIMIT_BYTES
-        values = (each.value or "" for result in response.results for each in result.configs if each.name == name)
+        values = (config.value or "" for result in response.results for config in result.configs if config.name == name)
         limits = (int(value) for value in values if value.isdecimal() and len(value) <= MAX_LIMIT_DIGITS)
         return next(limits, USUAL_REQUEST_LIMIT_BYTES)
 
-    async def _keep_up(self) -> None:
+    async def _refresh_periodically(self) -> None:
         """Forget idle topics, and look for new partitions of the others."""
         while self._accumulator.topics:
             await asyncio.sleep(METADATA_AGE_S)
@@ -236,7 +245,8 @@ class Routes:
 
     async def _recheck(self) -> None:
         await asyncio.sleep(RECHECK_S)
-        names, self._avoided = self._avoided, set()
+        names = self._avoided
+        self._avoided = set()
         await self._look_up(names, create=False)
 
     async def _find_leaders(self) -> None:
@@ -252,16 +262,21 @@ class Routes:
                 raise problem
 
     async def _look_up(self, topics: Iterable[str], *, create: bool) -> None:
-        known, names = self._accumulator.topics, list(topics)
+        known = self._accumulator.topics
+        names = list(topics)
         for start in range(0, len(names), TOPICS_AT_ONCE):
             accepted = {name: known[name].batches() for name in names[start : start + TOPICS_AT_ONCE] if name in known}
             codes = await self._cluster.refresh(accepted, create=create)
+
             for name in accepted.keys() & known.keys():
                 topic = self._cluster.metadata.topics.get(name)
                 if topic is None or not topic.leaders:
                     code = codes.get(name, ErrorCode.LEADER_NOT_AVAILABLE)
-                    self._miss(known[name], BrokerError(code, f"topic {name if name.isprintable() else ascii(name)}"))
+                    self._handle_missing_topic(
+                        known[name], BrokerError(code, f"topic {name if name.isprintable() else ascii(name)}")
+                    )
                     continue
+
                 for batch in accepted[name]:
                     if not batch.found_no_topic:  # otherwise this metadata may be older than the topic's deletion
                         batch.may_create = False
@@ -278,12 +293,15 @@ class Routes:
                 return BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(queue))
         return None
 
-    def _miss(self, queues: TopicQueue, problem: BrokerError) -> None:
+    def _handle_missing_topic(self, queues: TopicQueue, problem: BrokerError) -> None:
         """Handle a topic for which Metadata returned no partitions: fail its records unless a retry may help."""
-        accumulator, waiting = self._accumulator, queues.waiting
-        for queue in [] if problem.is_retriable else queues.partitions:
-            while queue in accumulator.ready:
-                accumulator.fail(accumulator.pop_batch(queue), problem)
+        accumulator = self._accumulator
+        waiting = queues.waiting
+        if not problem.is_retriable:
+            for queue in queues.partitions:
+                while queue in accumulator.ready:
+                    accumulator.fail(accumulator.pop_batch(queue), problem)
+
         if waiting is not None:
             waited_s = self._loop.time() - (waiting.deadline - accumulator.timeout_s)
             is_missing = problem.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and waited_s > CREATION_TIMEOUT_S

@@ -45,7 +45,8 @@ def schema_from(source: str | PathLike[str] | Mapping[str, Any] | type) -> Schem
     text = json.dumps(dict(source)) if isinstance(source, Mapping) else source
     if not isinstance(text, str) or not any(mark in text for mark in '{"\n'):
         return read_schema(Path(text), None)
-    text, name = text.removeprefix("\ufeff"), Path("the schema")
+    text = text.removeprefix("\ufeff")
+    name = Path("the schema")
     is_json = without_comments(text).lstrip().startswith(("{", "[", '"'))
     return SchemaFile(name, text, _type_of(_json(name, text)) if is_json else "PROTOBUF", {})
 
@@ -77,7 +78,8 @@ class _Reader:
     """Reads each file once."""
 
     def __init__(self, folder: Path, schema_type: str) -> None:
-        self._folder, self._type = folder, schema_type
+        self._folder = folder
+        self._type = schema_type
         self._files: dict[Path, SchemaFile] = {}
 
     def read(self, path: Path, importers: tuple[Path, ...]) -> SchemaFile:
@@ -103,7 +105,7 @@ class _Reader:
         elif self._type == "JSON":
             content = _json(path, text)
             inside = set(_values_of("$id", content))
-            for name in dict.fromkeys(each.partition("#")[0] for each in _values_of("$ref", content)):
+            for name in dict.fromkeys(reference.partition("#")[0] for reference in _values_of("$ref", content)):
                 relative = re.sub("^file://(?=[^/])", "", name)
                 if name and ":" not in relative and name not in inside:  # URLs are left to the registry
                     yield name, _beside(path, relative)
@@ -115,13 +117,15 @@ class _Reader:
     def _avro_file(self, path: Path, name: str) -> Path:
         """Avro has no imports, so look for the file whose outermost type has this name."""
         for pattern in ("*.avsc", "*/*.avsc", "../*/*.avsc"):
-            found, unreadable = [], ""
-            for each in sorted(islice(self._folder.glob(pattern), MAX_FILES)):
+            found = []
+            unreadable = ""
+            for candidate in sorted(islice(self._folder.glob(pattern), MAX_FILES)):
                 try:
-                    if next(_avro_names(_json(each, _text(each)), ""), None) == (name, True):
-                        found.append(each)
+                    if next(_avro_names(_json(candidate, _text(candidate)), ""), None) == (name, True):
+                        found.append(candidate)
                 except InvalidSchema as error:
                     unreadable = f" ({error})"
+
             if len(found) > 1:
                 raise InvalidSchema(f"{path} uses {name}, which both {found[0]} and {found[1]} define: keep one")
             if found:
@@ -148,8 +152,12 @@ def _beside(importer: Path, name: str) -> Path:
 def _values_of(keyword: str, content: Any) -> Iterator[str]:
     if isinstance(content, dict) and isinstance(content.get(keyword), str):
         yield content[keyword]
-    for each in content.values() if isinstance(content, dict) else content if isinstance(content, list) else ():
-        yield from _values_of(keyword, each)
+
+    if isinstance(content, dict):
+        content = list(content.values())
+    if isinstance(content, list):
+        for child in content:
+            yield from _values_of(keyword, child)
 
 
 def _avro_names(schema: Any, namespace: str) -> Iterator[tuple[str, bool]]:
@@ -157,11 +165,12 @@ def _avro_names(schema: Any, namespace: str) -> Iterator[tuple[str, bool]]:
     if isinstance(schema, str) and schema not in AVRO_BUILT_IN:
         yield schema if "." in schema or not namespace else f"{namespace}.{schema}", False
     elif isinstance(schema, list):
-        for each in schema:
-            yield from _avro_names(each, namespace)
+        for branch in schema:
+            yield from _avro_names(branch, namespace)
     elif isinstance(schema, dict):
         if schema.get("type") in AVRO_NAMED:
-            name, namespace = str(schema.get("name")), schema.get("namespace", namespace)
+            name = str(schema.get("name"))
+            namespace = schema.get("namespace", namespace)
             name = name if "." in name or not namespace else f"{namespace}.{name}"
             namespace = name.rpartition(".")[0]
             yield name, True

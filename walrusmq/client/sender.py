@@ -99,6 +99,7 @@ class Sender:
         self._codec = codec
         self._request_timeout_ms = request_timeout_ms
         self._linger_s = linger_s
+
         self._loop = asyncio.get_running_loop()
         self._next_pass: asyncio.TimerHandle | asyncio.Handle | None = None
         """Set while a send is scheduled."""
@@ -107,9 +108,11 @@ class Sender:
         self._parked: dict[Connection, dict[PartitionQueue, None]] = {}
         """Queues that wait for a busy connection. They are kept apart, so that a pass needn't visit them."""
         self._expiry: asyncio.TimerHandle | None = None
+
         self._routes = Routes(accumulator, cluster, transactions, self._routes_changed, self._end)
         self._safe_pass = guarded(self._run_pass, "producer", self._end)
         self._change = asyncio.Event()
+
         accumulator.attach(self._wake, self._is_available, self._fail_transaction)
         if transactions is not None:
             transactions.attach(self)
@@ -146,7 +149,8 @@ class Sender:
     def send_soon(self, delay_s: float = 0) -> None:
         """Send what is ready, at once or after a delay. Does nothing if a send is already scheduled."""
         if self._next_pass is None and self.failure is None:
-            run_pass, self._is_lingering = self._safe_pass, delay_s > 0
+            run_pass = self._safe_pass
+            self._is_lingering = delay_s > 0
             self._next_pass = self._loop.call_later(delay_s, run_pass) if delay_s else self._loop.call_soon(run_pass)
 
     def send_now(self) -> None:
@@ -194,10 +198,10 @@ class Sender:
     def _run_pass(self) -> None:
         """Send a request to each leader, with what is ready for it."""
         self._next_pass = None
-        requests: dict[Connection, list[Batch]] = {}
-        lacking: list[tuple[PartitionQueue, int]] = []
-        left_bytes = MAX_PASS_BYTES
         now = self._loop.time()
+
+        left_bytes = MAX_PASS_BYTES
+        lacking: list[tuple[PartitionQueue, int]] = []
         sendable: list[tuple[PartitionQueue, Connection]] = []
         blocked: list[tuple[PartitionQueue, Connection]] = []
         for queue in self._accumulator.ready:
@@ -212,8 +216,11 @@ class Sender:
             else:
                 sendable.append((queue, found))
                 left_bytes -= queue.batches[0].size_bytes
+
         for queue, connection in blocked:
             self._park(queue, connection)
+
+        requests: dict[Connection, list[Batch]] = {}
         for queue, connection in sendable:
             batch = self._accumulator.pop_batch(queue)
             if batch.deadline <= now:
@@ -222,6 +229,7 @@ class Sender:
                 requests.setdefault(connection, []).append(batch)
         for connection, batches in requests.items():
             self._send_what_fits(connection, batches)
+
         if self._accumulator.topics:
             self._routes.run(UPKEEP)
         if lacking or self._accumulator.unplaced:
@@ -253,6 +261,7 @@ class Sender:
         """Start the jobs that waiting records need, and fail the records that have expired or can never be sent."""
         now = self._loop.time()
         next_deadline = now + MAX_WAIT_S
+
         for topic, batch in list(self._accumulator.unplaced.items()):
             problem, is_final = self._routes.problem(LEADERS, topic)
             if is_final or batch.deadline <= now:
@@ -261,6 +270,7 @@ class Sender:
             else:
                 next_deadline = min(next_deadline, batch.deadline)
                 self._routes.run(LEADERS)
+
         for queue, job in lacking:
             problem, is_final = self._routes.problem(job, queue.topic)
             while queue.batches and (is_final or queue.batches[0].deadline <= now):
@@ -269,6 +279,7 @@ class Sender:
             if queue.batches:
                 next_deadline = min(next_deadline, queue.batches[0].deadline)
                 self._routes.run(job)
+
         if self._expiry is not None:
             self._expiry.cancel()
         self._expiry = self._loop.call_at(next_deadline, self._routes_changed)
@@ -301,6 +312,7 @@ class Sender:
             data = PartitionProduceData(index=batch.queue.partition, records=batch.encode(self._codec))
             topics.setdefault(name, TopicProduceData(name=name)).partition_data.append(data)
         request = ProduceRequest(acks=self._acks, timeout_ms=self._request_timeout_ms, topic_data=[*topics.values()])
+
         left_s = min(batch.deadline for batch in batches) - self._loop.time()
         try:
             version = None
@@ -318,17 +330,20 @@ class Sender:
             for batch in batches:
                 self._retry(batch, error)
             return
+
         self._in_flight[connection] += 1
-        settle = guarded(lambda: self._answered(connection, batches, response), "producer", self._end)
+        settle = guarded(lambda: self._handle_response(connection, batches, response), "producer", self._end)
         response.add_done_callback(lambda _: settle())
 
-    def _answered(
+    def _handle_response(
         self, connection: Connection, batches: list[Batch], answer: asyncio.Future[ProduceResponse | None]
     ) -> None:
         if self.failure is not None:
             return
+
         self._in_flight -= Counter([connection])
         self._unpark(self._parked.get(connection, {}), MAX_PASS_BATCHES)
+
         error = answer.exception()
         if isinstance(error, ClientError):
             if isinstance(error, ConnectError) and error.reason == ConnectError.LOST:
@@ -337,15 +352,19 @@ class Sender:
                 batch.may_be_stored = True
                 self._retry(batch, error)
             return
+
         response = answer.result()
         if response is None:
             for batch in batches:
                 self.pacer.acknowledged(batch)
                 self._accumulator.succeed(batch, base_offset=-1, log_append_time=-1)
         else:
-            parts = {(each.name, part.index): part for each in response.responses for part in each.partition_responses}
+            parts = {
+                (topic.name, part.index): part for topic in response.responses for part in topic.partition_responses
+            }
             for batch in batches:
                 self._settle(batch, parts[batch.queue.topic, batch.queue.partition], response)
+
         self.notify()
         if any(batch.queue.batches for batch in batches):
             self.send_now()

@@ -12,7 +12,9 @@ from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.share_records import Limit
 from walrusmq.runtime.clock import perf_counter
 
-RESET, ISOLATION, LIMIT = "share.auto.offset.reset", "share.isolation.level", "share.delivery.count.limit"
+RESET = "share.auto.offset.reset"
+ISOLATION = "share.isolation.level"
+LIMIT = "share.delivery.count.limit"
 LIMIT_AGE_S = 60.0
 """How long the delivery limit is cached."""
 

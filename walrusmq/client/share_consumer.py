@@ -124,6 +124,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             raise ValueError(f'auto_offset_reset must be "earliest" or "latest", not {auto_offset_reset!r}')
         if isolation_level is not None:
             isolation_of(isolation_level)
+
         self._cluster = Cluster(
             bootstrap_servers,
             client_id=client_id,
@@ -134,17 +135,20 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             sasl_plain_password=sasl_plain_password,
             sasl_oauth_token_provider=sasl_oauth_token_provider,
         )
+
         self._group = group
         self._configs = ShareConfigs(self._cluster, group, auto_offset_reset, isolation_level)
         self._member = ShareMember(self._cluster, group, Subscription(topics, None).names, self._configs.apply)
         self._reset = auto_offset_reset
+
         self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
         self._deserializers = Deserializers(
             key_deserializer, value_deserializer, self._tracer, group, unreachable_timeout_ms
         )
         self._unreachable_timeout_s = None if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
+
         self._fetcher: ShareFetcher | None = None
-        self._beating: asyncio.Task[None] | None = None
+        self._heartbeats: asyncio.Task[None] | None = None
         self._failures: list[FailedAcknowledgement] = []
         self._failure_count = 0
         self._workers: set[Worker] = set()
@@ -158,25 +162,31 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         if self._fetcher is not None or self._is_closed:
             self._running()
             return
+
         try:
             await self._cluster.start()
             await self._member.check_broker()
             await self._join()
+
             self._fetcher = fetcher = ShareFetcher(
                 self._cluster, self._member, self._record_failures, self._configs.limit, self._unreachable_timeout_s
             )
-            self._beating = watched(self._member.run(fetcher.outages, fetcher.notify), "consumer", fetcher.end)
+            self._heartbeats = watched(self._member.run(fetcher.outages, fetcher.notify), "consumer", fetcher.end)
             await fetcher.open()
+
             if self._reset != "earliest":
                 positions = await find_positions(self._cluster, self._group)
-                await fetcher.begin({where for where, each in positions.items() if each.start_offset is not None})
+                await fetcher.begin(
+                    {where for where, position in positions.items() if position.start_offset is not None}
+                )
         except BaseException:
             await self._shut_down()
             raise
 
     @bounded
     async def _join(self) -> None:
-        cluster, topics = self._cluster, self._member.topics
+        cluster = self._cluster
+        topics = self._member.topics
         await cluster.retry("looking up topics", lambda: cluster.refresh(topics, create=True))
         for name in topics:
             await cluster.topic(name, create=True)
@@ -199,15 +209,17 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         if self._cluster.is_forked:
             return
         self._cluster.check_caller()
+
         async with self._closing:
             if self._is_closed:
                 return
             self._is_closed = True
+
             try:
                 if self._fetcher is not None:
                     self._fetcher.end(Closed("the consumer is closed"))
-                    if self._beating is not None:
-                        self._beating.cancel()
+                    if self._heartbeats is not None:
+                        self._heartbeats.cancel()
                     await self._fetcher.close(Closed("the consumer is closed"))
                 await self._member.leave()
             finally:
@@ -248,7 +260,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         count.
         """
         check_positive(max_records=max_records)
-        idle_s, self._running().idle_s = _idle_s(idle_timeout_ms), 0
+        idle_s = _idle_s(idle_timeout_ms)
+        self._running().idle_s = 0
         while records := await self._read(max_records, idle_s=idle_s):
             yield records
 
@@ -260,6 +273,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         while not records and (taken := await fetcher.next_records(min(max_records, MAX_RECORDS), timeout_s, idle_s)):
             if self._deserializers.is_loading:
                 await self._load_schemas(fetcher, taken)
+
             for record, hold in taken:
                 hold.is_with_caller = True
                 try:
@@ -267,6 +281,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
                 except Unreadable as error:
                     fetcher.acknowledge(hold, Answer.RELEASE)
                     fetcher.raise_later(error)
+
         if self._tracer is not None:
             for own in _by_partition(records).values():
                 self._tracer.receive(own, self._group)
@@ -330,14 +345,18 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         ]
         log.warning("share group %s: %s", self._group, NotAcknowledged(failures, len(failures)))
         failures = [
-            each for each, (hold, answer) in zip(failures, acknowledgements, strict=True) if _is_callers(hold, answer)
+            failure
+            for failure, (hold, answer) in zip(failures, acknowledgements, strict=True)
+            if _is_callers(hold, answer)
         ]
         self._failure_count += len(failures)
         self._failures += failures[: MAX_FAILURES - len(self._failures)]
 
     def _raise_failures(self) -> None:
-        failures, count = self._failures, self._failure_count
-        self._failures, self._failure_count = [], 0
+        failures = self._failures
+        count = self._failure_count
+        self._failures = []
+        self._failure_count = 0
         if failures:
             raise NotAcknowledged(failures, count)
 
@@ -376,7 +395,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         ...     await consumer.process(work, concurrency=32, idle_timeout_ms=500)
         working on b'dishes'
         """
-        rules, idle_s = Rules.of(concurrency, retry_delay_ms, outage_ms, stop_timeout_ms), _idle_s(idle_timeout_ms)
+        rules = Rules.of(concurrency, retry_delay_ms, outage_ms, stop_timeout_ms)
+        idle_s = _idle_s(idle_timeout_ms)
         fetcher = self._running()
         self._cluster.check_caller()
 
@@ -394,7 +414,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             await worker.run(idle_s, self._closing)
             await fetcher.flush()
         finally:
-            self._failures, self._failure_count = [], 0
+            self._failures = []
+            self._failure_count = 0
             self._workers.remove(worker)
             worker.has_ended.set()
 

@@ -83,10 +83,12 @@ class ShareFetcher:
         self.outages = Outages(timeout_s, self.end)
         self.idle_s = 0.0
         """For how long fetches have waited in vain since the last record or problem."""
+
         self._cluster = cluster
         self._member = member
         self._report = report
         self._limit = limit
+
         self._is_closed = False
         self._unassigned_s = 0.0
         """For how long callers have waited while the group gave this member no partition."""
@@ -96,14 +98,16 @@ class ShareFetcher:
         self._arrived_at = 0.0
         self._error: ClientError | None = None
         """The error that the next caller gets, once all fetched records have been handed out."""
-        self._troubled: set[Assigned] = set()
+
+        self._failing: set[Assigned] = set()
         """The partitions that have an outage."""
-        self._resting: dict[Assigned, float] = {}
+        self._retry_at: dict[Assigned, float] = {}
+
         self._jobs = BackgroundJobs("consumer", self.notify, self.end)
         self._tasks: set[asyncio.Task[None]] = set()
         self._fetching: asyncio.Task[None] | None = None
         self._change = asyncio.Event()
-        self._tending = watched(self._tend(), "consumer", self.end)
+        self._maintenance = watched(self._maintain_locks(), "consumer", self.end)
 
     def notify(self) -> None:
         """Wake the callers that wait for partitions or leaders."""
@@ -167,23 +171,28 @@ class ShareFetcher:
                 await asyncio.wait([self._fetching])
             if self.failure is None and (records := self._claim(max_records)):
                 return records
+
             self._check()
             if self._fetching is not None and not self._fetching.done():  # another caller was quicker
                 continue
             if not is_wanted():
                 return []
-            leaders, left_s = self._leaders(), began + timeout_s - perf_counter()
+
+            leaders = self._leaders()
+            left_s = began + timeout_s - perf_counter()
             if only is not None:
                 leaders = {node_id: {only: own[only]} for node_id, own in leaders.items() if only in own}
             links = [self._links[node_id] for node_id in leaders if node_id in self._links]
-            link = min(links, key=lambda each: each.fetched_at, default=None)
+            link = min(links, key=lambda link: link.fetched_at, default=None)
+
             is_asking = link is not None and link.fetched_at < began
             if not is_asking and (left_s <= 0 or self.idle_s >= idle_s):
                 return []
             if link is None:
                 await self._wait_for_change(left_s)
                 continue
-            is_busy = any(each.had_records for each in links if each is not link)
+
+            is_busy = any(other.had_records for other in links if other is not link)
             wait_s = 0 if is_busy else max(min(max(MAX_WAIT_S / len(links), MIN_WAIT_S), left_s), 0)
             self._fetching = self._spawn(self._fetch(link, leaders[link.node_id], max_records, wait_s))
 
@@ -194,7 +203,8 @@ class ShareFetcher:
     def _check(self) -> None:
         if self.failure is not None:
             raise self.failure
-        error, self._error = self._error, None
+        error = self._error
+        self._error = None
         if error is not None:
             raise error
 
@@ -217,17 +227,20 @@ class ShareFetcher:
     def _leaders(self) -> Leaders:
         """Group the fetchable partitions by leader, and start looking up or connecting to any missing leader."""
         leaders: Leaders = {}
-        partitions, now = self._member.partitions(), perf_counter()
-        for gone in self._troubled - self._member.assigned:
+        partitions = self._member.partitions()
+        now = perf_counter()
+        for gone in self._failing - self._member.assigned:
             self._recover(gone)
+
         for assigned in self._member.assigned:
             where = partitions.get(assigned)
             leader = None if where is None else self._cluster.metadata.leader(*where)
             if where is None or leader is None:
                 self.idle_s = 0
                 self._jobs.run(LEADERS, self._find_leaders)
-            elif now >= self._resting.get(assigned, now):
+            elif now >= self._retry_at.get(assigned, now):
                 leaders.setdefault(leader, {})[assigned] = where
+
         for node_id in leaders:
             link = self._links.get(node_id)
             if link is not None and (lost := link.session.connection.lost) is not None:
@@ -249,9 +262,9 @@ class ShareFetcher:
         name, code = next(iter(codes.items()), ("", ErrorCode.LEADER_NOT_AVAILABLE))
         for assigned in self._member.assigned:
             if (where := partitions.get(assigned)) is None:
-                self._suffer(assigned, problem or BrokerError(code, f"reading {name or 'an assigned topic'}"))
+                self._back_off(assigned, problem or BrokerError(code, f"reading {name or 'an assigned topic'}"))
             elif self._cluster.metadata.leader(*where) is None:
-                self._suffer(assigned, problem or BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"reading {where}"))
+                self._back_off(assigned, problem or BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"reading {where}"))
 
     async def _connect(self, node_id: int) -> None:
         try:
@@ -259,27 +272,27 @@ class ShareFetcher:
         except ConnectError as error:
             for assigned, where in self._member.partitions().items():
                 if self._cluster.metadata.leader(*where) == node_id:
-                    self._suffer(assigned, error)
+                    self._back_off(assigned, error)
             self._cluster.metadata.forget_node(node_id)
             return
         if node_id not in self._links:
             session = ShareSession(self._member.group, self._member.member_id, connection, self._report)
             self._links[node_id] = Link(node_id, session)
 
-    def _suffer(self, assigned: Assigned, problem: ClientError) -> None:
+    def _back_off(self, assigned: Assigned, problem: ClientError) -> None:
         """Back off from a partition after an error. If the error isn't retriable, the next caller gets it."""
         self.idle_s = 0
-        self._resting[assigned] = perf_counter() + TICK_S
-        self._troubled.add(assigned)
-        if _may_pass(problem):
+        self._retry_at[assigned] = perf_counter() + TICK_S
+        self._failing.add(assigned)
+        if _is_retriable(problem):
             if self.failure is None:
                 self.outages.record(assigned, problem)
         elif self._error is None:
             self._error = problem
 
     def _recover(self, assigned: Assigned) -> None:
-        self._troubled.discard(assigned)
-        self._resting.pop(assigned, None)
+        self._failing.discard(assigned)
+        self._retry_at.pop(assigned, None)
         self.outages.end(assigned)
 
     def _spawn(self, work: Any) -> asyncio.Task[None]:
@@ -292,23 +305,28 @@ class ShareFetcher:
         async with link.lock:
             if self.failure is not None or self._links.get(link.node_id) is not link:
                 return
-            link.fetched_at, link.had_records = perf_counter(), False
+
+            link.fetched_at = perf_counter()
+            link.had_records = False
             request, sent = link.session.fetch_request(partitions, most, math.ceil(wait_s * 1000))
             try:
                 response, parts = await self._exchange(link, request, sent, wait_s)
             except ClientError as error:
                 for assigned in partitions:
-                    self._suffer(assigned, error)
+                    self._back_off(assigned, error)
                 return
-            self.idle_s, self._unassigned_s = self.idle_s + wait_s, 0
-            told = [each.delivery_limit for part in parts.values() for each in part.acquired_records[:1]]
+
+            self.idle_s = self.idle_s + wait_s
+            self._unassigned_s = 0
+            told = [acquired.delivery_limit for part in parts.values() for acquired in part.acquired_records[:1]]
             limit = Limit(told[0], is_known=True, can_put_back=True) if told and told[0] > 0 else None
+
             for assigned, where in partitions.items():
                 part = parts.get(assigned)
                 if part is not None and part.error_code:
                     if not self._cluster.metadata.follow(*where, part.current_leader, response.node_endpoints):
                         self._cluster.metadata.lose_leader(*where)
-                    self._suffer(assigned, BrokerError(part.error_code, f"reading {where}", part.error_message))
+                    self._back_off(assigned, BrokerError(part.error_code, f"reading {where}", part.error_message))
                     continue
                 self._recover(assigned)
                 if part is not None and part.acquired_records:
@@ -317,12 +335,22 @@ class ShareFetcher:
         self._send_soon(link)
 
     def _acquire(self, link: Link, assigned: Assigned, where: TopicPartition, part: Any, limit: Limit) -> None:
-        session, ranges = link.session, part.acquired_records
-        if not 0 < sum(max(each.last_offset + 1 - each.first_offset, 0) for each in ranges) <= MAX_ACQUIRED:
+        session = link.session
+        ranges = part.acquired_records
+        acquired_count = sum(max(acquired.last_offset + 1 - acquired.first_offset, 0) for acquired in ranges)
+        if not 0 < acquired_count <= MAX_ACQUIRED:
             raise BrokerError(ErrorCode.UNKNOWN_SERVER_ERROR, f"reading {where}", "the acquired offsets make no sense")
-        counts = {at: each.delivery_count for each in ranges for at in range(each.first_offset, each.last_offset + 1)}
-        self.idle_s, self._arrived_at, link.had_records = 0, perf_counter(), True
+
+        counts = {
+            at: acquired.delivery_count
+            for acquired in ranges
+            for at in range(acquired.first_offset, acquired.last_offset + 1)
+        }
+        self.idle_s = 0
+        self._arrived_at = perf_counter()
+        link.had_records = True
         holds = session.acquire(assigned, where, counts, limit, link.fetched_at, self._arrived_at)
+
         rest = Answer.GAP
         try:
             for record in acquired_in(memoryview(part.records or b""), where, holds):
@@ -332,12 +360,14 @@ class ShareFetcher:
             self.raise_later(Unreadable(*where, min(holds, default=max(counts)), str(error)))
         for hold in holds.values():
             session.acknowledge(hold, rest)
+
         if self._links.get(link.node_id) is not link:  # its connection was lost while we asked for the limit
             session.end(session.connection.lost or Closed("the consumer is closed"))
 
     async def _exchange(self, link: Link, request: Any, sent: Sent, wait_s: float = 0) -> tuple[Any, dict[Any, Any]]:
         """Send a session's next request. An error of the whole request ends the session, and is raised."""
-        session, sent_at = link.session, perf_counter()
+        session = link.session
+        sent_at = perf_counter()
         try:
             response = await session.connection.send(request, self._cluster.request_timeout_s + wait_s)
             if response.error_code:
@@ -394,22 +424,25 @@ class ShareFetcher:
 
     async def flush(self) -> None:
         """Wait until each acknowledgement so far is confirmed, or reported as failed."""
-        if links := [each for each in self._links.values() if each.session.holds or each.session.has_unsent]:
+        if links := [link for link in self._links.values() if link.session.holds or link.session.has_unsent]:
             await asyncio.wait([self._spawn(self._send(link)) for link in links])
 
-    async def _tend(self) -> None:
+    async def _maintain_locks(self) -> None:
         while True:
             try:
                 await asyncio.sleep(TICK_S)
             except asyncio.CancelledError:
                 holds = (hold for link in self._links.values() for hold in link.session.holds.values())
-                if not self._is_closed and (answered := [each for each in holds if each.answer is not None]):
+                if not self._is_closed and (answered := [hold for hold in holds if hold.answer is not None]):
                     log.error("the consumer ends without close(), so its answer for %s may be lost", answered[0])
                 raise
+
             now = perf_counter()
             while self._arrived and now - self._arrived_at >= UNCLAIMED_S:
-                if (hold := self._arrived.popleft()[1]).lost is None:
+                _, hold = self._arrived.popleft()
+                if hold.lost is None:
                     self.answer(hold, Answer.PUT_BACK)
+
             for link in list(self._links.values()):
                 if (lost := link.session.connection.lost) is not None:
                     self._drop(link, lost)
@@ -421,7 +454,7 @@ class ShareFetcher:
         """Send the last acknowledgements, and end the sessions. Ending a session releases its unanswered records."""
         self.end(why)
         self._is_closed = True
-        self._tending.cancel()
+        self._maintenance.cancel()
         self._jobs.cancel()
         self._arrived.clear()
         try:
@@ -447,7 +480,7 @@ class ShareFetcher:
                     await self._exchange(link, link.session.close_request(), {})
 
 
-def _may_pass(problem: ClientError) -> bool:
+def _is_retriable(problem: ClientError) -> bool:
     code = problem.code if isinstance(problem, BrokerError) else None
     is_temporary = problem.is_retriable or code in (ErrorCode.UNKNOWN_SERVER_ERROR, ErrorCode.FENCED_STATE_EPOCH)
     return is_temporary and code != ErrorCode.CORRUPT_MESSAGE

@@ -21,7 +21,8 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from walrusmq.runtime.backoff import Backoff
 
-SHARE_FETCH, NEEDED_VERSION = 78, 2
+SHARE_FETCH = 78
+NEEDED_VERSION = 2
 """Version 1 of ShareFetch can neither renew a lock nor limit the records of a fetch."""
 HEARTBEATS = "heartbeats"
 FIRST_PAUSE_S = 0.05
@@ -59,58 +60,67 @@ class ShareMember:
         """The assigned partitions whose topics are known."""
         known = self._cluster.metadata.topics
         names = {known[name].topic_id: name for name in self.topics if name in known}
-        return {each: TopicPartition(names[each[0]], each[1]) for each in self.assigned if each[0] in names}
+        return {
+            assigned: TopicPartition(names[assigned[0]], assigned[1])
+            for assigned in self.assigned
+            if assigned[0] in names
+        }
 
     async def join(self) -> None:
         """Send heartbeats until the member has partitions. Raises a ClientError."""
         backoff = Backoff(FIRST_PAUSE_S, RETRY_S)
-        await self._beat()
+        await self._heartbeat()
         while not self.assigned:
             await backoff.sleep()
-            await self._beat()
+            await self._heartbeat()
 
     async def run(self, outages: Outages, changed: Callable[[], None]) -> None:
         """Send heartbeats until cancelled, and call ``changed`` for each new assignment.
 
         Raises non-retriable errors.
         """
-        pause_s, backoff = self._interval_s, Backoff(FIRST_PAUSE_S, math.inf)
+        pause_s = self._interval_s
+        backoff = Backoff(FIRST_PAUSE_S, math.inf)
         while True:
             await asyncio.sleep(pause_s)
             before = self.assigned
             try:
-                await self._beat()
+                await self._heartbeat()
             except ClientError as error:
                 if not error.is_retriable:
                     raise
                 outages.record(HEARTBEATS, error)
                 pause_s = RETRY_S
                 continue
+
             outages.end(HEARTBEATS)
             if self.assigned != before:
                 changed()
+
             if self.assigned:
                 backoff.reset()
             is_settled = bool(self.assigned) and self._epoch != JOIN
             pause_s = self._interval_s if is_settled else min(backoff.advance_s(), self._interval_s)
 
-    async def _beat(self) -> None:
+    async def _heartbeat(self) -> None:
         response = await self._send(self._epoch)
         if self._epoch != JOIN and response.error_code in {*FENCED, ErrorCode.GROUP_ID_NOT_FOUND}:
             log.info("share group %s has dropped this member, which joins again", self.group)
             self._epoch = JOIN
             response = await self._send(JOIN)
+
         if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
             raise _no_share_groups("")
         if response.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
             why = "a group of another kind has this name: choose another name, or delete that group"
             raise BrokerError(response.error_code, f"joining share group {self.group}", why)
         check(response.error_code, f"being a member of share group {self.group}", response.error_message)
+
         self._epoch = response.member_epoch
         self._interval_s = max(response.heartbeat_interval_ms, MIN_INTERVAL_MS) / 1000
         if response.assignment is not None:
             topics = response.assignment.topic_partitions
-            self.assigned = frozenset((each.topic_id, number) for each in topics for number in each.partitions)
+            self.assigned = frozenset((topic.topic_id, number) for topic in topics for number in topic.partitions)
 
     async def _send(self, epoch: int) -> ShareGroupHeartbeatResponse:
         """Send a heartbeat.

@@ -151,6 +151,7 @@ class Worker:
         while self._fatal is None and perf_counter() < self._stop_at:
             if self._is_stopping:
                 self._end_waits()
+
             if self._is_busy and self._is_stopping:
                 await self._wait_for_handlers("the worker is stopping", self._fetcher.change)
             elif self._is_busy and (self._queued or self._due):
@@ -178,10 +179,13 @@ class Worker:
 
     async def _fetch(self, room: int, idle_s: float) -> bool:
         """Take jobs, and start those that may run. False if the worker is idle."""
-        fetcher, changes, due = self._fetcher, self._changes, self._due
+        fetcher = self._fetcher
+        changes = self._changes
+        due = self._due
         if due is not None:
             await fetcher.flush()
-            jobs, self._due = await fetcher.next_records(1, 0, only=due), None
+            jobs = await fetcher.next_records(1, 0, only=due)
+            self._due = None
         else:
             jobs = await fetcher.next_records(room, idle_s=idle_s, is_wanted=lambda: self._changes == changes)
         if jobs:
@@ -194,10 +198,11 @@ class Worker:
 
     def _admit(self, jobs: list[Job]) -> None:
         self._is_wary = any(
-            not it.limit.can_put_back and it.delivery_count + 1 >= it.limit.deliveries for _, it in jobs
+            not hold.limit.can_put_back and hold.delivery_count + 1 >= hold.limit.deliveries for _, hold in jobs
         )
         if self._probe_at is not None:
             self._probe_at = perf_counter() + PROBE_S
+
         for record, hold in sorted(jobs, key=lambda job: not job[1].is_last):
             hold.is_kept = True
             is_first = not self._is_busy and not self._queued
@@ -306,7 +311,9 @@ class Worker:
         self, why: str, change: Callable[[], Awaitable[object]], end_at: float = math.inf
     ) -> None:
         """Wait until the handlers have ended, the worker fails or is stopped, or the time ``end_at`` has come."""
-        warn_at, fatal, stop_at = perf_counter() + SILENCE_S, self._fatal, self._stop_at
+        warn_at = perf_counter() + SILENCE_S
+        fatal = self._fatal
+        stop_at = self._stop_at
         end_at = min(end_at, stop_at)
         while self._is_busy and (fatal, stop_at) == (self._fatal, self._stop_at) and (now := perf_counter()) < end_at:
             if now >= warn_at:
@@ -318,9 +325,11 @@ class Worker:
     async def _wind_down(self) -> None:
         self._end_waits()
         self._put_back([hold for _, hold in self._queued])
+
         self._has_cancelled = True
         for task in self._running:
             task.cancel()
+
         self._stop_at = max(self._stop_at, perf_counter() + CANCEL_S)
         change = partial(asyncio.wait, self._running.keys(), return_when=asyncio.FIRST_COMPLETED)
         try:

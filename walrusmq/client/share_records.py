@@ -130,26 +130,34 @@ class ShareRecord(Record[K, V]):
 def held(record: Record[Any, Any], hold: Hold) -> ShareRecord[Any, Any]:
     """A record with its lock."""
     result: ShareRecord[Any, Any] = ShareRecord(*record)
-    result.delivery_count, result._hold = hold.delivery_count, hold
+    result.delivery_count = hold.delivery_count
+    result._hold = hold
     return result
 
 
 def acquired_in(data: memoryview, where: TopicPartition, offsets: Collection[int]) -> Iterator[Record]:
     """The records with these offsets. A leader sends whole batches, which may have others too. Raises KafkaError."""
-    at, first, last = 0, min(offsets), max(offsets)
+    at = 0
+    first = min(offsets)
+    last = max(offsets)
     while at < len(data):
         header = parse_header(data, at)
         if header.magic != CURRENT_MAGIC or not HEADER_BYTES <= header.size_bytes <= len(data) - at:
             raise CorruptMessage("the batch's header is damaged")
-        batch, at = data[at : at + header.size_bytes], at + header.size_bytes
+
+        batch = data[at : at + header.size_bytes]
+        at = at + header.size_bytes
         if header.last_offset < first:
             continue
+
         # Unpack control batches too: only the checksum proves that their control flag is real.
         header, body = unpack(batch, MAX_UNPACKED_BYTES)
-        for records in () if header.is_control else decode_records(*where, header, body):
-            if records[-1].offset >= first:
-                yield from (record for record in records if record.offset in offsets)
-            if records[-1].offset >= last:
-                return
+        if not header.is_control:
+            for records in decode_records(*where, header, body):
+                if records[-1].offset >= first:
+                    yield from (record for record in records if record.offset in offsets)
+                if records[-1].offset >= last:
+                    return
+
         if header.last_offset >= last:
             return

@@ -22,7 +22,8 @@ from walrusmq.protocol.messages import share_acknowledge, share_fetch
 from walrusmq.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
 
-OPEN, CLOSE = 0, -1
+OPEN = 0
+CLOSE = -1
 """The session epochs that open and close a session."""
 MAX_EPOCH = 2**31 - 1
 RECORD_LIMIT = 1
@@ -60,9 +61,11 @@ class ShareSession:
         self.lock_s = 0.0
         """How long a lock lasts, as the leader last said."""
         self.holds: dict[tuple[Assigned, int], Hold] = {}
+
         self._group = group
         self.member_id = member_id
         self._report = report
+
         self._partitions: frozenset[Assigned] = frozenset()
         """The partitions that the leader remembers."""
         self._queued: dict[Hold, None] = {}
@@ -88,7 +91,7 @@ class ShareSession:
 
     def abandon(self, why: ClientError) -> None:
         """Forget the unanswered records because the consumer is closing. Log those on their last delivery."""
-        for hold in [each for each in self.holds.values() if each.answer is None]:
+        for hold in [hold for hold in self.holds.values() if hold.answer is None]:
             hold.lost = why
             self._forget(hold)
             if hold.is_last:
@@ -129,18 +132,22 @@ class ShareSession:
     def _fail(self, acknowledgements: list[Acknowledgement], why: ClientError) -> None:
         for hold, answer in acknowledgements:
             if answer is Answer.RENEW:
-                hold.is_renewing, hold.is_doubtful = False, True
+                hold.is_renewing = False
+                hold.is_doubtful = True
                 hold.is_kept &= why.is_retriable
             else:
                 self._forget(hold)
                 if answer is Answer.REJECT or (hold.is_last and answer is not Answer.GAP):
                     self._report_given_up(hold, f"its last answer wasn't confirmed ({why})", is_sure=False)
-        if failed := [each for each in acknowledgements if each.answer is not Answer.GAP]:
+        if failed := [
+            acknowledgement for acknowledgement in acknowledgements if acknowledgement.answer is not Answer.GAP
+        ]:
             self._report(failed, why)
 
     def _report_given_up(self, hold: Hold, why: str, *, is_sure: bool = True) -> None:
         if not hold.is_reported:
-            hold.is_reported, is_rejected = True, hold.answer is Answer.REJECT
+            hold.is_reported = True
+            is_rejected = hold.answer is Answer.REJECT
             verb = "has" if is_sure and (is_rejected or hold.limit.is_known) else "may have"
             level = logging.WARNING if is_rejected else logging.ERROR
             what = f"{hold} in delivery {hold.delivery_count}"
@@ -155,18 +162,24 @@ class ShareSession:
         sent: Sent = {assigned: halves.popleft() for assigned, halves in self._suspects.items()}
         searched = set(sent)
         self._suspects = {assigned: halves for assigned, halves in self._suspects.items() if halves}
-        for hold in [each for each in self._queued if each.assigned not in searched]:
+
+        for hold in [hold for hold in self._queued if hold.assigned not in searched]:
             del self._queued[hold]
             answer = Answer.RENEW if hold.answer is None else hold.answer
             sent.setdefault(hold.assigned, []).append(Acknowledgement(hold, answer))
+
         lost: dict[ClientError, list[Acknowledgement]] = {}
         for own in sent.values():
-            for each in own:
-                if each.hold.lost is not None:
-                    lost.setdefault(each.hold.lost, []).append(each)
-            own[:] = sorted((each for each in own if each.hold.lost is None), key=lambda each: each.hold.offset)
+            for acknowledgement in own:
+                if acknowledgement.hold.lost is not None:
+                    lost.setdefault(acknowledgement.hold.lost, []).append(acknowledgement)
+            own[:] = sorted(
+                (acknowledgement for acknowledgement in own if acknowledgement.hold.lost is None),
+                key=lambda acknowledgement: acknowledgement.hold.offset,
+            )
         for why, failed in lost.items():
             self._fail(failed, why)
+
         return {assigned: own for assigned, own in sent.items() if own}
 
     def fetch_request(
@@ -175,9 +188,10 @@ class ShareSession:
         """A fetch from exactly these partitions. It carries the acknowledgements, if it can."""
         wanted = frozenset(partitions)
         can_carry = not self._suspects and all(
-            each.answer is not None and each.assigned in wanted for each in self._queued
+            hold.answer is not None and hold.assigned in wanted for hold in self._queued
         )
         sent = self._pop_unsent() if can_carry else {}
+
         topics = [
             share_fetch.FetchTopic(
                 topic_id=topic_id,
@@ -191,11 +205,13 @@ class ShareSession:
             )
             for topic_id, numbers in _by_topic(wanted).items()
         ]
+
         forgotten = [
             share_fetch.ForgottenTopic(topic_id=topic_id, partitions=numbers)
             for topic_id, numbers in _by_topic(self._partitions - wanted).items()
         ]
         self._partitions = wanted
+
         request = ShareFetchRequest(
             group_id=self._group,
             member_id=self.member_id,
@@ -217,7 +233,9 @@ class ShareSession:
         sent = self._pop_unsent()
         request = self.close_request()
         request.share_session_epoch = self.epoch
-        request.is_renew_ack = any(each.answer is Answer.RENEW for own in sent.values() for each in own)
+        request.is_renew_ack = any(
+            acknowledgement.answer is Answer.RENEW for own in sent.values() for acknowledgement in own
+        )
         for topic_id, numbers in _by_topic(sent).items():
             partitions = [
                 share_acknowledge.AcknowledgePartition(
@@ -234,14 +252,18 @@ class ShareSession:
 
     def handle_failure(self, sent: Sent, why: ClientError) -> None:
         """Fail all acknowledgements of a request that has failed as a whole."""
-        self._fail([each for own in sent.values() for each in own], why)
+        self._fail([acknowledgement for own in sent.values() for acknowledgement in own], why)
 
     def handle_response(self, response: Any, sent: Sent, sent_at: float, now: float) -> dict[Assigned, Any]:
         """Confirm or fail the sent acknowledgements. Returns the response's result for each partition."""
         self.epoch = self.epoch % MAX_EPOCH + 1
         if response.acquisition_lock_timeout_ms > 0:
             self.lock_s = response.acquisition_lock_timeout_ms / 1000
-        parts = {(it.topic_id, each.partition_index): each for it in response.responses for each in it.partitions}
+        parts = {
+            (topic.topic_id, partition.partition_index): partition
+            for topic in response.responses
+            for partition in topic.partitions
+        }
         for assigned, own in sent.items():
             code, message = _outcome(parts.get(assigned))
             if code == ErrorCode.INVALID_RECORD_STATE and len(own) > 1:
@@ -256,7 +278,9 @@ class ShareSession:
         for hold, answer in acknowledgements:
             if answer is Answer.RENEW:
                 hold.is_renewing = hold.is_doubtful = False
-                hold.locked_at, hold.expires_at, hold.lock_s = sent_at, now + self.lock_s, self.lock_s
+                hold.locked_at = sent_at
+                hold.expires_at = now + self.lock_s
+                hold.lock_s = self.lock_s
                 continue
             self._forget(hold)
             is_spent = answer is Answer.RELEASE or (answer is Answer.PUT_BACK and not hold.limit.can_put_back)
@@ -275,7 +299,9 @@ class ShareSession:
         now: float,
     ) -> dict[int, Hold]:
         """Hold these offsets, each with its delivery count. If one was held already, that lock has expired."""
-        self._lose([self.holds[assigned, each] for each in counts if (assigned, each) in self.holds], _lock_expired())
+        self._lose(
+            [self.holds[assigned, offset] for offset in counts if (assigned, offset) in self.holds], _lock_expired()
+        )
         holds = {
             offset: Hold(
                 self, assigned, where, offset, count, limit, self.lock_s, sent_at, now + self.lock_s, noted_at=now
@@ -313,7 +339,8 @@ def _ranges(acknowledgements: Iterable[Acknowledgement]) -> list[share_fetch.Ack
         if answer is before and ranges[-1].last_offset + 1 == hold.offset:
             ranges[-1].last_offset = hold.offset
         else:
-            is_put_back, before = answer is Answer.PUT_BACK, answer
+            is_put_back = answer is Answer.PUT_BACK
+            before = answer
             kinds = [int(Answer.RELEASE if is_put_back else answer)]
             ranges.append(
                 share_fetch.AcknowledgementBatch(

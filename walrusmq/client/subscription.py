@@ -47,17 +47,21 @@ class Subscription:
         """Look for topics that match. Returns whether they have changed. Raises a ClientError."""
         if self.pattern is None:
             return False
+
         now = asyncio.get_running_loop().time()
         response = await cluster.ask(MetadataRequest(topics=None, allow_auto_topic_creation=False))
         if response.error_code or not response.brokers:
             why = "the broker can't list the topics: the cluster is starting, or has lost its majority"
             raise ConnectError(ConnectError.OTHER, "", why)
-        partitions = sum(len(each.partitions) for each in response.topics)
+
+        partitions = sum(len(topic.partitions) for topic in response.topics)
         self.pause_s = min(max(partitions * LISTING_S_PER_PARTITION, MIN_LISTING_S), MAX_LISTING_S)
+
         before = self.topics
-        listed = (each.name for each in response.topics if each.name is not None and not each.is_internal)
+        listed = (topic.name for topic in response.topics if topic.name is not None and not topic.is_internal)
         self._seen_at.update(dict.fromkeys(filter(self.pattern.fullmatch, listed), now))
         self._seen_at = {name: seen_at for name, seen_at in self._seen_at.items() if now - seen_at < GONE_S}
+
         if new := self.topics - before:
             log.info("the pattern %s matches %s", self.pattern.pattern, ", ".join(sorted(new)))
         return self.topics != before

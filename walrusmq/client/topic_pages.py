@@ -25,6 +25,7 @@ async def pages(
     request = copy(request)
     if request.sealed_segment_limit < 0:
         request.sealed_segment_limit = SEALED_PER_PAGE
+
     begun: list[SegmentDetails] = []
     while True:
         response = await ask(request)
@@ -37,6 +38,7 @@ async def pages(
             if following and following.segment_id and topic.name == following.topic_name and topic.partitions:
                 begun = topic.partitions.pop().segments
             yield topic
+
         if following is None:
             return
         request.cursor = following

@@ -44,26 +44,30 @@ class TopicWatch:
 
     def unsubscribe(self) -> None:
         """Drop the subscription and its callback, because the program now assigns partitions itself."""
-        self.subscription, self._on_change = Subscription((), None), None
+        self.subscription = Subscription((), None)
+        self._on_change = None
         self.follow(())
 
     def follow(self, topics: Iterable[str]) -> None:
         """Watch exactly these topics, starting from what the metadata says now."""
-        self.counts, self._ids = dict.fromkeys(topics, 0), {}
+        self.counts = dict.fromkeys(topics, 0)
+        self._ids = {}
         self._count()
         if not all(self.counts.values()):
             self._fetcher.topics_changed.set()
 
     async def refresh(self) -> None:
         """Ask for the topics now, and act on what has changed. Raises a ClientError."""
-        positions, subscription = self._fetcher.positions, self.subscription
+        positions = self._fetcher.positions
+        subscription = self.subscription
         if await subscription.match(self._cluster):
             self._has_matched = True  # remembered, in case the refresh below fails
         matching = subscription.topics - subscription.names
         await self._cluster.refresh(self.counts.keys() | matching | {where.topic for where in positions})
         for position in filter(self._fetcher.is_outdated, positions.values()):
             self._fetcher.recheck(position)
-        has_matched, self._has_matched = self._has_matched, False
+        has_matched = self._has_matched
+        self._has_matched = False
         if (self._count() or has_matched) and self._on_change is not None:
             self._on_change()
 

@@ -31,11 +31,16 @@ from walrusmq.protocol.messages.txn_offset_commit import (
 from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.schema import schema_of
 
-PRODUCE, INIT_PRODUCER_ID, ADD_PARTITIONS, END_TXN, TXN_OFFSET_COMMIT = 0, 22, 24, 26, 28
+PRODUCE = 0
+INIT_PRODUCER_ID = 22
+ADD_PARTITIONS = 24
+END_TXN = 26
+TXN_OFFSET_COMMIT = 28
 FIRST_PROTOCOL = {PRODUCE: 11, INIT_PRODUCER_ID: 5, ADD_PARTITIONS: 3, END_TXN: 4, TXN_OFFSET_COMMIT: 4}
 SECOND_PROTOCOL = {PRODUCE: 12, INIT_PRODUCER_ID: 5, END_TXN: 5, TXN_OFFSET_COMMIT: 5}
 """The latest version of each request that this client uses for a protocol."""
-FEATURE, SECOND_LEVEL = "transaction.version", 2
+FEATURE = "transaction.version"
+SECOND_LEVEL = 2
 
 OLD_EPOCH = frozenset({ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED})
 ENDED = OLD_EPOCH | {ErrorCode.INVALID_TXN_STATE, ErrorCode.TRANSACTION_ABORTABLE}
@@ -92,6 +97,7 @@ class TransactionRequests:
             producer_id=self.identity.producer_id,
             producer_epoch=self.identity.epoch,
         )
+
         try:
             response, connection = await self._ask("starting", request, _code, timeout_s)
         except BrokerError as error:
@@ -101,7 +107,8 @@ class TransactionRequests:
                 f"this producer is fenced: a newer one has the transactional id {self.transactional_id}, or an "
                 "operator has aborted its transaction. Close it, and give each running producer an id of its own"
             ) from None
-        has_second = all(connection.offers(*each) for each in SECOND_PROTOCOL.items())
+
+        has_second = all(connection.offers(*api_version) for api_version in SECOND_PROTOCOL.items())
         is_second = has_second and connection.features.get(FEATURE, 0) >= SECOND_LEVEL
         self.versions = SECOND_PROTOCOL if is_second else FIRST_PROTOCOL
         self._adopt_identity(response)
@@ -112,7 +119,9 @@ class TransactionRequests:
     @bounded
     async def add_partitions(self, partitions: Iterable[TopicPartition]) -> None:
         """Make partitions part of the transaction."""
-        topics = [AddPartitionsToTxnTopic(name=name, partitions=each) for name, each in by_topic(partitions).items()]
+        topics = [
+            AddPartitionsToTxnTopic(name=name, partitions=numbers) for name, numbers in by_topic(partitions).items()
+        ]
         request = AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self.transactional_id,
             v3_and_below_producer_id=self.identity.producer_id,
@@ -122,7 +131,7 @@ class TransactionRequests:
 
         def code(response: Any) -> int:
             topics = response.results_by_topic_v3_and_below
-            return _worst(each.partition_error_code for topic in topics for each in topic.results_by_partition)
+            return _worst(result.partition_error_code for topic in topics for result in topic.results_by_partition)
 
         names = ", ".join(topic.name for topic in topics)
         await self._ask(f"writing to {names} with", request, code, self._cluster.request_timeout_s)
@@ -130,7 +139,8 @@ class TransactionRequests:
     @bounded
     async def commit_offsets(self, sent: GroupOffsets) -> None:
         """Make a group's offsets part of the transaction."""
-        what, timeout_s = f"committing for group {sent.group} with", self._cluster.request_timeout_s
+        what = f"committing for group {sent.group} with"
+        timeout_s = self._cluster.request_timeout_s
         if self.names_partitions:
             await self._ask(what, AddOffsetsToTxnRequest(**self._producer(), group_id=sent.group), _code, timeout_s)
         topics: dict[str, TxnOffsetCommitRequestTopic] = {}
@@ -149,7 +159,7 @@ class TransactionRequests:
         )
 
         def code(response: Any) -> int:
-            codes = [each.error_code for topic in response.topics for each in topic.partitions]
+            codes = [result.error_code for topic in response.topics for result in topic.partitions]
             return _worst(codes) if len(codes) == len(sent.offsets) else ErrorCode.UNKNOWN_SERVER_ERROR
 
         await self._ask(what, request, code, timeout_s, group=sent.group)
@@ -187,24 +197,33 @@ class TransactionRequests:
         self, doing: str, request: Any, code_of: Callable[[Any], int], timeout_s: float, *, group: str | None = None
     ) -> tuple[Any, Connection]:
         """Ask the transaction's coordinator, or that of a group."""
-        cluster, api_key = self._cluster, schema_of(type(request)).api_key
+        cluster = self._cluster
+        api_key = schema_of(type(request)).api_key
         assert api_key is not None
         coordinated = (self.transactional_id, TRANSACTION) if group is None else (group, GROUP)
-        what, backoff = f"{doing} transactional id {self.transactional_id}", RequestBackoff(timeout_s)
+        what = f"{doing} transactional id {self.transactional_id}"
+        backoff = RequestBackoff(timeout_s)
         is_commit = isinstance(request, EndTxnRequest) and request.committed
+
         while True:
             code = 0
             try:
-                connection = await cluster.connection(await cluster.coordinator(*coordinated))
+                coordinator = await cluster.coordinator(*coordinated)
+                connection = await cluster.connection(coordinator)
                 answer = connection.send(request, cluster.request_timeout_s, version=self.version(connection, api_key))
-                self.unanswered_commits += is_commit
+                if is_commit:
+                    self.unanswered_commits += 1
+
                 response = await answer
                 code = code_of(response)
-                self.unanswered_commits -= is_commit and code in WITHOUT_EFFECT
+                if is_commit and code in WITHOUT_EFFECT:
+                    self.unanswered_commits -= 1
+
                 check(code, what, AT_A_LIMIT if code == ErrorCode.POLICY_VIOLATION else None)
                 return response, connection
             except ClientError as error:
-                self.is_commit_late |= is_commit
+                if is_commit:
+                    self.is_commit_late = True
                 if not error.is_retriable:
                     raise
                 if code != ErrorCode.CONCURRENT_TRANSACTIONS:

@@ -109,6 +109,7 @@ class Transactions:
             raise ValueError(f"transactional_id must be a string of 1 to {MAX_ID_BYTES} bytes")
         if not isinstance(timeout_ms, int) or not 0 < timeout_ms <= MAX_TIMEOUT_MS:
             raise ValueError(f"transaction_timeout_ms must be from 1 to {MAX_TIMEOUT_MS}, not {timeout_ms!r}")
+
         self.requests = TransactionRequests(cluster, transactional_id, timeout_ms)
         self.current: Transaction | None = None
         """The transaction that the broker hasn't ended yet."""
@@ -116,12 +117,14 @@ class Transactions:
         """The transaction that the user has begun, and hasn't committed or aborted yet."""
         self._last: Transaction | None = None
         """The latest transaction. Its commit can be repeated until the next transaction begins."""
+
         self._sender: BatchSender
         self._finishes_unknown_commits = finish_unknown_commits
         self._cluster = cluster
         self._accumulator = accumulator
         self._identity = self.requests.identity
         """The producer id and epoch that the accumulator was last given."""
+
         self._cut_short: Sequence[Consumed] = ()
         self._fenced: Fenced | None = None
         self._starting = asyncio.Lock()
@@ -144,12 +147,12 @@ class Transactions:
 
     def open(self) -> Transaction:
         """The transaction that accepts records. Raises if there is none, or if it has failed."""
-        transaction = self._users()
+        transaction = self._require_open()
         if transaction.cause is not None and transaction.refusal is not None:
-            raise (transaction.refusal if _may_pass(transaction.cause) else transaction.cause).with_traceback(None)
+            raise (transaction.refusal if _is_retriable(transaction.cause) else transaction.cause).with_traceback(None)
         return transaction
 
-    def _users(self) -> Transaction:
+    def _require_open(self) -> Transaction:
         if self._fenced is not None:
             raise self._fenced.with_traceback(None)
         if self.in_use is None or not self.in_use.is_accepting:
@@ -160,15 +163,17 @@ class Transactions:
         """Begin a transaction. If that fails, its consumers are rewound, as after an abort."""
         if self.in_use is not None:
             raise ClientError("a producer has one transaction at a time: use a lock, or a producer for each task")
+
         transaction = self.in_use = Transaction(consumed)
         try:
-            for each in consumed:
-                await each.enter()
-            await self._make_way()
+            for consumer in consumed:
+                await consumer.enter()
+            await self._finish_previous()
+
             self._sender.forget_idle_topics()
             if self._accumulator.identity is None:  # sequence numbers can only start again in a new epoch
                 self.current = Transaction((), is_known=True, outcome=Outcome.ABORTED)
-                await self._make_way()
+                await self._finish_previous()
             if self.in_use is not transaction:
                 raise Closed("the producer is closed")
         except BaseException:
@@ -176,17 +181,20 @@ class Transactions:
             if self._last is not None and not self._last.is_in_doubt:
                 self._last = None
             raise
+
         self.current = self._last = transaction
         transaction.is_accepting = True
-        self.requests.unanswered_commits, self.requests.is_commit_late = 0, False
+        self.requests.unanswered_commits = 0
+        self.requests.is_commit_late = False
         return transaction
 
-    async def _make_way(self) -> None:
+    async def _finish_previous(self) -> None:
         """Wait until the broker has ended the previous transaction.
 
         Raises if that fails, or if it is still in doubt.
         """
-        last, problem = self._last, None
+        last = self._last
+        problem = None
         must_ask_caller = self._fenced is None and not self._finishes_unknown_commits
         if must_ask_caller and last is not None and last.is_in_doubt and not last.consumed:
             # The task that called commit was cancelled, but the commit may still be under way.
@@ -198,15 +206,17 @@ class Transactions:
                     "no transaction can begin, since the last one may or may not have committed: "
                     "call commit_transaction() again to find out, or abort_transaction()"
                 )
+
         if self._fenced is None:
             problem = await self._finish()
         if self._fenced is not None:
             raise self._fenced.with_traceback(None)
+
         if problem is None:
             self._last = None
         elif self.current is not None and self.current.outcome is None:
             raise self._unknown(problem) from problem
-        elif _may_pass(problem):
+        elif _is_retriable(problem):
             raise _aborted(problem) from problem
         else:
             raise problem
@@ -235,7 +245,8 @@ class Transactions:
         """Commit the transaction that is in use, or the last one again. Any error but OutcomeUnknown means an abort."""
         if self.in_use is None and self._last is not None:
             return await self._learn_outcome(self._last)
-        transaction = self._users()
+
+        transaction = self._require_open()
         try:
             self._stop_accepting(transaction)
             try:
@@ -243,9 +254,11 @@ class Transactions:
             except Exception as error:
                 if self.current is transaction:
                     self.fail(error)
+
             if transaction.cause is None and self.in_use is transaction:
                 transaction.is_committing = True
                 return await self._learn_outcome(transaction)
+
             await self._abort(transaction)
             raise self._explained(transaction)
         finally:
@@ -265,11 +278,11 @@ class Transactions:
             raise self._explained(transaction).with_traceback(None)
 
     async def _prepare(self, transaction: Transaction) -> None:
-        for each in transaction.consumed:
-            await each.capture_offsets()
+        for consumer in transaction.consumed:
+            await consumer.capture_offsets()
         await self._sender.drain()
-        for each in transaction.consumed:
-            await self._send_consumed(transaction, each)
+        for consumer in transaction.consumed:
+            await self._send_consumed(transaction, consumer)
 
     async def _send_consumed(self, transaction: Transaction, consumed: Consumed) -> None:
         """Add a consumer's offsets to the transaction, and retry while its group rebalances."""
@@ -291,7 +304,8 @@ class Transactions:
         ``because`` is the exception that ended the user's block. If it came from the transaction itself, a clearer
         error is raised in its place. Without ``because``, Fenced is raised if the producer is fenced.
         """
-        transaction, last = self.in_use, self._last
+        transaction = self.in_use
+        last = self._last
         if transaction is None and because is None and last is not None and last.is_in_doubt and not last.consumed:
             await self._withdraw(last)
         if transaction is None or not transaction.is_accepting:
@@ -345,15 +359,16 @@ class Transactions:
             self.in_use = None
             self._give_up(transaction)
             unsettled = Outcome.UNKNOWN if transaction.is_committing else Outcome.ABORTED
-            for each in transaction.consumed:
-                each.leave(transaction.outcome or unsettled)
+            for consumer in transaction.consumed:
+                consumer.leave(transaction.outcome or unsettled)
 
     def send_back(self) -> None:
         """Rewind the consumers of a transaction that `close` has aborted.
 
         They were rewound then, but the user may have read more records before learning of the abort.
         """
-        consumed, self._cut_short = self._cut_short, ()
+        consumed = self._cut_short
+        self._cut_short = ()
         send_back(consumed)
 
     async def close(self) -> None:
@@ -363,9 +378,11 @@ class Transactions:
             self.fail(Closed("the producer is closed"))
             self.leave(transaction)
             self._cut_short = transaction.consumed
+
         if (doubtful := self.current) is not None and doubtful.outcome is None:
             # Prefer an abort: the user may have found the records uncommitted, and will then send them again.
             doubtful.is_withdrawn = True
+
         try:
             problem = await self._finish(min(CLOSE_TIMEOUT_S, self._cluster.request_timeout_s))
             if problem is not None and self._fenced is None:
@@ -399,6 +416,7 @@ class Transactions:
                     transaction.outcome = Outcome.ABORTED
                 if transaction.outcome is None:
                     await self._commit(transaction, timeout_s)
+
                 if transaction.outcome is not Outcome.COMMITTED:
                     await self._sender.drain()  # an older broker would store a late batch after the marker
                     if transaction.is_known:
@@ -407,18 +425,19 @@ class Transactions:
                     if _code_of(transaction.cause) in OLD_EPOCH:
                         transaction.outcome = Outcome.ABORTED
         except Fenced as error:
-            self._fenced, self.current = error, None
+            self._fenced = error
+            self.current = None
             return error
         except Exception as error:
-            problem = (
-                error if isinstance(error, ClientError) or not isinstance(error, TimeoutError) else self._too_late()
-            )
+            is_our_timeout = isinstance(error, TimeoutError) and not isinstance(error, ClientError)
+            problem = self._too_late() if is_our_timeout else error
             if transaction.outcome is None and not self.requests.unanswered_commits:
                 self.fail(problem)
                 transaction.outcome = Outcome.ABORTED
             return problem
         finally:
             self._accumulator.pop_unreported()  # the transaction has reported these failures
+
         if self.requests.identity is not self._identity:
             self._accumulator.identity = self._identity = self.requests.identity
         self.current = None
@@ -462,14 +481,14 @@ class Transactions:
             return Fenced(*self._fenced.args)
         if _code_of(cause) in ENDED and self.current is not transaction:
             return _timed_out(perf_counter() - transaction.began_at, self.requests.timeout_ms / 1000)
-        return _aborted(cause) if _may_pass(cause) and not isinstance(cause, TransactionAborted) else cause
+        return _aborted(cause) if _is_retriable(cause) and not isinstance(cause, TransactionAborted) else cause
 
 
 def _code_of(error: BaseException | None) -> ErrorCode | None:
     return error.code if isinstance(error, BrokerError) else None
 
 
-def _may_pass(cause: BaseException) -> bool:
+def _is_retriable(cause: BaseException) -> bool:
     return _code_of(cause) in MAY_PASS or (isinstance(cause, ClientError) and cause.is_retriable)
 
 

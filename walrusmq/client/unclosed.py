@@ -58,7 +58,8 @@ class Watch:
             self._loop_end.aclose().send(None)
 
     def _report(self, why: str) -> None:
-        had_ended, self._has_ended = self._has_ended, True
+        had_ended = self._has_ended
+        self._has_ended = True
         if had_ended or self.is_forked:
             return
         losses = self._accumulator.losses

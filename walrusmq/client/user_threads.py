@@ -33,8 +33,8 @@ def iterate(iterator: AsyncIterator[R], read: Callable[[Callable[[], Coroutine[A
     """Go through an asynchronous iterator. ``read`` runs each step in the client's event loop."""
 
     async def advance() -> tuple[R] | None:
-        async for each in iterator:
-            return (each,)
+        async for item in iterator:
+            return (item,)
         return None
 
     while (found := read(advance)) is not None:

@@ -41,7 +41,8 @@ async def set_user(change: Change, name: str, password: str, iterations: int) ->
 
 async def delete_user(change: Change, name: str, mechanisms: Iterable[ScramMechanism]) -> None:
     """Remove these credentials of a user, in this order. Raises BrokerError if the user has none of them."""
-    what, was_found = f"deleting user {name}", False
+    what = f"deleting user {name}"
+    was_found = False
     for mechanism in mechanisms:
         request = AlterUserScramCredentialsRequest(deletions=[ScramCredentialDeletion(name=name, mechanism=mechanism)])
         try:
@@ -60,16 +61,19 @@ def deletion_order(own_mechanism: str | None) -> list[ScramMechanism]:
     The mechanism that this client has logged in with comes last, so that a user can delete their own account.
     """
     own = SCRAM_MECHANISMS.get(own_mechanism or "", ScramMechanism.SHA_256)
-    return sorted(ScramMechanism, key=lambda each: each is own)
+    return sorted(ScramMechanism, key=lambda candidate: candidate is own)
 
 
 def users_in(response: DescribeUserScramCredentialsResponse) -> dict[str, dict[str, int]]:
     """The iterations of each credential, by user and mechanism."""
     check(response.error_code, "listing users", response.error_message)
-    names = {int(each): each.sasl_name for each in ScramMechanism}
+    names = {int(candidate): candidate.sasl_name for candidate in ScramMechanism}
     return {
-        user.user: {names.get(each.mechanism, str(each.mechanism)): each.iterations for each in user.credential_infos}
-        for user in sorted(response.results, key=lambda each: each.user)
+        user.user: {
+            names.get(credential.mechanism, str(credential.mechanism)): credential.iterations
+            for credential in user.credential_infos
+        }
+        for user in sorted(response.results, key=lambda user: user.user)
         if not user.error_code
     }
 

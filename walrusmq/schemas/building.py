@@ -81,10 +81,12 @@ class Builder:
             return not isinstance(value, dict) or first not in value
         if field is None or not isinstance(value, dict):
             return field is None or not is_model(self.kind)
-        origins = [get_origin(each) or each for each in _branches(field.hint)]
+        origins = [get_origin(branch) or branch for branch in _branches(field.hint)]
         return any(
-            each in (Any, object) or isinstance(each, TypeVar) or (isinstance(each, type) and issubclass(each, Mapping))
-            for each in origins
+            origin in (Any, object)
+            or isinstance(origin, TypeVar)
+            or (isinstance(origin, type) and issubclass(origin, Mapping))
+            for origin in origins
         )
 
     def build(self, value: Any) -> Any:
@@ -107,13 +109,17 @@ class _Conversion:
             return _made(lambda: kind.model_validate(prepared, strict=False), path)
         if not isinstance(value, dict):
             raise _misfit(kind, value, path)
-        fields, values = _fields_of(kind), {}
+
+        fields = _fields_of(kind)
+        values = {}
         for name, item in self._given(kind, value).items():
             if name in fields:
                 values[name] = self._converted(fields[name].hint, item, path + step_to(name))
+
         for name, field in fields.items():
             if name not in values and field.is_argument and not field.has_default:
                 raise DoesNotFit(f"{path}{step_to(name)}: the record lacks it, and the class has no default.")
+
         later = {name: values.pop(name) for name in list(values) if not fields[name].is_argument}
         made = _made(lambda: kind(**values), path)
         for name, item in later.items():
@@ -137,24 +143,30 @@ class _Conversion:
     def _converted(self, hint: Any, value: Any, path: str) -> Any:
         """The value as the annotation wants it. A type that we can't convert to gets the decoded value."""
         self._budget.spend()
-        hint, *others = branches = _branches(hint)
-        if others:
+        branches = _branches(hint)
+        if len(branches) > 1:
             return self._union(branches, value, path)
-        origin, arguments = _origin(hint), get_args(hint)
+        hint = branches[0]
+
+        origin = _origin(hint)
+        arguments = get_args(hint)
         if has_fields(origin):
             return self.instance(origin, value, path)
+
         if origin in _COLLECTIONS and isinstance(value, list):
             hints = _item_hints(origin, arguments, len(value))
             if len(hints) != len(value):
                 raise DoesNotFit(f"{path}: expected {len(hints)} items, got {len(value)}.")
             items = [self._converted(hints[at], item, f"{path}[{at}]") for at, item in enumerate(value)]
             return _made(lambda: _COLLECTIONS[origin](items), path)
+
         if origin in _MAPPINGS and isinstance(value, dict):
             keys, values = arguments or (Any, Any)
             return {
                 self._key(keys, key, path): self._converted(values, item, path + step_to(key))
                 for key, item in value.items()
             }
+
         if origin in _COLLECTIONS or origin in _MAPPINGS:
             raise _misfit(origin, value, path)
         return _scalar(hint, value, path)
@@ -174,7 +186,7 @@ class _Conversion:
         if value is None and NoneType in branches:
             return None
         misfits = []
-        for branch in sorted(branches, key=lambda each: self._rank(each, value)):
+        for branch in sorted(branches, key=lambda branch: self._rank(branch, value)):
             try:
                 return self._converted(branch, value, path)
             except DoesNotFit as misfit:
@@ -195,11 +207,13 @@ class _Conversion:
 
     def _prepared(self, hint: Any, value: Any, path: str) -> Any:
         """Input for pydantic, which does the rest. It can't handle names of enums and records, or unset fields."""
-        branches = [each for each in _branches(hint) if each is not NoneType]
+        branches = [branch for branch in _branches(hint) if branch is not NoneType]
         if len(branches) != 1:
-            named = next((each for each in branches if _is_named_by(each, value)), None)
+            named = next((branch for branch in branches if _is_named_by(branch, value)), None)
             return _unnamed(value) if named is None else self.instance(named, value, path)
-        origin, arguments = _origin(branches[0]), get_args(branches[0])
+
+        origin = _origin(branches[0])
+        arguments = get_args(branches[0])
         if getattr(origin, "__pydantic_root_model__", False):
             return self._prepared(_fields_of(origin)["root"].hint, value, path)
         if is_model(origin) and isinstance(value, dict):
@@ -208,12 +222,14 @@ class _Conversion:
                 key: self._prepared(fields[key].hint if key in fields else Any, item, path + step_to(key))
                 for key, item in self._given(origin, value).items()
             }
+
         if origin in _COLLECTIONS and isinstance(value, list):
             hints = _item_hints(origin, arguments, len(value))
             if len(hints) == len(value):
                 return [self._prepared(hints[at], item, f"{path}[{at}]") for at, item in enumerate(value)]
         if origin in _MAPPINGS and arguments and isinstance(value, dict):
             return {key: self._prepared(arguments[1], item, path + step_to(key)) for key, item in value.items()}
+
         if origin is str and isinstance(value, UUID):
             return str(value)
         if isinstance(origin, type) and (issubclass(origin, Enum) or dataclasses.is_dataclass(origin)):
@@ -239,21 +255,21 @@ def _model_fields(kind: Any) -> dict[str, _Field]:
     if not kind.__pydantic_complete__:  # It names a class that was defined after it.
         kind.model_rebuild(raise_errors=False)
     return {
-        alias if isinstance(alias := each.validation_alias, str) else name: _Field(
-            each.annotation, not each.is_required()
+        alias if isinstance(alias := field.validation_alias, str) else name: _Field(
+            field.annotation, not field.is_required()
         )
-        for name, each in kind.model_fields.items()
+        for name, field in kind.model_fields.items()
     }
 
 
 def _dataclass_fields(kind: type) -> dict[str, _Field]:
-    inner_classes = {name: each for name, each in vars(kind).items() if isinstance(each, type)}
+    inner_classes = {name: attribute for name, attribute in vars(kind).items() if isinstance(attribute, type)}
     try:
         hints = get_type_hints(kind, localns={kind.__name__: kind, **inner_classes})
     except NameError as error:
         advice = "Define or import it at the top level of the module."
         raise DoesNotFit(f"the annotations of {kind.__name__} can't be read: {error}. {advice}") from None
-    fields = {each.name: _Field(hints[each.name], False, is_argument=False) for each in dataclasses.fields(kind)}
+    fields = {field.name: _Field(hints[field.name], False, is_argument=False) for field in dataclasses.fields(kind)}
     for name, parameter in _signature(kind).parameters.items():
         if name in hints:
             fields[name] = _Field(hints[name], parameter.default is not parameter.empty)
@@ -263,7 +279,7 @@ def _dataclass_fields(kind: type) -> dict[str, _Field]:
 def _branches(hint: Any) -> list[Any]:
     """The members of a union, or else the one type, without aliases and other wrappers."""
     if get_origin(hint) in (Union, UnionType):
-        return [branch for each in get_args(hint) for branch in _branches(each)]
+        return [branch for argument in get_args(hint) for branch in _branches(argument)]
     if get_origin(hint) is Annotated:
         return _branches(get_args(hint)[0])
     if isinstance(hint, dataclasses.InitVar):
@@ -301,10 +317,13 @@ def _scalar(hint: Any, value: Any, path: str) -> Any:
         raise DoesNotFit(f"{path}: {shown(value)} is not one of {', '.join(map(shown, get_args(hint)))}.")
     if not isinstance(hint, type) or type(value) is hint:
         return _unnamed(value)
+
     is_number = isinstance(value, int | float | Decimal) and not isinstance(value, bool)
     with suppress(ValueError, ArithmeticError):  # It is reported below.
         if issubclass(hint, Enum):
-            is_name = isinstance(value, str) and value in hint.__members__ and all(each.value != value for each in hint)
+            is_name = (
+                isinstance(value, str) and value in hint.__members__ and all(member.value != value for member in hint)
+            )
             return hint[value] if is_name else hint(value)
         if hint in _FROM_TEXT and (isinstance(value, str) or (is_number and hint is Decimal)):
             return _FROM_TEXT[hint](str(value))
@@ -312,6 +331,7 @@ def _scalar(hint: Any, value: Any, path: str) -> Any:
             return hint(value)
         if hint is str and isinstance(value, UUID):
             return str(value)
+
     if hint in _FROM_TEXT or hint in (bool, int, float, str, bytes, NoneType) or issubclass(hint, Enum):
         raise _misfit(hint, value, path)
     return _unnamed(value)

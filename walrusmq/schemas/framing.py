@@ -6,10 +6,13 @@ from collections.abc import Sequence
 from typing import NamedTuple
 from uuid import UUID
 
-KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
-BY_ID, BY_GUID = 0, 1
+KEY_HEADER = "__key_schema_id"
+VALUE_HEADER = "__value_schema_id"
+BY_ID = 0
+BY_GUID = 1
 """The values of the magic byte, which says whether an id or a GUID follows."""
-ID_BYTES, GUID_BYTES = 4, 16
+ID_BYTES = 4
+GUID_BYTES = 16
 MAX_ID = 2**31 - 1
 
 

@@ -82,6 +82,7 @@ def _check_values(document: Any) -> None:
                 raise ValueError(f"{shown(value)} has half of a surrogate pair")
             elif isinstance(value, float) and not math.isfinite(value):
                 raise ValueError("a number is NaN, infinite or too large")
+
         if not below:
             return
         level = below

@@ -64,12 +64,12 @@ def taken_apart(value: Any, *, for_json: bool = False, depth: int = 0) -> Any:
     if is_object(value):
         fields = dataclasses.fields(value)
         others = {
-            each.name
-            for each in fields
-            if each.default_factory is not dataclasses.MISSING
-            or not (each.default is None or each.default is dataclasses.MISSING)
+            field.name
+            for field in fields
+            if field.default_factory is not dataclasses.MISSING
+            or not (field.default is None or field.default is dataclasses.MISSING)
         }
-        return Fields(type(value).__name__, {each.name: inner(getattr(value, each.name)) for each in fields}, others)
+        return Fields(type(value).__name__, {field.name: inner(getattr(value, field.name)) for field in fields}, others)
     if isinstance(value, Mapping):
         return {_as_key(key): inner(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
@@ -94,10 +94,12 @@ def _with_names(dumped: Any, original: Any) -> Any:
         return {key: _with_names(item, originals.get(key)) for key, item in dumped.items()}
     if not is_object(original):
         return dumped
+
     declared = getattr(type(original), "model_fields", {})
-    names: dict[str, str] = {each.serialization_alias or name: name for name, each in declared.items()}
+    names: dict[str, str] = {field.serialization_alias or name: name for name, field in declared.items()}
     defaults = {key: declared[name].default for key, name in names.items() if not declared[name].is_required()}
     others = {key for key, default in defaults.items() if default is not None}
+
     values = {key: _with_names(item, getattr(original, names.get(key) or key, None)) for key, item in dumped.items()}
     return Fields(type(original).__name__, values, others)
 

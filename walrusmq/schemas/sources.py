@@ -77,9 +77,10 @@ class Sources:
     def _parse(self, source: Source, done: dict[int, tuple[bytes, Schema]]) -> tuple[bytes, Schema]:
         """The schema and its key in the cache. ``done`` keeps a shared reference from being visited twice."""
         if id(source) not in done:
-            references = {name: self._parse(each, done) for name, each in source.references.items()}
+            references = {name: self._parse(referenced, done) for name, referenced in source.references.items()}
             keys = [(name, key) for name, (key, _) in references.items()]
             key = _digest(f"{(source.schema_type, source.is_new, keys)}{source.text}")
+
             entry = self._cache.pop(key, None)
             if entry is None:
                 named = {name: schema for name, (_, schema) in references.items()}
@@ -87,6 +88,7 @@ class Sources:
                 schema = (kind.parse if source.is_new else kind.parse_stored)(source.text, named)
                 entry = schema, max(len(source.text), MIN_CHARGED_BYTES)
                 self._cached_bytes += entry[1]
+
             self._cache[key] = entry
             while self._cached_bytes > MAX_CACHED_BYTES:
                 self._cached_bytes -= self._cache.pop(next(iter(self._cache)))[1]

@@ -92,6 +92,7 @@ class Comparison:
 def _is_promoted(reader_kind: str, writer_kind: str) -> bool:
     if reader_kind not in PRIMITIVES or writer_kind not in PRIMITIVES:
         return False
-    reader, writer = PrimitiveSchema(reader_kind), PrimitiveSchema(writer_kind)  # type: ignore[no-untyped-call]
+    reader = PrimitiveSchema(reader_kind)  # type: ignore[no-untyped-call]
+    writer = PrimitiveSchema(writer_kind)  # type: ignore[no-untyped-call]
     verdict = ReaderWriterCompatibilityChecker().get_compatibility(reader, writer)  # type: ignore[no-untyped-call]
     return verdict.compatibility is SchemaCompatibilityType.compatible

@@ -53,6 +53,7 @@ class Encoder:
         if type_.extras and self._form is not Form.DEFAULT and (name := logical.logical_type(type_)):
             is_text = self._form is Form.JSON or name == "date"
             value = logical.to_stored(name, type_, logical.from_json(name, value) if is_text else value)
+
         match type_.kind:
             case "union":
                 self._union(type_, value, depth)
@@ -69,6 +70,7 @@ class Encoder:
         is_number = isinstance(value, int | float) and not isinstance(value, bool)
         is_text = isinstance(value, str)
         is_json_text = is_text and self._form is not Form.PYTHON
+
         match type_.kind:
             case "null" if value is None:
                 pass
@@ -79,8 +81,9 @@ class Encoder:
                     raise Misfit(f"{shown(value)} is out of range for {type_}")
                 self._binary.write_long(value)
             case "float" | "double" if is_number or (is_json_text and value in NOT_FINITE):
+                write = self._binary.write_float if type_.kind == "float" else self._binary.write_double
                 try:
-                    (self._binary.write_float if type_.kind == "float" else self._binary.write_double)(float(value))
+                    write(float(value))
                 except OverflowError:
                     raise Misfit(f"{shown(value)} is out of range for {type_}") from None
             case "string" if is_text:
@@ -131,7 +134,8 @@ class Encoder:
 
     def _absent(self, field: Field, depth: int) -> None:
         if field.default is not NO_DEFAULT:
-            form, self._form = self._form, Form.DEFAULT
+            form = self._form
+            self._form = Form.DEFAULT
             try:
                 self.write(field.type, field.default, depth)
             finally:
@@ -159,6 +163,7 @@ class Encoder:
         start = self.buffer.tell()
         misfits = []
         self._budget.spend(len(union.members) // 8)
+
         for index, content in self._candidates(union, value):
             try:
                 self._binary.write_long(index)
@@ -169,6 +174,7 @@ class Encoder:
                 self.buffer.truncate()
                 if misfit.keys or not isinstance(misfit, _WrongType):
                     misfits.append(misfit)
+
         if misfits:
             raise max(misfits, key=lambda misfit: len(misfit.keys))
         raise _WrongType(f"expected {self._wanted(union)}, got {shown(value)}")
@@ -181,11 +187,14 @@ class Encoder:
         kinds = [branch.kind for branch in union.members]
         if value is None:
             return [(kinds.index("null"), None)] if "null" in kinds else []
+
         if "float" in kinds and "double" in kinds[kinds.index("float") :]:  # A double is more precise.
-            first, second = kinds.index("float"), kinds.index("double")
+            first = kinds.index("float")
+            second = kinds.index("double")
             order = [second if index == first else index for index in range(len(kinds)) if index != second]
         else:
             order = [index for index, kind in enumerate(kinds) if kind != "null"]
+
         if "map" in kinds and "record" in kinds:  # fastavro takes a record only if no map fits.
             order.sort(key=lambda index: kinds[index] == "record")
         if isinstance(value, Fields):  # Two records may have the same fields.
@@ -193,6 +202,7 @@ class Encoder:
             order = named or sorted(order, key=lambda index: kinds[index] != "record")
         elif type(value) not in _PLAIN_TYPES and not isinstance(value, str):  # Its text is the last resort.
             order.sort(key=lambda index: kinds[index] == "string" and not logical.logical_type(union.members[index]))
+
         bare = [(index, value) for index in order]
         if self._form is Form.PYTHON and isinstance(value, tuple) and len(value) == 2:
             return _named(union, *value) or bare

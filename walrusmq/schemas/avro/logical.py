@@ -42,7 +42,8 @@ def logical_type(type_: Type) -> str | None:
     if not isinstance(name, str) or type_.kind not in _UNDERLYING.get(name, ()):
         return None
     if name == "decimal":
-        precision, scale = type_.extras.get("precision"), type_.extras.get("scale", 0)
+        precision = type_.extras.get("precision")
+        scale = type_.extras.get("scale", 0)
         is_valid = type(precision) is type(scale) is int and 0 <= scale <= precision and 0 < precision <= MAX_PRECISION
         return name if is_valid else None
     return None if name == "uuid" and type_.kind == "fixed" and type_.size != 16 else name
@@ -75,7 +76,9 @@ def from_json(name: str, value: Any) -> Any:
 
 def to_stored(name: str, type_: Type, value: Any) -> Any:
     """The underlying value for an object. Any other value stays as it is."""
-    family, unit = _family(name), _UNITS.get(name.rpartition("-")[2], timedelta(days=1))
+    family = _family(name)
+    unit = _UNITS.get(name.rpartition("-")[2], timedelta(days=1))
+
     if family == "decimal" and isinstance(value, Decimal):
         return _decimal_bytes(type_, value)
     if family == "uuid" and isinstance(value, UUID):
@@ -95,7 +98,8 @@ def to_stored(name: str, type_: Type, value: Any) -> Any:
 
 
 def _decimal_bytes(type_: Type, value: Decimal) -> bytes:
-    precision, scale = type_.extras["precision"], type_.extras.get("scale", 0)
+    precision = type_.extras["precision"]
+    scale = type_.extras.get("scale", 0)
     if not value.is_finite() or (value and value.adjusted() >= precision - scale):
         raise Misfit(f"{shown(str(value))} doesn't fit into {precision - scale} digits before the point")
     sign, digits, exponent = value.as_tuple()
@@ -111,7 +115,8 @@ def _decimal_bytes(type_: Type, value: Decimal) -> bytes:
 
 def from_stored(name: str, type_: Type, stored: Any) -> Any:
     """Convert a stored value to a Python object. A value that Python can't represent, like the year 10000, is kept."""
-    family, unit = _family(name), _UNITS.get(name.rpartition("-")[2], timedelta(days=1))
+    family = _family(name)
+    unit = _UNITS.get(name.rpartition("-")[2], timedelta(days=1))
     if family == "decimal":
         if len(stored) > MAX_PRECISION:
             raise Misfit(f"a decimal of {len(stored):,} bytes is too long")

@@ -66,6 +66,7 @@ class Parser:
             return self._union(node, namespace, where)
         if not isinstance(node, dict):
             raise InvalidSchema(f'{where} has {shown(node)} where a type belongs, such as "string" or "null".')
+
         kind = _required(node, "type", str, where)
         extras = {key: value for key, value in node.items() if key not in _TYPE_KEYS}
         if kind in PRIMITIVES:
@@ -75,9 +76,11 @@ class Parser:
             return Type(kind, extras=extras, members=(self._type(member, namespace, where),))
         if kind not in ("record", "error", "enum", "fixed"):
             return self._look_up(kind, namespace, where)
+
         named = self._declare(node, namespace, where)
         named.extras = extras
-        {"record": self._fill_record, "enum": self._fill_enum, "fixed": self._fill_fixed}[named.kind](named, node)
+        fill = {"record": self._fill_record, "enum": self._fill_enum, "fixed": self._fill_fixed}[named.kind]
+        fill(named, node)
         return self.named[named.full_name]
 
     def _look_up(self, name: str, namespace: str, where: str) -> Type:
@@ -103,7 +106,8 @@ class Parser:
         if full_name in PRIMITIVES:
             raise InvalidSchema(f"{where} names a type {full_name!r}, like a primitive. Choose another name.")
         named = self._undefined.pop(full_name)[0] if full_name in self._undefined else Type("", full_name)
-        named.is_error, named.doc = node["type"] == "error", _doc(node)
+        named.is_error = node["type"] == "error"
+        named.doc = _doc(node)
         named.kind = "record" if named.is_error else node["type"]
         named.aliases = tuple(dict.fromkeys(_qualified(alias, named.namespace) for alias in _aliases(node, full_name)))
         if self.named.setdefault(full_name, named) is not named:
@@ -168,7 +172,9 @@ def _definition(type_: Type) -> list[Any]:
     def used(other: Type) -> Any:
         return other.full_name or _definition(other)
 
-    fields = [(each.name, used(each.type), each.default, each.order, each.extras) for each in type_.fields.values()]
+    fields = [
+        (field.name, used(field.type), field.default, field.order, field.extras) for field in type_.fields.values()
+    ]
     return [type_.kind, type_.extras, type_.symbols, type_.size, fields, *map(used, type_.members)]
 
 

@@ -39,11 +39,13 @@ class Printer:
             is_short = named.namespace == namespace and named.name not in PRIMITIVES
             return named.name if is_short else named.full_name
         self._defined.add(named.full_name)
+
         node: dict[str, Any] = {"type": "error" if named.is_error else named.kind, "name": named.name}
         if named.namespace != namespace:
             node["namespace"] = named.namespace
         if named.doc is not None:
             node["doc"] = named.doc
+
         if named.kind == "record":
             node["fields"] = [self._field(field, named.namespace) for field in named.fields.values()]
         elif named.kind == "fixed":
@@ -52,6 +54,7 @@ class Printer:
             node["symbols"] = list(named.symbols)
         if named.default_symbol is not None:
             node["default"] = named.default_symbol
+
         node |= self._value(named.extras)
         if named.aliases:
             node["aliases"] = [_relative(alias, named.namespace) for alias in self._ordered(named.aliases)]

@@ -62,7 +62,8 @@ class Comparison:
             raise LimitExceeded("the schemas nest too deeply") from None
 
     def _problems(self, readers: _Parts, writers: _Parts) -> list[Problem]:
-        parts, found = self._flat(writers), []
+        parts = self._flat(writers)
+        found = []
         for reader in self._flat(readers):
             found += self._remembered(reader, parts)
         return list(dict.fromkeys(found))[:MAX_PROBLEMS]
@@ -108,12 +109,14 @@ class Comparison:
 
     def _are_equal(self, first: Any, second: Any) -> bool:
         """Whether two graphs of nodes have the same keywords and values, apart from defaults."""
-        seen, waiting = set(), [(first, second)]
+        seen = set()
+        waiting = [(first, second)]
         for count, (one, other) in enumerate(waiting):
             self._budget.spend(count % 8 == 0)
             pair = id(one), id(other)
             if pair in seen or pair in self._equal or one is other:
                 continue
+
             if isinstance(one, Node) and isinstance(other, Node):
                 seen.add(pair)
                 keys = one.keys() - {"default"}
@@ -128,8 +131,10 @@ class Comparison:
                 return False
             else:
                 continue
+
             self._budget.spend(len(below) // 64)
             waiting += below
+
         self._equal |= seen
         return True
 
@@ -185,11 +190,13 @@ class Comparison:
             reason = f"The writer allows {_spoken(lost)}, and the reader takes {wanted}."
             way_out = "Keep the type, or list both types in the reader's schema."
             yield Problem("TYPE_NARROWED" if shared else "TYPE_CHANGED", "", reason, way_out)
+
         if "enum" in reader and set(kinds) <= {"null", "boolean"}:
             yield from self._listed_values(reader, writers, (None, False, True))
         elif "enum" in reader:
             reason = "The reader takes only listed values, and the writer allows others."
             yield Problem("ENUM_ARRAY_NARROWED", "", reason, "Remove the reader's enum or const.")
+
         for kind in filter(_SIZES.__contains__, shared):
             yield from _sizes(reader, writers, _SIZES[kind])
         if "integer" in shared:
@@ -200,6 +207,7 @@ class Comparison:
             yield from self._array(reader, writers)
         if "object" in shared:
             yield from self._object(reader, writers)
+
         if "not" in reader:
             yield from self._negation(reader["not"], writers, kinds)
         for rule, keys in _OPAQUE.items():
@@ -219,7 +227,8 @@ class Comparison:
     def _array(self, reader: Node, writers: _Parts) -> _Problems:
         if reader.get("uniqueItems") and not any(_values(writers, "uniqueItems")):
             yield _tightened(reader, [], "uniqueItems", "ADDED")
-        read, written = len(reader.get("prefixItems", ())), max(map(len, _values(writers, "prefixItems")), default=0)
+        read = len(reader.get("prefixItems", ()))
+        written = max(map(len, _values(writers, "prefixItems")), default=0)
         most = min(_values(writers, "maxItems"), default=float("inf"))
         for index in range(max(read, written) + 1):
             given = [_item(writer, index, "items") for writer in writers]
@@ -274,6 +283,7 @@ class Comparison:
     def _requirements(self, reader: Node, writers: _Parts, written: dict[str, None]) -> _Problems:
         present = {name for names in _values(writers, "required") for name in names}
         self._budget.spend((len(present) + len(reader.get("required", ()))) // 8)
+
         for name in reader.get("required", ()):
             if name in present or _values(self._flat([reader.get("properties", {}).get(name, ANYTHING)]), "default"):
                 continue
@@ -281,6 +291,7 @@ class Comparison:
             rule = "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL" if is_new else "REQUIRED_ATTRIBUTE_ADDED"
             reason = "The reader requires the property, and the writer may leave it out."
             yield Problem(rule, step_to(name), reason, 'Take it out of "required", or give it a "default".')
+
         for name, needed in reader.get("dependentRequired", {}).items():
             self._budget.spend(1 + len(needed) // 8)
             given = {other for table in _values(writers, "dependentRequired") for other in table.get(name, ())}
@@ -288,6 +299,7 @@ class Comparison:
                 reason = f"With this property the reader also requires {shown(missing[0])}, and the writer doesn't."
                 rule = "DEPENDENCY_ARRAY_EXTENDED" if given else "DEPENDENCY_ARRAY_ADDED"
                 yield Problem(rule, step_to(name), reason, "Remove the dependency.")
+
         for name, wanted in reader.get("dependentSchemas", {}).items():
             schemas = [table[name] for table in _values(writers, "dependentSchemas") if name in table]
             found = self._problems([wanted], [_ONLY["object"], *schemas])
@@ -304,6 +316,7 @@ class Comparison:
         plural, keyword = ("PROPERTIES", "additionalProperties") if noun == "PROPERTY" else ("ITEMS", "additionalItems")
         is_closed = not _kinds(self._flat(wanted))
         partly = "NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
+
         if is_read:
             rule = f"{noun}_ADDED_{partly if self._flat(given) else 'TO_OPEN_CONTENT_MODEL'}"
             reason = (
@@ -369,7 +382,8 @@ def _tightened(reader: Node, writers: _Parts, keyword: str, change: str) -> Prob
 
 
 def _sizes(reader: Node, writers: _Parts, noun: str) -> _Problems:
-    most, least = f"max{noun}", f"min{noun}"
+    most = f"max{noun}"
+    least = f"min{noun}"
     if most in reader and not any(limit <= reader[most] for limit in _values(writers, most)):
         yield _tightened(reader, writers, most, "DECREASED")
     if reader.get(least, 0) > max(_values(writers, least), default=0):

@@ -119,6 +119,7 @@ class _Linker:
         """Validates subschemas. It is None while a meta-schema itself is being linked."""
         self._is_strict = is_strict
         self._budget = Budget()
+
         self.nodes: dict[int, Node] = {}
         """The translated nodes, by the ``id()`` of their JSON objects."""
         self._loaded: set[Document] = set()
@@ -126,6 +127,7 @@ class _Linker:
         """The target of each address in a document: its root, a subschema with an ``$id``, or an anchor."""
         self._anywhere: dict[str, _Place] = {}
         """The same addresses across all documents. The first one wins."""
+
         self._waiting: deque[tuple[Node, str, str, _Place]] = deque()
         """References that are not yet resolved."""
         self._dynamic: deque[tuple[Node, str, str, _Place]] = deque()
@@ -150,6 +152,7 @@ class _Linker:
         self._loaded.add(document)
         self._node(document.content, place)
         place = self._inside(document.content, place)
+
         waiting = [(place, document)]
         for outer, referrer in waiting:
             for address, referenced in referrer.references.items():
@@ -183,6 +186,7 @@ class _Linker:
             return ANYTHING if content else NOTHING
         if id(content) in self.nodes:
             return self.nodes[id(content)]
+
         self._budget.spend(10)
         node = self.nodes[id(content)] = Node()
         place = self._inside(content, outer)
@@ -190,10 +194,12 @@ class _Linker:
         for key in ("definitions", "$defs") if place.draft >= 2019 else ("definitions",):
             for definition in content.get(key, {}).values():
                 self._node(definition, place)
+
         if "$ref" not in content or place.draft >= 2019:  # Older drafts ignore the keywords next to a $ref.
             self._translate(content, node, place)
         elif "default" in content:
             node["default"] = content["default"]
+
         for keyword, since in _REFERENCES.items():
             if place.draft >= since and keyword in content:
                 if not isinstance(content[keyword], str):
@@ -201,6 +207,7 @@ class _Linker:
                 node.setdefault("allOf", [])
                 queue = self._waiting if keyword == "$ref" else self._dynamic
                 queue.append((node, keyword, content[keyword], place))
+
         _simplify(node)
         return node
 
@@ -241,7 +248,8 @@ class _Linker:
         return {identity(value, self._budget): value for value in values}
 
     def _translate_items(self, content: dict[str, Any], node: Node, place: _Place) -> None:
-        first, rest = "prefixItems", "items"
+        first = "prefixItems"
+        rest = "items"
         if place.draft < 2020:
             first, rest = ("items", "additionalItems") if isinstance(content.get("items"), list) else ("", "items")
         if first and first in content:
@@ -253,7 +261,8 @@ class _Linker:
         for bound, exclusive in (("maximum", "exclusiveMaximum"), ("minimum", "exclusiveMinimum")):
             if place.draft == 4 and node.pop(exclusive, False):
                 node[exclusive] = node.pop(bound)
-        for name, needed in content.get("dependencies", {}).items() if place.draft < 2019 else ():
+        dependencies = content.get("dependencies", {}) if place.draft < 2019 else {}
+        for name, needed in dependencies.items():
             if isinstance(needed, list):
                 node.setdefault("dependentRequired", {})[name] = needed
             else:
@@ -321,7 +330,8 @@ class _Linker:
     def _follow(self, pointer: str, content: Any, place: _Place) -> tuple[Any, _Place] | None:
         for step in pointer.split("/")[1:]:
             self._budget.spend()
-            place, key = self._inside(content, place), step.replace("~1", "/").replace("~0", "~")
+            place = self._inside(content, place)
+            key = step.replace("~1", "/").replace("~0", "~")
             if isinstance(content, dict) and key in content:
                 content = content[key]
             elif isinstance(content, list) and key.isdecimal() and len(key) < 10 and int(key) < len(content):

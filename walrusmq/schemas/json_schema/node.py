@@ -31,7 +31,8 @@ class Node(dict[str, Any]):
         return [*found, *self.get("dependentSchemas", {}).values()]
 
 
-ANYTHING, NOTHING = Node(), Node(type=[])
+ANYTHING = Node()
+NOTHING = Node(type=[])
 
 
 def identity(value: Any, budget: Budget) -> Hashable:

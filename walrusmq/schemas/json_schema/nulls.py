@@ -19,7 +19,7 @@ def drop_refused_nulls(value: Any, nodes: list[Node], validation: Validation) ->
             drop_refused_nulls(item, _schemas_at(nodes, key, validation), validation)
         elif item is None and isinstance(value, Fields) and key not in value.with_other_defaults:
             schemas = _schemas_at(nodes, key, validation)
-            if schemas and all(validation.complaint(each, None) for each in schemas):
+            if schemas and all(validation.complaint(schema, None) for schema in schemas):
                 del value[str(key)]
 
 
@@ -30,7 +30,7 @@ def _with_parts(nodes: list[Node], validation: Validation) -> list[Node]:
         validation.budget.spend()
         if id(node := pending.pop()) not in found:
             found[id(node)] = node
-            pending += [each for each in node.in_place() if each is not node.get("not") and each is not node.get("if")]
+            pending += [part for part in node.in_place() if part is not node.get("not") and part is not node.get("if")]
     return list(found.values())
 
 
@@ -38,8 +38,10 @@ def _schemas_at(nodes: list[Node], key: Any, validation: Validation) -> list[Nod
     found = []
     for node in nodes:
         if isinstance(key, str):
-            own, other = validation.property_schemas(node, key), node.get("additionalProperties")
+            own = validation.property_schemas(node, key)
+            other = node.get("additionalProperties")
         else:
-            own, other = node.get("prefixItems", [])[key : key + 1], node.get("items")
+            own = node.get("prefixItems", [])[key : key + 1]
+            other = node.get("items")
         found += own or ([] if other is None else [other])
     return found

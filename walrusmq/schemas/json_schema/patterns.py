@@ -27,7 +27,10 @@ def size_of(pattern: str) -> int:
     """Estimate a pattern's length with its repeats expanded. Raises ``ValueError`` if it is too large."""
     if _UNCOUNTABLE.search(pattern):
         raise ValueError("JSON Schema's patterns have no comments and no verbose mode")
-    groups, last, total = [0], 0, 0
+
+    groups = [0]
+    last = 0
+    total = 0
     for token in _TOKEN.finditer(pattern):
         if token[0] == ")" and len(groups) > 1:
             last = groups.pop()
@@ -35,6 +38,7 @@ def size_of(pattern: str) -> int:
             continue
         if token[0] == "(":
             groups.append(0)
+
         is_repeat = token[0] == "+" or token[1] is not None
         added = last * int(token[1] or 1) if is_repeat else len(token[0])
         last = last + added if is_repeat else 1

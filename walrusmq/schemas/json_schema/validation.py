@@ -63,11 +63,13 @@ def _cause(error: ValidationError) -> ValidationError:
 
 
 def _reason(error: ValidationError) -> str:
-    keyword, value = str(error.validator), shown(error.instance)
+    keyword = str(error.validator)
+    value = shown(error.instance)
     wanted: Any = error.validator_value
     if error.context:
         types: list[Any] = [cause.validator_value for cause in error.context]
-        keyword, wanted = "type", {name: None for names in types for name in names}
+        keyword = "type"
+        wanted = {name: None for names in types for name in names}
     if keyword == "type":
         return f"expected {' or '.join(wanted)}, got {value}" if wanted else "the schema allows no value here"
     if keyword == "enum":
@@ -98,19 +100,28 @@ def _pattern(validator: Any, pattern: str, instance: Any, node: Node) -> _Errors
 
 
 def _required(validator: Any, names: list[str], instance: Any, node: Node) -> _Errors:
-    for name in names if isinstance(instance, dict) else ():
+    if not isinstance(instance, dict):
+        return
+
+    for name in names:
         if name not in instance:
             yield ValidationError("it is required, but missing", path=[name])
 
 
 def _pattern_properties(validator: Any, patterns: dict[str, Node], instance: Any, node: Node) -> _Errors:
-    for name in instance if isinstance(instance, dict) else ():
+    if not isinstance(instance, dict):
+        return
+
+    for name in instance:
         for schema in _current.get().property_schemas(Node(patternProperties=patterns), name):
             yield from validator.descend(instance[name], schema, path=name)
 
 
 def _additional_properties(validator: Any, schema: Node, instance: Any, node: Node) -> _Errors:
-    for name in instance if isinstance(instance, dict) else ():
+    if not isinstance(instance, dict):
+        return
+
+    for name in instance:
         if not _current.get().property_schemas(node, name):
             yield from _other_property(validator, schema, instance, name)
 

@@ -26,25 +26,35 @@ def problems(readers: list[Any], writers: list[Any]) -> Iterator[Problem]:
         reason = f"the reader's package is {readers[-1].package!r}, the writer's {writers[-1].package!r}"
         yield Problem("PACKAGE_CHANGED", "package", reason, "Keep the package, or use a new subject.")
         return
-    ours, theirs = ({name: each for file in files for name, each in messages_of(file)} for files in (readers, writers))
-    our_delimited, their_delimited = _delimited(readers), _delimited(writers)
-    our_names, their_names = _local_names(readers), _local_names(writers)
+
+    ours = {name: message for file in readers for name, message in messages_of(file)}
+    theirs = {name: message for file in writers for name, message in messages_of(file)}
+    our_delimited = _delimited(readers)
+    their_delimited = _delimited(writers)
+    our_names = _local_names(readers)
+    their_names = _local_names(writers)
+
     pairs = [(name, name) for name, message in messages_of(writers[-1]) if not message.options.map_entry]
     seen = set(pairs)
     for our_name, their_name in pairs:  # grows as fields lead to maps and to imported messages
         if our_name not in ours:
             yield Problem("MESSAGE_REMOVED", our_name[1:], "the reader lacks this message", "Keep it in both.")
             continue
-        read, written = ({field.number: field for field in each.field} for each in (ours[our_name], theirs[their_name]))
+
+        read = {field.number: field for field in ours[our_name].field}
+        written = {field.number: field for field in theirs[their_name].field}
         yield from _oneofs(our_name[1:], ours[our_name], theirs[their_name])
+
         for number in sorted(read.keys() | written.keys()):
-            new, old = read.get(number), written.get(number)
+            new = read.get(number)
+            old = written.get(number)
             where = f"{our_name[1:]}.{(new or written[number]).name}"
             if _is_required(new) != _is_required(old):
                 rule = "REQUIRED_FIELD_ADDED" if _is_required(new) else "REQUIRED_FIELD_REMOVED"
                 yield Problem(rule, where, "only one side requires it", "Keep the required fields as they were.")
             if new is None or old is None:
                 continue
+
             change = f"the reader has {type_of(new)} where the writer has {type_of(old)}"
             if new.type != old.type and not any({new.type, old.type} <= kinds for kinds in _ALIKE):
                 rule = "FIELD_KIND_CHANGED" if new.type_name or old.type_name else "FIELD_SCALAR_KIND_CHANGED"
@@ -59,7 +69,7 @@ def problems(readers: list[Any], writers: list[Any]) -> Iterator[Problem]:
                 elif pair not in seen:
                     seen.add(pair)
                     pairs.append(pair)
-            elif old.label == Field.LABEL_REPEATED != new.label and old.type not in _ALIKE[-1]:
+            elif old.label == Field.LABEL_REPEATED and new.label != old.label and old.type not in _ALIKE[-1]:
                 yield Problem("FIELD_NUMERIC_LABEL_CHANGED", where, "only the writer repeats this number", _NEW_NUMBER)
 
 
@@ -93,12 +103,13 @@ def _oneof(field: Any) -> int | None:
 
 def _oneofs(message: str, reader: Any, writer: Any) -> Iterator[Problem]:
     """A whole oneof may be removed, but one that stays must keep its fields."""
-    read, written = ({field.number: field for field in each.field} for each in (reader, writer))
+    read, written = ({field.number: field for field in message.field} for message in (reader, writer))
     staying = {oneof.name for oneof in reader.oneof_decl}
     # For each oneof of the reader: the writer's oneof or plain field that its first shared field comes from.
     origins: dict[int, tuple[str, int]] = {}
     for number, old in written.items():
-        where, theirs = f"{message}.{old.name}", _oneof(old)
+        where = f"{message}.{old.name}"
+        theirs = _oneof(old)
         if number not in read:
             if theirs is not None and writer.oneof_decl[theirs].name in staying:
                 yield Problem("ONEOF_FIELD_REMOVED", where, "the reader's oneof lacks this field", "Keep it in both.")

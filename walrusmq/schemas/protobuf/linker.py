@@ -19,9 +19,13 @@ MAX_NAME_LENGTH = 511
 _META = " ".join(
     f"extend google.protobuf.{kind}Options {{ Meta {name}_meta = 1088; }}"
     for kind, name in (
-        ("File", "file"), ("Message", "message"), ("Field", "field"), ("Enum", "enum"), ("EnumValue", "enum_value")
+        ("File", "file"),
+        ("Message", "message"),
+        ("Field", "field"),
+        ("Enum", "enum"),
+        ("EnumValue", "enum_value"),
     )
-)  # fmt: skip
+)
 _CONFLUENT = {
     "confluent/meta.proto": 'package confluent; import "google/protobuf/descriptor.proto"; '
     "message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; "
@@ -37,6 +41,7 @@ def add_built_in(name: str, files: dict[str, Any]) -> None:
     """If ``name`` is one of Google's or Confluent's well-known files, add it to ``files``, after its imports."""
     if name in files:
         return
+
     if name in _CONFLUENT:
         parser = Parser('syntax = "proto3";' + _CONFLUENT[name])
         parser.parse()
@@ -50,6 +55,7 @@ def add_built_in(name: str, files: dict[str, Any]) -> None:
         file = descriptor_pb2.FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
     else:
         return
+
     for dependency in file.dependency:
         add_built_in(dependency, files)
     files[name] = file
@@ -82,15 +88,15 @@ class Names:
         self._root = _root(file)
         self._missing = [name for name in file.dependency if name not in imports]
         self.kinds: dict[str, Any] = {}  # a message's or enum's field type, "extension" or "package"
-        for each in (*imports.values(), file):
-            package = _root(each)
+        for source in (*imports.values(), file):
+            package = _root(source)
             if len(package) > MAX_NAME_LENGTH + 1:
                 raise InvalidSchema(f"the package's name is longer than {MAX_NAME_LENGTH} characters")
             while package:
                 self.kinds[package] = "package"
                 package = package.rpartition(".")[0]
-            for scope, owner in _scopes(each):
-                if owner is not each:
+            for scope, owner in _scopes(source):
+                if owner is not source:
                     self.kinds[scope] = Field.TYPE_MESSAGE
                 self.kinds.update({f"{scope}.{enum.name}": Field.TYPE_ENUM for enum in owner.enum_type})
                 self.kinds.update({f"{scope}.{field.name}": "extension" for field in owner.extension})
@@ -99,7 +105,7 @@ class Names:
         """Resolve ``name`` in a scope to its full name. Raises ``InvalidSchema`` unless it is of these kinds."""
         full = self._find(name, scope, is_type="extension" not in kinds)
         if self.kinds.get(full) not in kinds:
-            hints = "".join(f"; the import {each!r} is not among the references" for each in self._missing[:3])
+            hints = "".join(f"; the import {missing!r} is not among the references" for missing in self._missing[:3])
             raise InvalidSchema(f"{name!r} is not defined, in {scope[1:] or 'the file'}{hints}")
         return full
 
@@ -138,12 +144,15 @@ def link(file: Any, imports: dict[str, Any], names: Names, custom_options: list[
                 field.type = names.kinds[field.type_name]
             if field.extendee:
                 field.extendee = names.resolve(field.extendee, scope, Field.TYPE_MESSAGE)
-    for method in (method for service in file.service for method in service.method):
-        method.input_type = names.resolve(method.input_type, _root(file), Field.TYPE_MESSAGE)
-        method.output_type = names.resolve(method.output_type, _root(file), Field.TYPE_MESSAGE)
+
+    for service in file.service:
+        for method in service.method:
+            method.input_type = names.resolve(method.input_type, _root(file), Field.TYPE_MESSAGE)
+            method.output_type = names.resolve(method.output_type, _root(file), Field.TYPE_MESSAGE)
+
     pool: Any = descriptor_pool.DescriptorPool()
-    for each in (*imports.values(), file):
-        _load(pool, each, imports)
+    for source in (*imports.values(), file):
+        _load(pool, source, imports)
     for option in custom_options:
         _interpret(option, f"{_root(file)}.{option.scope}".rstrip("."), names, pool)
     return pool
@@ -182,10 +191,12 @@ def loadable(file: Any, imports: dict[str, Any]) -> Any:
     """
     copy = descriptor_pb2.FileDescriptorProto()
     copy.CopyFrom(file)
+
     public = {file.dependency[index] for index in file.public_dependency}
     copy.dependency[:] = [name for name in dict.fromkeys(file.dependency) if name in imports]
     copy.public_dependency[:] = [index for index, name in enumerate(copy.dependency) if name in public]
     copy.ClearField("weak_dependency")
+
     parts: list[Any] = [copy]
     for part in parts:
         for key, value in part.ListFields():
@@ -197,6 +208,7 @@ def loadable(file: Any, imports: dict[str, Any]) -> Any:
                 part.ClearField(key.name)
             elif key.message_type and not key.has_presence:
                 parts += value
+
     for _, message in messages_of(copy):
         _separate_json_names(message.field)
     return copy

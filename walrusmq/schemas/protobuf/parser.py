@@ -91,7 +91,8 @@ class Parser:
         return self._error(f"expected {what}, found {repr(self._token) if self._token else 'the end'}")
 
     def _next_token(self) -> str:
-        taken, self._token = self._token, ""
+        taken = self._token
+        self._token = ""
         while not self._token and self._end < len(self._text):
             self._start = self._end
             match = _TOKEN.match(self._text, self._end)
@@ -170,6 +171,7 @@ class Parser:
                 self._expect(")")
             else:
                 path.append(self._word())
+
         self._expect("=")
         if isinstance(owner, Field) and path == ["json_name"]:
             owner.json_name = self._bytes().decode()
@@ -223,18 +225,21 @@ class Parser:
             self._expect("=")
             value = self._bytes().decode()
             if (keyword, value) == ("edition", "2023"):
-                file.syntax, file.edition = "editions", descriptor_pb2.EDITION_2023
+                file.syntax = "editions"
+                file.edition = descriptor_pb2.EDITION_2023
             elif keyword == "syntax" and value in ("proto2", "proto3"):
                 file.syntax = value
             else:
                 raise self._error(f"{keyword} {value!r} isn't supported: use proto2, proto3 or edition 2023")
             self._expect(";")
+
         while self._token:
             if self._definition(file, file.message_type):
                 continue
             if self._accept("service"):
                 self._service(file.service.add(name=self._word()))
                 continue
+
             if not file.package and self._accept("package"):
                 file.package = self._name()
             elif self._accept("import"):
@@ -265,6 +270,7 @@ class Parser:
         self._scope.append(message.name)
         if len(self._scope) > MAX_NESTING:
             raise self._error(f"messages nest more than {MAX_NESTING} deep")
+
         for _ in self._statements(message):
             if self._accept("oneof"):
                 index = len(message.oneof_decl)
@@ -278,7 +284,9 @@ class Parser:
                 self._expect(";")
             elif not self._definition(message, message.nested_type):
                 self._field(message.field.add(), message.nested_type)
-        names = {each.name for each in (*message.field, *message.oneof_decl)}
+
+        # Each optional field of proto3 gets a synthetic oneof.
+        names = {member.name for member in (*message.field, *message.oneof_decl)}
         for field in message.field:
             if field.proto3_optional:
                 field.oneof_index = len(message.oneof_decl)
@@ -286,6 +294,7 @@ class Parser:
                 while name in names:
                     name = f"X{name}"
                 message.oneof_decl.add(name=name)
+
         self._scope.pop()
 
     def _field(self, field: Any, messages: Any) -> None:
@@ -295,7 +304,9 @@ class Parser:
         field.label = Field.Label.Value(f"LABEL_{(label or 'optional').upper()}")
         if label == "optional" and self.file.syntax == "proto3" and not field.extendee:
             field.proto3_optional = True
-        kind, entry = self._name(), None
+
+        kind = self._name()
+        entry = None
         if kind == "map" and not label and self._accept("<"):
             if field.extendee or field.HasField("oneof_index"):
                 raise self._error("a map can't be in a oneof or an extend")
@@ -305,17 +316,22 @@ class Parser:
                 self._expect(closer)
         elif not label and self.file.syntax in ("", "proto2") and not field.HasField("oneof_index"):
             raise self._error("a proto2 field begins with optional, required or repeated")
+
         field.name = self._word()
         if entry is not None:
             kind = entry.name = entry_name(field.name)
             self.implied_entries.add(".".join([*self._scope, kind]))
             field.label = Field.LABEL_REPEATED
+
         is_group = kind == "group"
         if is_group:
             if self.file.syntax not in ("", "proto2"):
                 raise self._error("only proto2 has groups: use a nested message")
-            kind, field.name, field.type = field.name, field.name.lower(), Field.TYPE_GROUP
+            kind = field.name
+            field.name = field.name.lower()
+            field.type = Field.TYPE_GROUP
         _set_type(field, kind)
+
         self._expect("=")
         field.number = self._integer()
         self._bracketed_options(field)

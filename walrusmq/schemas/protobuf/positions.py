@@ -40,20 +40,23 @@ class Positions:
 
     def indexes_of(self, name: str) -> list[int]:
         """The position that we write for a message. The name may lack the package. Raises ``DoesNotFit``."""
-        indexes, scope, messages = [], self._root, self._file.message_type
+        indexes = []
+        scope = self._root
+        messages = self._file.message_type
         for part in name.removeprefix(f"{self._file.package}.").split("."):
             if uncounted := self._uncounted[0]:
-                messages = [each for each in messages if f"{scope}.{each.name}" not in uncounted]
-            names = [None if each.options.map_entry else each.name for each in messages]
+                messages = [message for message in messages if f"{scope}.{message.name}" not in uncounted]
+            names = [None if message.options.map_entry else message.name for message in messages]
             if part not in names:
                 raise DoesNotFit(f"the schema has no message {name!r}")
             indexes.append(names.index(part))
-            scope, messages = f"{scope}.{part}", messages[indexes[-1]].nested_type
+            scope = f"{scope}.{part}"
+            messages = messages[indexes[-1]].nested_type
         return indexes
 
     def readings(self, indexes: list[int]) -> list[str | None]:
         """The message at this position for each way of counting, or None where that way finds no message."""
-        names = [self._name_at(indexes, each) for each in self._uncounted]
+        names = [self._name_at(indexes, uncounted) for uncounted in self._uncounted]
         # A record is never a map entry. If no way of counting finds a message, try once more without counting any
         # entry, not even those that the text declares.
         return names if any(names) else [self._name_at(indexes, self._entries)]
@@ -68,23 +71,25 @@ class Positions:
 
     def _pairs(self) -> Iterator[tuple[str, str]]:
         for name, message in messages_of(self._file):
-            nested = [f"{name}.{each.name}" for each in message.nested_type]
-            yield from zip(nested, (each for each in nested if each not in self._entries), strict=False)
+            nested = [f"{name}.{child.name}" for child in message.nested_type]
+            yield from zip(nested, (child for child in nested if child not in self._entries), strict=False)
 
     def _name_at(self, indexes: list[int], uncounted: Collection[str]) -> str | None:
-        name, messages = self._root, self._file.message_type
+        name = self._root
+        messages = self._file.message_type
         for index in indexes:
             if uncounted and name != self._root:
-                messages = [each for each in messages if f"{name}.{each.name}" not in uncounted]
+                messages = [message for message in messages if f"{name}.{message.name}" not in uncounted]
             if index >= len(messages):
                 return None
-            name, messages = f"{name}.{messages[index].name}", messages[index].nested_type
+            name = f"{name}.{messages[index].name}"
+            messages = messages[index].nested_type
         return None if name in self._entries else name
 
     def map_entries(self) -> dict[str, Any]:
         """The entries that a field ``map<K, V>`` can stand for, by name."""
         messages = dict(messages_of(self._file))
-        uses = Counter(field.type_name for each in messages.values() for field in each.field)
+        uses = Counter(field.type_name for message in messages.values() for field in message.field)
         return {
             field.type_name: entry
             for name, message in messages.items()
@@ -99,11 +104,11 @@ class Positions:
         """The entries that can be printed as ``map<K, V>`` without changing any message's position for any client."""
         entries = self.map_entries()
         for name, message in messages_of(self._file):
-            nested = [f"{name}.{each.name}" for each in message.nested_type]
+            nested = [f"{name}.{child.name}" for child in message.nested_type]
             while nested and nested[-1] in entries:
                 nested.pop()
-            for each in set(nested) - self._implied:
-                entries.pop(each, None)
+            for child in set(nested) - self._implied:
+                entries.pop(child, None)
         return entries
 
 

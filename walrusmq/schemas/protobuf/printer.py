@@ -55,7 +55,7 @@ def _has_group(fields: Any) -> bool:
 
 
 def _without_groups(statements: list[_Statement]) -> list[str]:
-    return [each.text for each in statements if not _has_group(each.fields)]
+    return [statement.text for statement in statements if not _has_group(statement.fields)]
 
 
 class Printer:
@@ -66,7 +66,9 @@ class Printer:
         self._entries = entries
         self._groups: dict[str, Any] = {}
         """The messages that can be the body of a proto2 group, by full name. Printing a group removes its message."""
-        self._file, self._pool, self._normalize = file, pool, normalize
+        self._file = file
+        self._pool = pool
+        self._normalize = normalize
         self._names = names
         self._scope = f".{file.package}" if file.package else ""
 
@@ -79,9 +81,9 @@ class Printer:
             f"import {'public ' * (index in public)}{_quoted(name)};" for index, name in enumerate(file.dependency)
         ]
         sections = [head, sorted(imports) if self._normalize else imports, self._option_lines(file)]
-        self._groups |= {f"{self._scope}.{each.name}": each for each in file.message_type}
+        self._groups |= {f"{self._scope}.{message.name}": message for message in file.message_type}
         extends = self._extends(file)
-        first, rest = self._in_position([each for each in extends if _has_group(each.fields)], file.message_type)
+        first, rest = self._in_position([extend for extend in extends if _has_group(extend.fields)], file.message_type)
         sections += [first + rest + self._enums(file), _without_groups(extends), [*map(self._service, file.service)]]
         return "\n\n".join("\n".join(section) for section in sections if section) + "\n"
 
@@ -89,27 +91,29 @@ class Printer:
         return self._names.short(kind, self._scope) if kind.startswith(".") and not self._normalize else kind
 
     def _ordered(self, numbered: Any) -> list[Any]:
-        return sorted(numbered, key=lambda each: each.number) if self._normalize else list(numbered)
+        return sorted(numbered, key=lambda field: field.number) if self._normalize else list(numbered)
 
     def _options(self, owner: Any) -> list[str]:
         if not owner.HasField("options"):
             return []
+
         found = []
         for field, value in with_extensions(owner.options, self._pool).ListFields():
             if field.name == "uninterpreted_option":
                 continue
             name = f"({field.full_name})" if field.is_extension else field.name
             is_repeated = not field.has_presence
-            for each in value if is_repeated else [value]:
+            for item in value if is_repeated else [value]:
                 if field.message_type:
-                    text = _aggregate(each)
-                elif field.enum_type and each in field.enum_type.values_by_number:
-                    text = field.enum_type.values_by_number[each].name
-                elif isinstance(each, bytes):
-                    text = f'"{text_encoding.CEscape(each, False)}"'
+                    text = _aggregate(item)
+                elif field.enum_type and item in field.enum_type.values_by_number:
+                    text = field.enum_type.values_by_number[item].name
+                elif isinstance(item, bytes):
+                    text = f'"{text_encoding.CEscape(item, False)}"'
                 else:
-                    text = _quoted(each) if isinstance(each, str) else str(each).lower()
+                    text = _quoted(item) if isinstance(item, str) else str(item).lower()
                 found.append(f"{name} = {text}")
+
         for option in owner.options.uninterpreted_option:
             name = ".".join(f"({part.name_part})" if part.is_extension else part.name_part for part in option.name)
             found.append(f"{name} = {option.aggregate_value}")
@@ -136,8 +140,10 @@ class Printer:
         return [f"reserved {item};" for item in items]
 
     def _message(self, message: Any, head: str = "") -> str:
-        outer, self._scope = self._scope, f"{self._scope}.{message.name}"
-        self._groups |= {f"{self._scope}.{each.name}": each for each in message.nested_type}
+        outer = self._scope
+        self._scope = f"{self._scope}.{message.name}"
+        self._groups |= {f"{self._scope}.{nested.name}": nested for nested in message.nested_type}
+
         plain: list[_Statement] = []
         members: dict[int, list[Any]] = {}
         for field in message.field if _has_group(message.field) else self._ordered(message.field):
@@ -145,12 +151,14 @@ class Printer:
                 members.setdefault(field.oneof_index, []).append(field)
             else:
                 plain.append(_Statement(self._field(field), [field]))
+
         oneofs = [self._oneof(message.oneof_decl[index], fields) for index, fields in members.items()]
         extends = self._extends(message)
-        if blocks := [each for each in oneofs + extends if _has_group(each.fields)]:
+        if blocks := [block for block in oneofs + extends if _has_group(block.fields)]:
             # Blocks with groups must be ordered among the maps and groups. Other fields go first, for a stable result.
-            plain = sorted(plain, key=lambda each: self._implies_message(each.fields[0])) + blocks
+            plain = sorted(plain, key=lambda statement: self._implies_message(statement.fields[0])) + blocks
         first, rest = self._in_position(plain, message.nested_type)
+
         printed = _block(
             head or f"message {message.name}",
             self._reserved(message, MAX_FIELD_NUMBER, 1),
@@ -172,15 +180,15 @@ class Printer:
         A map or a group implies a nested message, which has a position too. So a message that was declared before such
         a field must also be printed before it.
         """
-        positions = {f"{self._scope}.{each.name}": index for index, each in enumerate(messages)}
+        positions = {f"{self._scope}.{message.name}": index for index, message in enumerate(messages)}
 
         def implied(statement: _Statement) -> list[int]:
-            return [positions[each.type_name] for each in statement.fields if self._implies_message(each)]
+            return [positions[field.type_name] for field in statement.fields if self._implies_message(field)]
 
         implying = deque(sorted(filter(implied, statements), key=implied))
         declared = deque(sorted(set(positions.values()).difference(*map(implied, implying))))
         # Maps may be printed in any order, because no record names a map's entry by its position.
-        may_swap = not any(_has_group(each.fields) for each in implying)
+        may_swap = not any(_has_group(statement.fields) for statement in implying)
         lines = []
         for statement in statements:
             if not implied(statement):
@@ -213,6 +221,7 @@ class Printer:
     def _field(self, field: Any) -> str:
         if field.type == Field.TYPE_GROUP:
             return self._group(field)
+
         kind = type_of(field)
         is_proto2 = self._file.syntax in ("", "proto2") and not field.HasField("oneof_index")
         if self._is_map(field):
@@ -221,6 +230,7 @@ class Printer:
             kind = f"{Field.Label.Name(field.label)[6:].lower()} {self._name(kind)}"
         else:
             kind = self._name(kind)
+
         more = []
         if field.HasField("default_value"):
             value = field.default_value

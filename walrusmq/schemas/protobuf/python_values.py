@@ -77,10 +77,12 @@ def _item_as_json(field: Any, value: Any, path: str) -> Any:
     message = field.message_type
     if message is not None and not message.full_name.startswith(_BUILT_IN):
         return _message_as_json(message, value, path)
+
     if isinstance(value, Enum):
         value = symbol_of(value, field.enum_type.values_by_name) if field.enum_type else value.value
     if field.type == field.TYPE_BYTES and isinstance(value, str):  # Protobuf would take it for base64.
         raise DoesNotFit(f"{path}: expected bytes, got str.")
+
     if isinstance(value, bytes | bytearray) and (field.type == field.TYPE_BYTES or message is not None):
         return base64.urlsafe_b64encode(value).decode()
     if isinstance(value, datetime) and message is not None:

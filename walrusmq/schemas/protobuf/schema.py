@@ -36,6 +36,7 @@ class ProtobufSchema(Schema):
         self._references = references
         self._imports: dict[str, Any] = {}  # in dependency order
         file.name = _OWN_NAME
+
         for name in dict.fromkeys(file.dependency):
             if name in references:
                 self._imports.update(references[name]._imports)
@@ -44,6 +45,7 @@ class ProtobufSchema(Schema):
                 renamed.name = name
             else:
                 add_built_in(name, self._imports)
+
         self._names = Names(file, self._imports)
         self._pool = link(file, self._imports, self._names, parser.custom_options)
         self.positions = Positions(file, parser.implied_entries)
@@ -104,7 +106,7 @@ class ProtobufSchema(Schema):
         return len(set(self.positions.readings(self.positions.indexes_of(message)))) == 1
 
     def problems(self, writer: Self) -> list[Problem]:
-        readers, writers = ([*each._imports.values(), each._file] for each in (self, writer))
+        readers, writers = ([*schema._imports.values(), schema._file] for schema in (self, writer))
         return list(islice(compatibility.problems(readers, writers), MAX_PROBLEMS))
 
     def encode(self, value: Any, *, as_json: bool = False, message: str | None = None) -> bytes:
@@ -119,6 +121,7 @@ class ProtobufSchema(Schema):
             message = message or self._top_level(type(value).__name__)
         elif not isinstance(value, dict):
             raise DoesNotFit(f"expected a message, a dict, a dataclass or a pydantic model, got {type(value).__name__}")
+
         indexes = [0] if message is None else self.positions.indexes_of(message)
         kind, *others = self._classes(indexes)
         if others:
@@ -127,6 +130,7 @@ class ProtobufSchema(Schema):
                 "after a map. Name it as `message` and let the serializer register it, "
                 "or pass count_map_entries=True if no Java client reads it"
             )
+
         try:
             if not isinstance(value, Message):
                 value = with_objects_as_json(kind.DESCRIPTOR, value, kind.DESCRIPTOR.name)
@@ -134,7 +138,9 @@ class ProtobufSchema(Schema):
             body: bytes = value.SerializeToString()
         except (json_format.Error, EncodeError, TypeError) as error:
             raise DoesNotFit(str(error)) from None
-        return b"".join(map(_zigzag, [0] if indexes == [0] else [len(indexes), *indexes])) + body
+
+        prefix = [0] if indexes == [0] else [len(indexes), *indexes]
+        return b"".join(map(_zigzag, prefix)) + body
 
     def decode(self, data: bytes, *, as_json: bool = False, into: type[Message] | None = None) -> Any:
         """Decode a record into an instance of the class ``into``.
@@ -142,7 +148,7 @@ class ProtobufSchema(Schema):
         Without ``into``, the result is a dict in Protobuf's JSON mapping, with the schema's field names.
         """
         kinds, at = self._possible_classes(data)
-        names = [each.DESCRIPTOR.full_name for each in kinds]
+        names = [kind.DESCRIPTOR.full_name for kind in kinds]
         if into is not None and into.DESCRIPTOR.full_name not in names:
             raise DoesNotFit(f"the record holds a {' or a '.join(names)}, not a {into.DESCRIPTOR.full_name}")
         if into is None:
@@ -170,7 +176,7 @@ class ProtobufSchema(Schema):
 
     def _top_level(self, name: str) -> str | None:
         """The name, if a top-level message has it."""
-        return name if any(each.name == name for each in self._file.message_type) else None
+        return name if any(message.name == name for message in self._file.message_type) else None
 
     def _possible_classes(self, data: bytes) -> tuple[list[Any], int]:
         """The one or two messages that a record may hold, and where its body begins."""
@@ -181,7 +187,7 @@ class ProtobufSchema(Schema):
             indexes.append(index)
         kinds = self._classes(indexes or [0])
         if len(kinds) > 1:
-            kinds = [each for each in kinds if _has_all_fields(each, data[at:])] or kinds
+            kinds = [kind for kind in kinds if _has_all_fields(kind, data[at:])] or kinds
         return kinds, at
 
     def _read(self, kind: Any, body: bytes, into: type[Message] | None) -> Any:
@@ -240,7 +246,8 @@ def _parsed(text: str) -> Parser:
 
 
 def _zigzag(number: int) -> bytes:
-    number, result = number << 1, bytearray()
+    number = number << 1
+    result = bytearray()
     while number > 127:
         result.append(number & 127 | 128)
         number >>= 7
