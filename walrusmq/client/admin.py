@@ -176,7 +176,9 @@ class Admin(AsyncioOnly):
                 await self._cluster.refresh(())
                 response = await self._cluster.ask_node(self._cluster.metadata.controller_id, request)
             else:
+                await self._cluster.avoid_cut_off_node()
                 response = await self._cluster.ask(request)
+
             result = the_one(results(response), what)
             needs_controller |= result.error_code == ErrorCode.NOT_CONTROLLER
             check(result.error_code, what, result.error_message)

@@ -336,6 +336,14 @@ class Cluster:
         """Turn away from the node that `ask` used last. It didn't help, and may be cut off from its cluster."""
         self._failed.add(self._last_asked)
 
+    async def avoid_cut_off_node(self) -> None:
+        """Check that the node that `ask` uses still knows a controller. If not, the next request prefers another.
+
+        A node without a controller would hold a change until the request's whole timeout is used up.
+        """
+        if len(self.metadata.nodes) > 1:
+            self._apply_metadata(await self.ask(MetadataRequest(topics=[])))
+
     def _best_connection(self) -> Connection | None:
         """The open connection whose last failure is longest ago. Nodes that the cluster doesn't list come last."""
         ranks = {}
@@ -368,17 +376,20 @@ class Cluster:
     def _distrust_silent(self, timed_out: Connection, silent_s: float) -> None:
         """After a timeout, avoid each connection that was silent meanwhile. A NAT forgets them all at once.
 
-        Unused ones are closed. The others have their own timeouts, and closing them would repeat their work.
+        Unused ones are closed, or probed if they hold a share session. The others have their own timeouts, and closing
+        them would repeat their work.
         """
         # The fault may have begun a little after the silence, so only its second half counts.
         since = asyncio.get_running_loop().time() - silent_s / 2
         for (_, purpose), connection in self._connections.items():
-            if connection.lost is not None or connection.received_at >= since or purpose == SHARING:
+            if connection.lost is not None or connection.received_at >= since:
                 continue
-            if connection.is_unused_since(since):
-                connection.close()
-            else:
+            if not connection.is_unused_since(since):
                 self._failed.add(connection.address)
+            elif purpose == SHARING:
+                connection.probe(self.request_timeout_s)
+            else:
+                connection.close()
 
         self._failed.add(timed_out.address)
 
@@ -458,8 +469,12 @@ class Cluster:
         backoff = RequestBackoff(self.request_timeout_s)
         while True:
             response: MetadataResponse = await self.ask(request)
+            if response.controller_id == NOBODY and len(response.brokers) > 1:  # the node may be out of date
+                self.prefer_another_node()
+                response = await self.ask(request)
             if self._apply_metadata(response):
                 return response
+
             why = "the broker knows no live node: the cluster is starting, or has lost its majority"
             if response.error_code == ErrorCode.REBOOTSTRAP_REQUIRED:
                 why = "the broker says to start again from the bootstrap addresses"

@@ -26,6 +26,7 @@ from walrusmq.protocol.frames import (
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchRequest
+from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
@@ -351,6 +352,10 @@ class Connection(asyncio.BufferedProtocol):
             self._unwritten.append(request)
         else:
             request.answer.set_result(None)
+
+    def probe(self, timeout_s: float) -> None:
+        """Send a request that has no effect, so that the connection times out if it is dead."""
+        self.send(MetadataRequest(topics=[]), timeout_s)
 
     def is_unused_since(self, time: float) -> bool:
         """Whether no request is pending, and none was written after this time."""
