@@ -77,6 +77,12 @@ class Network:
         self._free_at_us[way] = begins_us + size_bytes * 1_000_000 // self.rates[way]
         return self._free_at_us[way]
 
+    def forget(self, host: str) -> None:
+        """Drop all further packets of a host's open connections, as a NAT does. New connections work."""
+        for end in self.world.machine_at(host).process.sockets.values():
+            if isinstance(end, Connection):
+                end.is_forgotten = end.peer.is_forgotten = True
+
     def reset(self, way: Way) -> None:
         """Reset both ends of each connection that was opened in this direction."""
         for end in list(self.world.machine_at(way[0]).process.sockets.values()):
@@ -221,6 +227,7 @@ class Connection(asyncio.Transport):
         self._fd = next(self._world.network.numbers)
         self._protocol: Any = None
         self._in_flight: deque[bytes | Flag] = deque()
+        self._retransmissions = 0
         self._unsent: deque[bytes | Flag] = deque()
         """The pieces that wait for a link with a limited rate."""
         self.is_forgotten = False
@@ -257,8 +264,10 @@ class Connection(asyncio.Transport):
         pass
 
     def getsockopt(self, level: int, option: int, size: int = 0) -> Any:
-        """The pending error, or the first byte of TCP_INFO."""
-        return bytes([self._ending is None]) if size else int(self._ending is Flag.RST)
+        """The pending error, or the first bytes of TCP_INFO."""
+        if size:
+            return bytes([self._ending is None, 0, self._retransmissions])[:size]
+        return int(self._ending is Flag.RST)
 
     def get_protocol(self) -> Any:
         return self._protocol
@@ -392,9 +401,11 @@ class Connection(asyncio.Transport):
             self._unsent.clear()
             self.receive(Flag.RST)  # the kernel gives up
         elif self._is_blocked():
+            self._retransmissions = (waited_us // RETRANSMIT_US // 2).bit_length()  # each one doubles the wait
             self._world.events.after(waited_us, partial(self._retransmit, 2 * waited_us))
         else:
             self._is_stalled = False
+            self._retransmissions = 0
             while self._in_flight:
                 self.peer.receive(self._in_flight.popleft())
 
