@@ -75,7 +75,7 @@ class PartitionServices:
         )
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
         self._monitor = Monitor(parts, self.led, self.rollovers, self.retention, store)
-        self.rebalancing = Rebalancing(
+        self._rebalancing = Rebalancing(
             parts, self.requested_rollovers, cluster.call, move_replica=lambda move: self.sealed.changes.move(move)
         )
         self.cleaner = Cleaner(parts, lambda: self.sealed.changes, store, self.led)
@@ -174,7 +174,7 @@ class PartitionServices:
         if len(self._parts.image.nodes) == 1 and self._has_salvaged():  # a backup's file may have been put back
             self.sealed.start()
         self._check_store_setting()
-        for work in (self._monitor, self.rebalancing, self.cleaner, self._scrubber):
+        for work in (self._monitor, self._rebalancing, self.cleaner, self._scrubber):
             work.start()
             opened.push_async_callback(work.stop)
 

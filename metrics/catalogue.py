@@ -313,6 +313,12 @@ REPAIRED_SEGMENTS = Metric(
 REPAIRED_BYTES = Metric(
     "walrus_repaired_bytes_total", Kind.COUNTER, "Bytes of sealed segments that this node has copied from others."
 )
+PARTITIONS_TO_MOVE = Metric(
+    "walrus_partitions_to_move", Kind.GAUGE, "Partitions that the balancer has yet to move. 0 except on the controller."
+)
+BYTES_TO_MOVE = Metric(
+    "walrus_disk_relief_bytes", Kind.GAUGE, "Sealed segments about to leave filling disks. 0 except on the controller."
+)
 SCRUBBED_BYTES = Metric(
     "walrus_scrubbed_bytes_total", Kind.COUNTER, "Bytes of sealed segments that this node has reread and found intact."
 )

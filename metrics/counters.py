@@ -106,6 +106,8 @@ class Metrics:
     compaction_failures: int = _value_of(catalogue.COMPACTION_FAILURES)
     repaired_segments: int = _value_of(catalogue.REPAIRED_SEGMENTS)
     repaired_bytes: int = _value_of(catalogue.REPAIRED_BYTES)
+    partitions_to_move: int = _value_of(catalogue.PARTITIONS_TO_MOVE)
+    bytes_to_move: int = _value_of(catalogue.BYTES_TO_MOVE)
     scrubbed_bytes: int = _value_of(catalogue.SCRUBBED_BYTES)
     store_uploads: int = _value_of(catalogue.STORE_UPLOADS)
     store_uploaded_bytes: int = _value_of(catalogue.STORE_UPLOADED_BYTES)

@@ -6,8 +6,8 @@
   and ``abstention`` suspends its vote. ``lost_metadata`` replaces a damaged metadata log.
 - ``outvoted`` saves a node's records if the rest of the cluster has gone back to an older state.
 - Hanging or failing disks: ``stepping_aside`` takes the node out of service, if ``sick_nodes`` allows it.
-- The controller's decisions: which nodes are dead (``controller``, ``liveness``, ``crashes``), which may join
-  (``joins``), and which vote (``voters``).
+- The controller's decisions: which nodes are dead (``controller``, ``liveness``, ``crashes``), and which may join
+  and vote (``joins``).
 - Requests between nodes: ``peer_calls`` sends them, ``peer_handlers`` answers them, and ``relays`` routes them around
   failed links. ``secrecy`` authenticates peers, and ``peer_names`` resolves their addresses.
 - ``node_status`` collects the nodes' status, and ``applied_everywhere`` waits until they have applied a change.

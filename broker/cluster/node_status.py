@@ -82,6 +82,7 @@ class NodeStatus:
         self._heard_ms_ago = heard_ms_ago
         self._is_copy = is_copy
         self._disk = parts.disk
+        self._metrics = parts.metrics
         self._disk_problem = disk_problem
         self._internal_address = internal_address
         self._unreachable = unreachable
@@ -104,6 +105,8 @@ class NodeStatus:
             is_abstaining=self._is_copy(),
             disk_free_bytes=space.free_bytes,
             disk_total_bytes=space.total_bytes,
+            partitions_to_move=self._metrics.partitions_to_move,
+            bytes_to_move=self._metrics.bytes_to_move,
             unreachable_nodes=self._unreachable(),
             slow_sync_ms=round(sync_s * 1000) if (sync_s := self._disk.usual_sync_s) >= SLOW_SYNC_S else 0,
         )
@@ -214,6 +217,8 @@ class NodeStatus:
             details.segments_led = self._image.led_counts[node_id]
             details.rack, details.highest_feature_level = registered.rack or "", registered.highest_feature_level
         if info is not None:
+            details.partitions_to_move = info.partitions_to_move
+            details.bytes_to_move = info.bytes_to_move
             details.version, details.disk_problem = info.version, info.disk_problem
             details.entries, details.size_bytes = info.entries, info.size_bytes
             details.slow_sync_ms, details.is_abstaining = info.slow_sync_ms, info.is_abstaining

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.cluster_view.addresses import address_of, controller_for_clients, node_addresses
-from walrusmq.broker.handlers.cluster_view.replica_counts import count_replicas
+from walrusmq.broker.handlers.cluster_view.replica_counts import count_and_survey
 from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import (
@@ -105,7 +105,7 @@ async def _with_details(
 async def _add_replicas(response: DescribeClusterResponse, context: Context) -> None:
     node = context.node
     counts = await node.shared_work.outcome(
-        ReplicaDetails, lambda: node.slicer.run(count_replicas(node.image, node.led.log_config))
+        ReplicaDetails, lambda: node.slicer.run(count_and_survey(node.image, node.led.log_config))
     )
     await add_replicas(response, counts, node, context.access)
 

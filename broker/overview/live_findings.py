@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts, count_replicas
+from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts, count_and_survey
 from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.image import ClusterImage
@@ -130,5 +130,5 @@ class LiveFindings:
 
         self._counted_states = states
         self._counted_index = image.applied_index
-        self._counts = await node.slicer.run(count_replicas(image, node.led.log_config))
+        self._counts = await node.slicer.run(count_and_survey(image, node.led.log_config))
         self._next_count_s = began_s + (node.clock.monotonic() - began_s) / COUNTING_FRACTION

@@ -42,6 +42,7 @@ from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.client.lag import is_dropped
 from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import Finding, Verdict, problem
+from walrusmq.findings.placement import shares, still_to_move
 from walrusmq.findings.wording import printable, roughly
 from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityResponse,
@@ -287,6 +288,13 @@ class LivePicture:
         if state == "live" and is_draining(self._image, node_id):
             state = "draining"
         details = {"id": node_id, "state": state, "controller": node_id == controller, "version": node.software_version}
+
+        if self._sees():
+            cluster = self._findings.cluster
+            details |= {"rack": node.rack, "share": shares(cluster).get(node_id)}
+            if node_id == controller:
+                details["toMove"] = still_to_move(cluster)
+
         if reported is not None and self._sees():
             details |= {
                 "page": self._page_address(node_id, reported),

@@ -53,6 +53,7 @@ class Rebalancing:
         self._settings = parts.settings
         self._image = parts.image
         self._proposer = parts.proposer
+        self._metrics = parts.metrics
         self._slicer = parts.slicer
         self._requested = requested
         self._call_peer = call_peer
@@ -72,12 +73,6 @@ class Rebalancing:
         """The moves off filling disks that haven't ended. The first is under way."""
         self._freed_at_s = -math.inf
         """When the nodes will have removed the files that have moved away. Until then, their disks look too full."""
-        self.partitions_to_move = 0
-
-    @property
-    def bytes_to_move(self) -> int:
-        """The size of the sealed segments that are about to leave filling disks."""
-        return sum(move.size_bytes for move in self._replica_moves)
 
     def start(self) -> None:
         """Start the periodic check, if ``auto.leader.rebalance.enable`` is set."""
@@ -92,7 +87,7 @@ class Rebalancing:
         log = self._proposer.log
         if log.is_alone or not log.core.may_serve:
             self._balance = None
-            self.partitions_to_move = 0
+            self._metrics.partitions_to_move = 0
             return
         if self._balance is None:
             from walrusmq.broker.placement.balance import Balance
@@ -100,7 +95,7 @@ class Rebalancing:
             self._balance = Balance()
 
         plan = await self._plan(self._balance)
-        self.partitions_to_move = len(plan.moves) + plan.later_moves
+        self._metrics.partitions_to_move = len(plan.moves) + plan.later_moves
         if plan.replica_moves:
             self._replica_moves = plan.replica_moves
             self._tasks.run(self._relieve_disks(), "moving segments off filling disks")
@@ -110,7 +105,9 @@ class Rebalancing:
             self._retry_later()
         if possible:
             level = logging.DEBUG if self._is_paused else logging.INFO
-            logger.log(level, "balancing the leaders and followers (partitions to move: %d)", self.partitions_to_move)
+            logger.log(
+                level, "balancing the leaders and followers (partitions to move: %d)", self._metrics.partitions_to_move
+            )
             await self._move(self._balance, possible)
         elif self._retry_at_s == math.inf:
             self._backoff.reset()
@@ -164,6 +161,7 @@ class Rebalancing:
 
         try:
             while moves and self._balance is not None:
+                self._metrics.bytes_to_move = sum(move.size_bytes for move in moves)
                 try:
                     await self._move_replica(moves[0])
                 except KafkaError as error:
@@ -173,6 +171,7 @@ class Rebalancing:
                     del moves[0]
         finally:
             moves.clear()
+            self._metrics.bytes_to_move = 0
             self._await_removals()
 
     def _await_removals(self) -> None:
@@ -209,4 +208,4 @@ class Rebalancing:
                     balance.keep_leader(topic_id, partition)
 
             self._is_paused = False
-            self.partitions_to_move -= 1
+            self._metrics.partitions_to_move -= 1

@@ -8,6 +8,7 @@ for assigned nodes that are down. The *holders* of a sealed segment keep its rep
   next segment, in a rotation, a drain or a failover. ``holders`` guides repair, and ``voters`` the Raft membership.
 - ``balance`` plans the controller's moves, for the ``pools`` of partitions that may move. ``replica_loads`` and
   ``leader_counts`` even them out, and ``relief`` moves data off filling ``disks``.
+- ``survey`` says what is still to move, and what the loss of a rack would cost.
 
 Whoever proposes a metadata command asks here, and puts the answer into the command. Applying a command never asks,
 because all releases must get the same result from it.

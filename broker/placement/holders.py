@@ -67,8 +67,8 @@ def wanted_holders(
     else:
         usual = members_without_move(image, partition, draw=draw)
     takers = [node_id for node_id in (*expected, *usual) if node_id in willing] + layout.in_turn(willing, draw)
-    chosen = layout.extend(chosen, takers, count)
-    chosen = layout.extend(chosen, able, count)
+    for candidates in ([node_id for node_id in expected if node_id in willing], takers, able):
+        chosen = layout.extend(chosen, candidates, count)
     if is_settled and not required and layout.has_shared_racks:
         chosen = _spread(layout, chosen, takers, allowed_crowding(image, partition, config, len(chosen)))
 

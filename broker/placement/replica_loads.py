@@ -64,15 +64,11 @@ class ReplicaLoads:
 
     def is_clearly_uneven(self) -> bool:
         """Whether a node is further from its share than the placement of new topics would explain."""
-        nodes = self._layout.nodes
-        fair = dict.fromkeys(nodes, 0.0)
-        for count, partitions in Counter(len(partition.planned) for partition in self._partitions).items():
-            for node_id, share in self._layout.shares(count).items():
-                fair[node_id] += share * partitions
-
         led = Counter(partition.planned[0] for partition in self._partitions)
-        fair_led = len(self._partitions) / len(nodes)
-        return any(_is_off(self._loads[node], fair[node]) or _is_off(led[node], fair_led) for node in nodes)
+        fair = len(self._partitions) / len(self._layout.nodes)
+        if any(_is_off(led[node_id], fair) for node_id in self._layout.nodes):
+            return True
+        return is_uneven(self._layout, Counter(partition.planned for partition in self._partitions))
 
     def even_leaders(self) -> Steps[None]:
         """Give each node the same number of partitions to lead, unless it has no room for more."""
@@ -180,6 +176,21 @@ class ReplicaLoads:
             loads.update(nodes)
         self._disks.move(partition.planned, nodes, partition.size_bytes)
         partition.planned = tuple(nodes)
+
+
+def is_uneven(layout: Layout, assignments: Counter[tuple[int, ...]]) -> bool:
+    """Whether a node is clearly off its share of the replicas, given how many partitions have each assignment."""
+    loads: Counter[int] = Counter()
+    by_replicas: Counter[int] = Counter()
+    for nodes, partitions in assignments.items():
+        loads.update(dict.fromkeys(nodes, partitions))
+        by_replicas[len(nodes)] += partitions
+
+    fair = dict.fromkeys(layout.nodes, 0.0)
+    for count, partitions in by_replicas.items():
+        for node_id, share in layout.shares(count).items():
+            fair[node_id] += share * partitions
+    return any(_is_off(loads[node_id], fair[node_id]) for node_id in layout.nodes)
 
 
 def _is_off(count: int, fair: float) -> bool:

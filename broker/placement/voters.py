@@ -52,8 +52,7 @@ def next_change(
         return DemoteVoter(max(lost & others))
 
     # Promotions and demotions aim at the same set. Otherwise one could undo the other.
-    available = min(len(voters | able), MAX_VOTERS)
-    count = available if available % 2 else available - 1
+    count = _voter_count(len(voters | able))
     target = layout.extend(voters & {controller}, [*sorted(others), *sorted(able)], count)
     newcomers = [node_id for node_id in target if node_id in able]
 
@@ -72,3 +71,20 @@ def survives_any_rack(layout: Layout, voters: Iterable[int]) -> bool:
     """Whether a majority of these voters is left, whichever rack is lost."""
     votes = Counter(map(layout.rack_of, voters))
     return 2 * max(votes.values(), default=0) < votes.total()
+
+
+def racks_to_grow(layout: Layout) -> list[str]:
+    """The racks of the nodes to add, so that some choice of voters survives any rack. It needs three named racks."""
+    sizes = {rack: len(nodes) for rack, nodes in layout.racks.items() if isinstance(rack, str)}
+    added: list[str] = []
+    while len(sizes) >= 3:
+        count = _voter_count(sum(sizes.values()))
+        if sum(min(size, count // 2) for size in sizes.values()) >= count:
+            break
+        added.append(min(sizes, key=sizes.__getitem__))
+        sizes[added[-1]] += 1
+    return added
+
+
+def _voter_count(nodes: int) -> int:
+    return min(nodes if nodes % 2 else nodes - 1, MAX_VOTERS)

@@ -58,7 +58,9 @@ class IdentitySettings:
         None,
         "The cluster's id. Unset: the id stored in the data folder, or a random one in a new folder.",
     )
-    broker_rack: str | None = kafkas(Text(), None, "The rack or zone of this node, as reported to clients.")
+    broker_rack: str | None = kafkas(
+        Text(), None, "The rack or zone of this node. Replicas and voters are spread over the racks."
+    )
     ready_file: str | None = ours(
         PathText("a file"),
         None,
@@ -215,8 +217,8 @@ class ClusterSettings:
     auto_leader_rebalance_enable: bool = kafkas(
         Boolean(),
         True,
-        "Move idle partitions after nodes join or leave, so that all nodes lead about the same number. Partitions "
-        "that don't rotate return to their first assigned node.",
+        "Move leaders and followers after nodes join or leave, so that each node has its share, and move data off "
+        "filling disks. Pinned partitions only return to their preferred leader.",
     )
     segment_copy_bytes_per_second: int = ours(
         Integer(1, MAX_INT64),

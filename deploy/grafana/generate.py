@@ -58,8 +58,16 @@ def replicas() -> tuple[list[Panel], list[Panel]]:
         graph(
             "Bytes to repair",
             "The size of the copies that sealed segments lack.",
-            {"to copy": in_cluster("walrus_repair_backlog_bytes")},
+            {
+                "to copy": in_cluster("walrus_repair_backlog_bytes"),
+                "off filling disks": in_cluster("walrus_disk_relief_bytes"),
+            },
             "decbytes",
+        ),
+        graph(
+            "Partitions to move",
+            "After nodes join or leave, the controller moves partitions until each node has its share.",
+            {"partitions": in_cluster("walrus_partitions_to_move")},
         ),
     ], [
         graph(

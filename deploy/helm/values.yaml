@@ -100,6 +100,7 @@ podSecurityContext:
 nodeSelector: {}
 tolerations: []
 affinity: {}
+minZones: 0 # with 3, a pod waits rather than crowd a zone, where its volume would keep it for good
 topologySpreadConstraints: [] # empty: pods spread over machines and zones
 priorityClassName: ""
 

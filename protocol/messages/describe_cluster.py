@@ -79,6 +79,38 @@ class NodeDetails:
     """Whether the node runs, but doesn't vote, because its metadata is a copy and hasn't caught up."""
     unreachable_nodes: list[int] = field(Array(Int32), "0+", tag=20)
     """The nodes to which it lacks a connection."""
+    segments_written: int = field(Int32, "0+", tag=40, default=UNKNOWN)
+    """The open segments that it leads or follows."""
+    partitions_to_move: int = field(Int32, "0+", tag=41)
+    bytes_to_move: int = field(Int64, "0+", tag=42)
+    """The moves that this node has planned as the controller."""
+
+
+@struct
+class SomeTopics:
+    """The first few of ``total`` topics."""
+
+    names: list[str] = field(Array(String), "0+")
+    total: int = field(Int32, "0+")
+
+
+@struct
+class PlacementDetails:
+    """How well replicas are spread over nodes and racks."""
+
+    is_balancing_on: bool = field(Bool, "0+")
+    moving_bytes: int = field(Int64, "0+")
+    """What has yet to be copied to follow a partition, or to reach a missing rack."""
+    most_min_insync: int = field(Int32, "0+")
+    racks_with_all_copies: list[str] = field(Array(String), "0+")
+    """The racks that have all replicas of some segment."""
+    racks_to_grow: list[str] = field(Array(String), "0+")
+    """The rack of each node that must be added before the voters can survive the loss of any rack."""
+    crowded_pinned: SomeTopics = field(SomeTopics, "0+")
+    crowded_rotating: SomeTopics = field(SomeTopics, "0+")
+    """The topics that are assigned to fewer racks than they could be."""
+    misplaced_by_hand: SomeTopics = field(SomeTopics, "0+")
+    """The topics that would move if they didn't count as assigned by hand."""
 
 
 @struct
@@ -105,6 +137,7 @@ class ReplicaDetails:
     unavailable_topic_count: int = field(Int32, "0+")
     single_copy_topics: list[str] = field(Array(String), "0+")
     single_copy_topic_count: int = field(Int32, "0+")
+    placement: PlacementDetails = field(PlacementDetails, "0+", tag=20)
 
 
 class Exposure(IntEnum):

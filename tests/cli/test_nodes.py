@@ -28,6 +28,7 @@ def live(host: str = "h", port: int = 1) -> NodeDetails:
     return NodeDetails(
         node_id=1, host=host, port=port, internal_host="i", internal_port=2, state="live", is_voter=True,
         session_age_ms=70, version="0.1.0", segments_led=3, entries=1000, size_bytes=1536, copies=12,
+        segments_written=4, rack="a",
     )  # fmt: skip
 
 
@@ -69,10 +70,10 @@ def test_the_table_has_a_row_per_node_and_dashes_for_unknown_values(
     assert main(["nodes", *ANY]) == 0
     out, err = capsys.readouterr()
     assert out.splitlines() == [
-        "ID  ROLE        STATE    HEARD    CLIENTS  NODES  VERSION  LEADS  RECORDS  DISK     COPIES",
-        "1   controller  live     0.1 s    h:1      i:2    0.1.0    3      1000     1.5 KiB  12",
-        "2   voter       dead     123.5 s  [::1]:3  i:4    0.1.0    0      -        -        -",
-        "3   learner     joining  -        -        i:5    -        -      -        -        -",
+        "ID  ROLE        STATE    HEARD    CLIENTS  NODES  VERSION  LEADS  RECORDS  DISK     COPIES  SHARE  RACK",
+        "1   controller  live     0.1 s    h:1      i:2    0.1.0    3      1000     1.5 KiB  12      100%   a",
+        "2   voter       dead     123.5 s  [::1]:3  i:4    0.1.0    0      -        -        -       -      -",
+        "3   learner     joining  -        -        i:5    -        -      -        -        -       -      -",
     ]
     assert err == "walrusmq nodes: one thing\n"
 
@@ -87,7 +88,7 @@ def test_json_has_exact_numbers_and_null_for_unknown_values(
     assert shown["nodes"][0] == {
         "node_id": 1, "listen": "h:1", "internal_listen": "i:2", "is_voter": True, "is_controller": False,
         "state": "live", "session_age_ms": 70, "version": "0.1.0", "segments_led": 3, "entries": 1000,
-        "disk_bytes": 1536, "copies": 12, "rack": None,
+        "disk_bytes": 1536, "copies": 12, "rack": "a", "share": 1.0,
     }  # fmt: skip
     assert [shown["nodes"][1][name] for name in ("listen", "session_age_ms", "version", "entries")] == [None] * 4
 

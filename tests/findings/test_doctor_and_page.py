@@ -19,6 +19,7 @@ from support.waiting import until
 from support.wire.group_members import commit, make_coordinator, stable_member, subscription
 
 from walrusmq import Acl, Admin, Consumer, Producer
+from walrusmq.broker.metadata.commands import MarkAutomatic
 from walrusmq.broker.monitoring import clients
 from walrusmq.broker.overview import health, live_findings, live_picture, own_activity
 from walrusmq.certificates import make_certificates
@@ -232,3 +233,23 @@ async def test_a_broken_link_is_named_with_both_ends():
             assert 'walrus_link_broken{node_id="2",peer_id="1"} 0' in metrics
 
         await page_when(second, lambda findings: not findings)
+
+
+async def test_racks_that_cant_be_lost_and_topics_in_too_few_racks_are_found(tmp_path):
+    shared = {**LONG_LEASES, "auto_leader_rebalance_enable": False}
+    topics = {"pinned": {"walrus.rotation": "off"}, "table": {"cleanup.policy": "compact"}, "orders": {}}
+    async with (
+        running_node(tmp_path / "1", broker_rack="a", **shared) as one,
+        running_node(tmp_path / "2", broker_rack="a", **joining(one), **shared),
+        Admin(one.bootstrap_servers) as admin,
+    ):
+        for name, configs in topics.items():
+            await admin.create_topic(name, replication_factor=2, configs=configs)
+        await one.proposer.propose(MarkAutomatic(topic_id=one.image.topics_by_name["table"].id, is_automatic=False))
+
+        async with running_node(tmp_path / "3", broker_rack="b", **joining(one), **shared):
+            await shown_by_both(one, "rack a has 2 of 3 voters", "three racks")
+            await shown_by_both(one, "3 segments would lose all copies with one rack: a")
+            await shown_by_both(one, "pinned topics", "`walrusmq topics alter pinned --config walrus.rotation=on`")
+            await shown_by_both(one, "assigned by hand", "`walrusmq balance table`")
+            await shown_by_both(one, "could be: orders", "`walrusmq rollover orders`")

@@ -170,3 +170,10 @@ def test_two_subcharts_get_valid_names_and_select_only_their_own_pods(name: str,
 def test_a_wrong_value_is_refused_by_name(values: dict[str, Any], message: str) -> None:
     with pytest.raises(CommandFailed, match=message):
         render(IMAGE | values)
+
+
+@pytest.mark.parametrize(("zones", "rule"), [(0, "ScheduleAnyway"), (3, "DoNotSchedule")])
+def test_different_zones_can_be_required(zones: int, rule: str) -> None:
+    pod = render(IMAGE | {"minZones": zones})["StatefulSet", "walrusmq"]["spec"]["template"]["spec"]
+    by_zone = pod["topologySpreadConstraints"][1]
+    assert (by_zone["whenUnsatisfiable"], by_zone.get("minDomains", 0)) == (rule, zones)

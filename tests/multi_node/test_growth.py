@@ -1,177 +1,108 @@
-"""A cluster grows and shrinks under load. No record is lost, and no metadata command waits longer than an election."""
+"""A cluster of real processes grows, loses a rack and shrinks under stock clients, and nobody moves a partition."""
 
-from __future__ import annotations
-
-import subprocess
-import threading
-from pathlib import Path
+import json
+from collections import Counter
+from contextlib import ExitStack
 
 import pytest
-from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
-from support.clients.metadata_callers import Callers
-from support.processes.broker_process import BrokerProcess, installed_command
-from support.processes.clusters import ClusterOfProcesses, cluster
-from support.processes.forked_command import Prepare
-from support.processes.frequent_snapshots import SNAPSHOT_EVERY_ENTRIES, snapshot_often
-from support.processes.patient_nodes import be_patient_and_snapshot_often
-from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S, eventually
-from support.wire.raw_client import RawClient
+from support.clients.stock_traffic import PARTITIONS, stock_traffic
+from support.processes.clusters import cluster
+from support.waiting import eventually
 
-from walrusmq.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
+from walrusmq.blocking import Admin, Consumer, Producer
+from walrusmq.cli import main
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-ELECTION_S = 1.2
-"""The maximum election timeout."""
-MARGIN_S = 0.8
-"""A response waits up to 0.5 s for a starting or stopping node to apply the command. The rest is for busy machines."""
-TOPIC = "steady"
-PRODUCE_EVERY_S = 0.005
-
-
-class Load:
-    """A context manager that produces to both partitions of a topic and records the acknowledgements."""
-
-    def __init__(self, bootstrap: str) -> None:
-        self.acknowledged: dict[int, list[bytes]] = {0: [], 1: []}
-        """Values by partition, in the order of the acknowledgements."""
-        self.failures: list[str] = []
-        self._producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "enable.idempotence": True})
-        self._is_over = threading.Event()
-        self._thread = threading.Thread(target=self._produce)
-
-    def __enter__(self) -> Load:
-        self._thread.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._is_over.set()
-        self._thread.join(PROCESS_PATIENCE_S)
-
-    def _produce(self) -> None:
-        number = 0
-        while not self._is_over.wait(PRODUCE_EVERY_S):
-            number += 1
-            self._producer.produce(TOPIC, b"%d" % number, partition=number % 2, on_delivery=self._delivered)
-            self._producer.poll(0)
-        if self._producer.flush(PROCESS_PATIENCE_S):
-            self.failures.append("records wait still")
-
-    def _delivered(self, error: KafkaError | None, message: Message) -> None:
-        if error is not None:
-            self.failures.append(str(error))
-            return
-        value, partition = message.value(), message.partition()
-        assert value is not None
-        assert partition is not None
-        self.acknowledged[partition].append(value)
+RACKS = dict(enumerate("abccab", 1))
+SETTINGS = {
+    "monitor.check.ms": 500,
+    "replica.rejoin.ms": 1_000,
+    "repair.delay.ms": 2_000,
+    "offsets.topic.num.partitions": 3,
+}
+CLIENTS = ("confluent-kafka", "aiokafka")
+TABLE = {b"%d" % number: bytes(1_000) for number in range(60)}
+SETTLE_S = 120
 
 
-def make_steady_topic(nodes: ClusterOfProcesses, on: list[int]) -> None:
-    """A topic with a partition on each of these nodes."""
-    there = [CreatableReplicaAssignment(partition_index=index, broker_ids=[node]) for index, node in enumerate(on)]
-    topic = CreatableTopic(name=TOPIC, num_partitions=-1, replication_factor=-1, assignments=there)
-    with RawClient(nodes.nodes[on[0]].bootstrap) as client:
-        (made,) = client.ask(CreateTopicsRequest(topics=[topic], timeout_ms=10_000), 7).topics
-    assert made.error_code == 0, made.error_message
+def test_a_cluster_grows_to_six_nodes_loses_a_rack_gets_it_back_and_shrinks_to_three(tmp_path, capsys):
+    with cluster(tmp_path, 0, settings=SETTINGS) as nodes, ExitStack() as stack:
+        first = nodes.add({"broker.rack": RACKS[1]})
+        admin = stack.enter_context(Admin(first.bootstrap))
+        admin.create_topic("table", partitions=6, configs={"cleanup.policy": "compact"})
+        with Producer(first.bootstrap) as producer:
+            for key, value in TABLE.items():
+                producer.send("table", value, key=key)
+
+        clients = []
+        for name in CLIENTS:
+            admin.create_topic(name, partitions=PARTITIONS)
+            clients.append(stack.enter_context(stock_traffic(name, first.bootstrap, name, retries_while_loading=True)))
+
+        def run(*words):
+            capsys.readouterr()
+            status = main([*words, "--bootstrap", first.bootstrap])
+            return status, capsys.readouterr().out
+
+        def places():
+            """The nodes of the open segments, and of the sealed ones that have records."""
+            segments = [segment for topic in ("table", *CLIENTS) for segment in admin.describe_segments(topic)]
+            opened = [segment.nodes for segment in segments if segment.end_offset is None]
+            return opened, [segment.nodes for segment in segments if segment.end_offset and segment.size_bytes]
+
+        def is_spread_over(node_ids):
+            opened, sealed = places()
+            written = Counter(node_id for members in opened for node_id in members)
+            is_even = all(abs(written[node_id] - written.total() / len(node_ids)) <= 2 for node_id in node_ids)
+            are_apart = all(len({RACKS[node_id] for node_id in held}) == 3 for held in opened + sealed)
+            return written.keys() == node_ids and is_even and are_apart
+
+        def settles(condition):
+            eventually(condition, SETTLE_S)
+            for traffic in clients:
+                traffic.goes_on()
+
+        for size in (3, 6):
+            while len(nodes.nodes) < size:
+                nodes.add({"broker.rack": RACKS[len(nodes.nodes) + 1]})
+            settles(lambda: is_spread_over(nodes.nodes.keys()))
+        settles(lambda: "survives the loss of any one of them (a, b, c)" in run("doctor")[1])
+        listed = json.loads(run("nodes", "--json")[1])["nodes"]
+        assert {node["node_id"]: node["rack"] for node in listed if node["share"] > 0} == RACKS
+
+        rack_c = [nodes.nodes[3], nodes.nodes[4]]
+        for node in rack_c:
+            node.kill()
+        settles(lambda: all(len(set(held) - {3, 4}) == 3 for kind in places() for held in kind))
+
+        for node in rack_c:
+            node.start()
+        settles(lambda: is_spread_over(nodes.nodes.keys()))
+
+        for node_id in (2, 3, 5):
+            assert run("node", "remove", str(node_id))[0] == 0
+            nodes.nodes[node_id].wait_ended()
+        settles(lambda: is_spread_over({1, 4, 6}))
+
+        with Consumer(first.bootstrap, "table") as consumer:
+            assert sorted((record.key, record.value) for record in consumer.read(until="end")) == sorted(TABLE.items())
 
 
-def values_with_any_surplus(bootstrap: str, partition: int, count: int) -> list[bytes]:
-    """The first values of a partition."""
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "none", "enable.auto.commit": False})
-    consumer.assign([TopicPartition(TOPIC, partition, 0)])
-    values: list[bytes] = []
+def test_a_compacted_topic_that_was_placed_by_hand_stays_until_doctors_advice_is_taken(tmp_path, capsys):
+    with cluster(tmp_path, 1, settings=SETTINGS) as nodes, Admin(nodes.bootstrap) as admin:
+        where = ["--bootstrap", nodes.bootstrap]
+        admin.create_topic("pinned", configs={"walrus.rotation": "off"})
+        admin.create_topic("table", partitions=6, replication_factor=1, configs={"cleanup.policy": "compact"})
+        assert main(["rollover", "table", "--to", "1", *where]) == 0
+        nodes.add()
 
-    def has_all() -> bool:
-        values.extend(value for message in consumer.consume(500, 0.2) if (value := message.value()) is not None)
-        return len(values) >= count
+        main(["doctor", *where])
+        assert "`walrusmq balance table`" in capsys.readouterr().out
+        assert main(["balance", "pinned", *where]) == 1
+        assert "walrus.rotation" in capsys.readouterr().err
 
-    eventually(has_all)
-    consumer.close()
-    return values
-
-
-def add_through(nodes: ClusterOfProcesses, member: int) -> int:
-    """Start another node that joins through this member."""
-    node_id = max(nodes.nodes) + 1
-    joining = BrokerProcess(nodes.folder / f"node{node_id}", {"join": nodes.nodes[member].internal})
-    joining.prepare = nodes.prepare
-    nodes.nodes[node_id] = joining
-    joining.start()
-    return node_id
-
-
-def remove(nodes: ClusterOfProcesses, node_id: int, through: int) -> None:
-    """Remove a live node and wait for it to exit."""
-    command = ["node", "remove", str(node_id), "--bootstrap", nodes.nodes[through].bootstrap]
-    done = subprocess.run([*installed_command(), *command], capture_output=True, text=True, timeout=PROCESS_PATIENCE_S)
-    assert done.returncode == 0, done.stderr
-    nodes.nodes[node_id].wait_ended()
-
-
-def fill_log_until_snapshots(nodes: ClusterOfProcesses) -> None:
-    """So that the next node starts from a snapshot. Each command has a time limit, but their total has none."""
-    with Callers([nodes.nodes[2].bootstrap], prefix="before", on=[2, 3]) as callers:
-        while (done := callers.done) < SNAPSHOT_EVERY_ENTRIES and not callers.failures:
-            eventually(lambda: callers.done > done or callers.failures)
-    assert not callers.failures
-    eventually(lambda: all(any((node.data / "metadata").glob("*.snapshot")) for node in nodes.nodes.values()))
-
-
-def grow_and_shrink(nodes: ClusterOfProcesses, controller: int) -> float:
-    """Add a fourth node through a follower, remove the controller so that the new node votes, then remove it too."""
-    stay = sorted(set(nodes.nodes) - {controller})
-    make_steady_topic(nodes, stay)
-    addresses = [nodes.nodes[node_id].bootstrap for node_id in stay]
-    gaps_s: dict[str, float] = {}
-    with Load(",".join(addresses)) as load:
-        fourth = 4
-
-        def joins() -> None:
-            assert add_through(nodes, stay[0]) == fourth
-            assert nodes.voters(stay[1]) == {1, 2, 3}, "four can't lose more nodes than three"
-
-        def controller_leaves() -> None:
-            remove(nodes, controller, stay[0])
-            eventually(lambda: all(nodes.voters(node_id) == {*stay, fourth} for node_id in stay))
-
-        def newcomer_leaves() -> None:
-            remove(nodes, fourth, stay[1])
-            eventually(lambda: all(len(nodes.voters(node_id)) == 1 for node_id in stay))
-
-        steps = [("a node joins", joins), ("the controller leaves", controller_leaves), ("it leaves", newcomer_leaves)]
-        for number, (what, step) in enumerate(steps):
-            with Callers(addresses, prefix=f"step-{number}", on=stay) as callers:
-                step()
-                eventually(lambda: callers.done > 10)
-            assert not callers.failures, f"{what}: {callers.failures[:3]}"
-            gaps_s[what] = round(callers.longest_gap_s, 3)
-    print(f"the longest waits of a metadata command in seconds: {gaps_s}")
-    assert not load.failures
-    for partition, acknowledged in load.acknowledged.items():
-        assert len(acknowledged) > 100
-        assert values_with_any_surplus(addresses[0], partition, len(acknowledged)) == acknowledged
-    return max(gaps_s.values())
-
-
-def longest_gap_s(folder: Path, prepare: Prepare) -> float:
-    with cluster(folder, 3, prepare=prepare) as nodes:
-        eventually(lambda: nodes.voters(1) == {1, 2, 3})
-        fill_log_until_snapshots(nodes)
-        controller = nodes.controller(1)
-        gap_s = grow_and_shrink(nodes, controller)
-        assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
-        by_time = sorted(line for node in nodes.nodes.values() for line in node.log_text().splitlines())
-        log = "\n".join(by_time)
-        voters = ", ".join(str(node_id) for node_id in nodes.nodes if node_id != controller)
-        assert log.index("node 4 joined") < log.index(f"the voters are now {voters}")
-    return gap_s
-
-
-def test_nodes_join_and_leave_under_load(tmp_path: Path) -> None:
-    assert longest_gap_s(tmp_path, be_patient_and_snapshot_often) < PATIENCE_S
-
-
-@pytest.mark.soak
-def test_no_command_waits_longer_than_an_election_while_nodes_join_and_leave(tmp_path: Path) -> None:
-    assert longest_gap_s(tmp_path, snapshot_often) < ELECTION_S + MARGIN_S
+        assert main(["balance", "--all", *where]) == 0
+        eventually(lambda: [segment.nodes[0] for segment in admin.describe_segments("table")].count(2) == 3)
+        main(["doctor", *where])
+        assert "walrusmq balance" not in capsys.readouterr().out

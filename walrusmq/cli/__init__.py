@@ -77,6 +77,7 @@ SECTIONS = {
         "users": Entry("walrusmq.cli.users", "List, add and delete users, and change their passwords."),
         "state": Entry("walrusmq.cli.state", "Show the segments of a partition, with leaders and replicas."),
         "rollover": Entry("walrusmq.cli.rollover", "Start a topic's next segments on other nodes."),
+        "balance": Entry("walrusmq.cli.balance", "Let the cluster choose the nodes of topics."),
         "acls": Entry("walrusmq.cli.acls", "List, add and remove the rules that say who may do what."),
         "store": Entry("walrusmq.cli.store", "Verify an object store, and show what a restore would give."),
         "dump": Entry("walrusmq.cli.dump", "Show and check the files of segments."),

@@ -13,6 +13,7 @@ from walrusmq.cli.explanations import refusal
 from walrusmq.cli.tables import show_table
 from walrusmq.client.errors import ConnectError
 from walrusmq.findings.cluster import outage, shortage
+from walrusmq.findings.placement import shares, still_to_move, to_move
 from walrusmq.protocol.messages.describe_cluster import (
     UNKNOWN,
     DescribeClusterRequest,
@@ -28,7 +29,21 @@ if TYPE_CHECKING:
 VERSION = 0
 """The version of DescribeCluster to send. All brokers support it, and it can carry our tagged fields."""
 NOT_KNOWN = "-"
-HEADINGS = ("ID", "ROLE", "STATE", "HEARD", "CLIENTS", "NODES", "VERSION", "LEADS", "RECORDS", "DISK", "COPIES")
+HEADINGS = (
+    "ID",
+    "ROLE",
+    "STATE",
+    "HEARD",
+    "CLIENTS",
+    "NODES",
+    "VERSION",
+    "LEADS",
+    "RECORDS",
+    "DISK",
+    "COPIES",
+    "SHARE",
+    "RACK",
+)
 UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 STEP = 1024
 
@@ -44,8 +59,9 @@ async def nodes(bootstrap: str, as_json: bool) -> None:
     LEADS             the open segments that it leads
     RECORDS and DISK  the size of all its copies of segments
     COPIES            how many segments it has a copy of
+    SHARE             its part of all open segments, as a leader or a follower
 
-    Missing replicas are reported below the table.
+    Missing replicas, and what is still to move, are reported below the table.
     """
     from walrusmq.client.admin import Admin
 
@@ -54,8 +70,8 @@ async def nodes(bootstrap: str, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(_as_json(cluster), indent=2))
     else:
-        show_table(HEADINGS, [_row(node, cluster.controller_id) for node in cluster.details])
-    lacks = [] if as_json else filter(None, [outage(cluster.copies), shortage(cluster.copies)])
+        show_table(HEADINGS, [_row(node, cluster) for node in cluster.details])
+    lacks = [] if as_json else filter(None, [outage(cluster.copies), shortage(cluster.copies), still_to_move(cluster)])
     for problem in (*cluster.problems, *lacks):
         tell(f"walrusmq nodes: {problem}", err=True)
 
@@ -109,13 +125,15 @@ async def _ask_for_details(
 
 
 def _as_json(cluster: DescribeClusterResponse) -> dict[str, Any]:
+    partitions, size_bytes = to_move(cluster)
     return {
         "cluster_id": cluster.cluster_id,
         "controller_id": _known(cluster.controller_id),
-        "nodes": [_node_as_json(node, cluster.controller_id) for node in cluster.details],
+        "nodes": [_node_as_json(node, cluster) for node in cluster.details],
         "problems": cluster.problems,
         "feature_level": _known(cluster.copies.feature_level),
         "copies": None if cluster.copies.feature_level == UNKNOWN else _replicas_as_json(cluster.copies),
+        "to_move": {"partitions": partitions, "bytes": size_bytes},
     }
 
 
@@ -130,13 +148,13 @@ def _replicas_as_json(counts: ReplicaDetails) -> dict[str, int]:
     }
 
 
-def _node_as_json(node: NodeDetails, controller_id: int) -> dict[str, Any]:
+def _node_as_json(node: NodeDetails, cluster: DescribeClusterResponse) -> dict[str, Any]:
     return {
         "node_id": node.node_id,
         "listen": _address(node.host, node.port),
         "internal_listen": _address(node.internal_host, node.internal_port),
         "is_voter": node.is_voter,
-        "is_controller": node.node_id == controller_id,
+        "is_controller": node.node_id == cluster.controller_id,
         "state": node.state,
         "session_age_ms": _known(node.session_age_ms),
         "version": node.version or None,
@@ -145,13 +163,15 @@ def _node_as_json(node: NodeDetails, controller_id: int) -> dict[str, Any]:
         "disk_bytes": _known(node.size_bytes),
         "copies": _known(node.copies),
         "rack": node.rack or None,
+        "share": shares(cluster).get(node.node_id),
     }
 
 
-def _row(node: NodeDetails, controller_id: int) -> tuple[str, ...]:
+def _row(node: NodeDetails, cluster: DescribeClusterResponse) -> tuple[str, ...]:
+    share = shares(cluster).get(node.node_id)
     return (
         str(node.node_id),
-        _role(node, controller_id),
+        _role(node, cluster.controller_id),
         node.state,
         _age(node.session_age_ms),
         _address(node.host, node.port) or NOT_KNOWN,
@@ -161,6 +181,8 @@ def _row(node: NodeDetails, controller_id: int) -> tuple[str, ...]:
         _count(node.entries),
         _size(node.size_bytes),
         _count(node.copies),
+        NOT_KNOWN if share is None else f"{share:.0%}",
+        node.rack or NOT_KNOWN,
     )
 
 

@@ -78,24 +78,35 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
     return FAILED if problems else 0
 
 
-async def refused_rollovers(
+def refused_rollovers(
     admin: Admin, topic: str, partitions: Sequence[int], node_id: int | None = None
 ) -> AsyncIterator[ReassignablePartitionResponse]:
     """Roll partitions over to the given node or the next one, and yield the refusals. Raises Failed."""
     replicas = None if node_id is None else [node_id]
+    request = AlterPartitionReassignmentsRequest(to_next_node=node_id is None)
+    return refused_changes(admin, request, topic, partitions, f"rolling {topic} over", replicas)
+
+
+async def refused_changes(
+    admin: Admin,
+    request: AlterPartitionReassignmentsRequest,
+    topic: str,
+    partitions: Sequence[int],
+    doing: str,
+    replicas: list[int] | None = None,
+) -> AsyncIterator[ReassignablePartitionResponse]:
+    """Send the request for some partitions at a time, and yield the refusals. Raises Failed."""
+    request.timeout_ms = TIMEOUT_MS
     for start in range(0, len(partitions), PARTITIONS_AT_ONCE):
         named = [
             ReassignablePartition(partition_index=each, replicas=replicas)
             for each in partitions[start : start + PARTITIONS_AT_ONCE]
         ]
-        request = AlterPartitionReassignmentsRequest(
-            timeout_ms=TIMEOUT_MS,
-            topics=[ReassignableTopic(name=topic, partitions=named)],
-            to_next_node=node_id is None,
-        )
+        request.topics = [ReassignableTopic(name=topic, partitions=named)]
+
         response: AlterPartitionReassignmentsResponse = await admin.ask(request, version=VERSION)
         if response.error_code:
-            raise Failed(refusal(response.error_code, f"rolling {topic} over", response.error_message))
-        for outcome in the_one(response.responses, f"rolling {topic} over").partitions:
+            raise Failed(refusal(response.error_code, doing, response.error_message))
+        for outcome in the_one(response.responses, doing).partitions:
             if outcome.error_code:
                 yield outcome

@@ -2,7 +2,8 @@
 
 A rule turns evidence into a `Finding`. Add it to the module that has its evidence, and both show it:
 
-- ``cluster``: the nodes, voters, racks and replicas, as DescribeCluster describes them. See `cluster.RULES`.
+- ``cluster``: the nodes, voters and replicas, as DescribeCluster describes them. See `cluster.RULES`.
+- ``placement``: the loss of a rack, and the topics that stay spread unevenly. Its rules are in the same list.
 - ``nodes``: each node's disk, clock and ports.
 - ``applications``: producers, groups and transactions.
 - ``load``: nodes that can't keep up, and the clients that cause it.

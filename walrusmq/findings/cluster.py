@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable
 
 from walrusmq.findings.finding import Finding, ok, problem, warning
+from walrusmq.findings.placement import misplaced_topics, moves, racks
 from walrusmq.findings.wording import command, count, some_of
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse, NodeDetails, ReplicaDetails
 from walrusmq.runtime.address import address_text
@@ -190,34 +190,6 @@ def single_copies(cluster: DescribeClusterResponse) -> list[Finding]:
     return [warning(what, advice)]
 
 
-def racks(cluster: DescribeClusterResponse) -> list[Finding]:
-    """Check that the cluster survives the loss of any rack. Without several racks, there is nothing to check."""
-    nodes = [node for node in cluster.details if node.highest_feature_level != UNKNOWN]
-    named = {node.rack for node in nodes if node.rack}
-    findings = []
-
-    unnamed = _ids(node for node in nodes if not node.rack)
-    if named and unnamed:
-        what = f"some nodes have a rack, and these have none: {unnamed}"
-        findings.append(warning(what, "set broker.rack on every node, so that copies are kept apart"))
-
-    if len(named) < 2:
-        return findings
-
-    if crowded := cluster.copies.segments_in_one_rack:
-        what = f"{count(crowded, 'segment')} would lose all copies with one rack"
-        advice = "keep a node of each rack live, and assign partitions to nodes in different racks"
-        findings.append(warning(what, advice))
-
-    voters = Counter(node.rack for node in nodes if node.is_voter)
-    for rack, number in voters.items():
-        if rack and 2 * number >= voters.total():
-            what = f"rack {rack} has {number} of {count(voters.total(), 'voter')}: without it, nothing can be written"
-            findings.append(warning(what, "spread the nodes over three racks or more"))
-
-    return findings or [ok(f"copies and voters are spread over {len(named)} racks")]
-
-
 def versions(cluster: DescribeClusterResponse) -> list[Finding]:
     """Check that all nodes run the same version."""
     found = sorted({node.version for node in cluster.details if node.version})
@@ -267,6 +239,8 @@ RULES: tuple[Rule, ...] = (
     replicas,
     single_copies,
     racks,
+    misplaced_topics,
+    moves,
     versions,
     feature_level,
     slow_disks,

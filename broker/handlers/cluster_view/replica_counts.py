@@ -16,6 +16,7 @@ from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicIm
 from walrusmq.broker.metadata.members import min_insync, possible_replicas
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from walrusmq.broker.placement.survey import Survey, survey
 from walrusmq.broker.replication.failover_end import is_enough, members_of
 from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.segments.log_config import LogConfig
@@ -133,8 +134,6 @@ class ReplicaCounts:
     stored_bytes: int = 0
     upload_bytes: int = 0
     """The size of the segments that belong in the object store, and aren't there yet."""
-    segments_in_one_rack: int = 0
-    """Open and sealed segments whose replicas are all in one rack, although the cluster has several racks."""
     awaited_nodes: set[int] = field(default_factory=set)
     """The dead nodes that partitions and unreadable segments wait for."""
     lacking_topics: dict[str, None] = field(default_factory=dict)
@@ -144,6 +143,15 @@ class ReplicaCounts:
     """The topics with a partition that is meant to have only one replica."""
     held_segments: Counter[int] = field(default_factory=Counter)
     """How many segments each node has a replica of: open segments, and sealed ones that aren't empty."""
+    placement: Survey = field(default_factory=Survey)
+    """Only `count_and_survey` fills this in."""
+
+
+def count_and_survey(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaCounts]:
+    """Like `count_replicas`, with a second pass that judges where the replicas are."""
+    counts = yield from count_replicas(image, config_of)
+    counts.placement = yield from survey(image, config_of)
+    return counts
 
 
 def count_replicas(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaCounts]:
@@ -177,13 +185,9 @@ def count_replicas(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaCou
                     if each.stored_key and not is_in_folder(each.stored_key, image.store.folder)
                 )
                 yield
-    racks = {node.id: node.rack for node in image.nodes.values()}
-    has_racks = len(set(racks.values()) - {None}) > 1
+
     for members, segments in placed.items():
         counts.held_segments.update(dict.fromkeys(members, segments))
-        used = set(map(racks.get, members))
-        if has_racks and len(members) > 1 and len(used) == 1 and None not in used:
-            counts.segments_in_one_rack += segments
     del counts.held_segments[STORE]
     return counts
 

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts
 from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.placement.layout import layout_of
+from walrusmq.broker.placement.voters import racks_to_grow
 from walrusmq.broker.security.authorizer import Access
-from walrusmq.protocol.messages.describe_cluster import DescribeClusterResponse, ReplicaDetails
+from walrusmq.protocol.messages.describe_cluster import (
+    DescribeClusterResponse,
+    PlacementDetails,
+    ReplicaDetails,
+    SomeTopics,
+)
 
 MAX_NAMED_TOPICS = 5
 """The limit on topics in each list of `ReplicaDetails`."""
@@ -22,8 +29,13 @@ async def add_replicas(
         names = [name async for name in node.slicer.each(topics) if access.sees(name)]
         return names[:MAX_NAMED_TOPICS]
 
+    async def counted(topics: Collection[str]) -> SomeTopics:
+        return SomeTopics(names=await some_of(topics), total=len(topics))
+
+    survey = counts.placement
     for details in response.details:
         details.copies = counts.held_segments[details.node_id]
+        details.segments_written = survey.written[details.node_id]
 
     response.copies = ReplicaDetails(
         feature_level=node.image.feature_level,
@@ -34,7 +46,7 @@ async def add_replicas(
         unreadable_segments=counts.unreadable_segments,
         under_replicated_segments=counts.under_replicated_segments,
         repair_bytes=counts.repair_bytes,
-        segments_in_one_rack=counts.segments_in_one_rack,
+        segments_in_one_rack=survey.only_in_rack.total(),
         awaited_nodes=sorted(counts.awaited_nodes),
         lacking_topics=await some_of(counts.lacking_topics),
         lacking_topic_count=len(counts.lacking_topics),
@@ -42,4 +54,15 @@ async def add_replicas(
         unavailable_topic_count=len(counts.unavailable_topics),
         single_copy_topics=await some_of(counts.single_copy_topics),
         single_copy_topic_count=len(counts.single_copy_topics),
+    )
+
+    response.copies.placement = PlacementDetails(
+        is_balancing_on=node.settings.auto_leader_rebalance_enable,
+        moving_bytes=survey.moving_bytes,
+        most_min_insync=survey.most_min_insync,
+        racks_with_all_copies=sorted(map(str, survey.only_in_rack)),
+        racks_to_grow=racks_to_grow(layout_of(node.image)),
+        crowded_pinned=await counted(survey.crowded_pinned),
+        crowded_rotating=await counted(survey.crowded_rotating),
+        misplaced_by_hand=await counted(survey.misplaced_by_hand),
     )

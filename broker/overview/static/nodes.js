@@ -18,6 +18,8 @@ export class Nodes {
   table = new Table([
     { head: "node", cell: ({ id }) => make("span", { className: `dot ${colour(id)}` }, `node ${id}`) },
     { head: "state", cell: node => [node.state, node.isCatchingUp && "catching up", node.controller && "controller"].filter(Boolean).join(", ") },
+    { head: "rack", kind: "wide", cell: node => node.rack ?? "–" },
+    { head: "share", kind: "figure wide", cell: ({ share }) => share == null ? "–" : `${Math.round(100 * share)}%` },
     { head: "leads", kind: "figure", cell: node => exact(node.led) },
     { head: "segments", kind: "figure wide", cell: node => exact(node.segments) },
     { head: "holds", kind: "figure wide", cell: node => size(node.bytes) },
@@ -25,9 +27,13 @@ export class Nodes {
     { head: "connections", kind: "figure wide", cell: node => node.connections ?? "–" },
     { head: "version", kind: "figure wide", cell: node => node.version },
   ], { key: node => node.id, rowClass: ({ state }) => state === "down" || state === "silent" ? "bad" : "" })
-  element = section("nodes", "Nodes", [], this.table.element)
+  moves = make("p")
+  element = section("nodes", "Nodes", [], this.table.element, this.moves)
 
   draw() {
+    const toMove = cluster.nodes.find(node => node.controller)?.toMove
+    this.moves.textContent = toMove ? `Balancing, ${toMove}.` : ""
+    this.moves.hidden = !toMove
     const held = holdings()
     this.table.draw(cluster.nodes.map(node => ({ ...node, ...held.get(node.id) })))
   }

@@ -89,7 +89,12 @@ spec:
       labelSelector: {matchLabels: {{ toJson $selector }}}
     - topologyKey: topology.kubernetes.io/zone
       maxSkew: 1
+      {{- if $.Values.minZones }}
+      minDomains: {{ $.Values.minZones }}
+      whenUnsatisfiable: DoNotSchedule
+      {{- else }}
       whenUnsatisfiable: ScheduleAnyway
+      {{- end }}
       labelSelector: {matchLabels: {{ toJson $selector }}}
     {{- end }}
   containers:

@@ -44,3 +44,6 @@ class DescribeNodeResponse:
     """0 if the size of the disk isn't known."""
     unreachable_nodes: list[int] = field(Array(Int32), "0+", tag=20)
     """The nodes to which it lacks a connection."""
+    partitions_to_move: int = field(Int32, "0+", tag=12)
+    bytes_to_move: int = field(Int64, "0+", tag=13)
+    """The moves that the node has planned as the controller."""

@@ -11,6 +11,7 @@ from walrusmq.broker.handlers.cluster_view.replica_counts import count_replicas
 from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas
 from walrusmq.broker.overview.health import FAILOVER_S, Health
 from walrusmq.broker.security.authorizer import UNRESTRICTED
+from walrusmq.broker.settings import Settings
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.findings.finding import Verdict
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterResponse, NodeDetails
@@ -26,7 +27,9 @@ async def problems_at(times_s, health, image, *, silent=(), controller=2):
 
     for now_s in times_s:
         counts = run_to_end(count_replicas(health.reachable(), lambda _: LogConfig()))
-        await add_replicas(cluster, counts, SimpleNamespace(image=image, slicer=TimeSlicer()), UNRESTRICTED)
+        await add_replicas(
+            cluster, counts, SimpleNamespace(image=image, slicer=TimeSlicer(), settings=Settings()), UNRESTRICTED
+        )
         health.update(cluster, silent, now_s)
 
     return [finding.what for finding in health.findings if finding.verdict is Verdict.BAD]

@@ -121,7 +121,7 @@ async def test_a_node_that_reports_a_full_disk_gets_its_partitions_once_it_has_r
     async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
         await create_topic(wire, "idle", 6)
         async with joined_node(tmp_path / "2", join=join(one), files=FullDisk(), **QUICK):
-            await until(lambda: getattr(one.partitions.rebalancing._balance, "_balanced_index", None))
+            await until(lambda: getattr(one.partitions._rebalancing._balance, "_balanced_index", None))
             assert (led(one), moved(one)) == ([6, 0], 0)
             monkeypatch.setattr(FullDisk, "is_full", False)
             await until(lambda: led(one) == [3, 3])

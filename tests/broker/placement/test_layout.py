@@ -18,7 +18,7 @@ from walrusmq.broker.placement.disks import Disk, Disks
 from walrusmq.broker.placement.layout import DRAWS, Layout, Position
 from walrusmq.broker.placement.members import assignment
 from walrusmq.broker.placement.new_partitions import places_of_new_topic
-from walrusmq.broker.placement.voters import next_change, survives_any_rack
+from walrusmq.broker.placement.voters import next_change, racks_to_grow, survives_any_rack
 from walrusmq.consensus.raft.configuration import Configuration, PromoteLearners, QuorumMember
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.time_slicer import run_to_end
@@ -221,3 +221,8 @@ def test_the_voters_survive_any_rack_if_some_choice_does(racks):
         assert len(voters) == min(7, (size - 1) | 1)
         is_possible = any(survives_any_rack(layout, choice) for choice in combinations(nodes, len(voters)))
         assert survives_any_rack(layout, voters) == is_possible
+
+
+@pytest.mark.parametrize(("racks", "added"), [("aabc", ""), ("aaabc", "b"), ("aaaabc", "bc")])
+def test_the_nodes_to_add_for_safe_voters(racks, added):
+    assert racks_to_grow(layout_with(racks)) == list(added)

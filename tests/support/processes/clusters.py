@@ -35,11 +35,13 @@ class ClusterOfProcesses:
         self.nodes: dict[int, BrokerProcess] = {}
         self.prepare: Prepare = None
 
-    def add(self) -> BrokerProcess:
+    def add(self, own_settings: Mapping[str, object] = {}) -> BrokerProcess:
         """Start one more node, and wait until it serves."""
         node_id = max(self.nodes, default=0) + 1
         settings = self._settings | ({"join": self.nodes[node_id - 1].internal} if self.nodes else {})
-        node = self.nodes[node_id] = BrokerProcess(self.folder / f"node{node_id}", settings, self._command)
+        node = self.nodes[node_id] = BrokerProcess(
+            self.folder / f"node{node_id}", {**settings, **own_settings}, self._command
+        )
         node.prepare = self.prepare
         return node.start()
 

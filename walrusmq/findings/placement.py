@@ -1,0 +1,138 @@
+"""Findings about where things are: whether the cluster survives the loss of each rack, and what stays misplaced."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from walrusmq.findings.finding import Finding, ok, warning
+from walrusmq.findings.wording import command, count, printable, some_of
+from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse
+
+BALANCING_LEVEL = 7
+"""The feature level from which the cluster spreads followers and voters by itself."""
+SAFE_RACKS = 3
+"""With fewer racks, one of them has at least half of the voters."""
+
+
+def racks(cluster: DescribeClusterResponse) -> list[Finding]:
+    """Check that the cluster survives the loss of each rack. Without several racks, there is nothing to check."""
+    nodes = [node for node in cluster.details if node.highest_feature_level != UNKNOWN]
+    named = sorted({node.rack for node in nodes if node.rack})
+    findings = []
+
+    unnamed = ", ".join(str(node.node_id) for node in nodes if not node.rack)
+    if named and unnamed:
+        what = f"some nodes have a rack, and these have none: {unnamed}"
+        findings.append(warning(what, "set broker.rack on every node, so that copies are kept apart"))
+
+    if len(named) < 2:
+        return findings
+
+    findings += _only_in_one_rack(cluster)
+    for rack in named:
+        findings += _writes_without(rack, cluster, len(named))
+
+    # While a node is down or a replica is missing, other findings say so, and nothing can be promised.
+    copies = cluster.copies
+    if findings or copies.lacking_topic_count or any(node.state not in ("live", "draining") for node in nodes):
+        return findings
+
+    names = ", ".join(map(printable, named))
+    exception = ", except for topics with one copy" if copies.single_copy_topic_count else ""
+    survival = f"the cluster survives the loss of any one of them ({names}){exception}"
+    return [ok(f"copies and voters are spread over {len(named)} racks: {survival}")]
+
+
+def _only_in_one_rack(cluster: DescribeClusterResponse) -> list[Finding]:
+    if not cluster.copies.segments_in_one_rack:
+        return []
+
+    what = f"{count(cluster.copies.segments_in_one_rack, 'segment')} would lose all copies with one rack"
+    if names := cluster.copies.placement.racks_with_all_copies:
+        what += f": {', '.join(map(printable, names))}"
+    return [warning(what, "keep a node of each rack live, and assign partitions to nodes in different racks")]
+
+
+def _writes_without(rack: str, cluster: DescribeClusterResponse, rack_count: int) -> list[Finding]:
+    voters = Counter(node.rack for node in cluster.details if node.is_voter)
+    if 2 * voters[rack] >= voters.total():
+        share = f"{voters[rack]} of {count(voters.total(), 'voter')}"
+        what = f"rack {printable(rack)} has {share}: without it, nothing can be written"
+        return [warning(what, _advice_on_voters(cluster, rack_count))]
+
+    others = sum(node.rack != rack for node in cluster.details)
+    needed = cluster.copies.placement.most_min_insync
+    if others < needed:
+        what = f"without rack {printable(rack)}, topics with min.insync.replicas={needed} can't be written"
+        return [warning(what, f"add {count(needed - others, 'node')} outside of it, or lower that setting")]
+    return []
+
+
+def _advice_on_voters(cluster: DescribeClusterResponse, rack_count: int) -> str:
+    if rack_count < SAFE_RACKS:
+        return "spread the nodes over three racks or more, with about as many nodes in each"
+    if cluster.copies.feature_level < BALANCING_LEVEL:
+        return f"voters are chosen by rack from feature level {BALANCING_LEVEL}: upgrade, and unset feature.level.max"
+
+    additions = Counter(cluster.copies.placement.racks_to_grow)
+    if additions:
+        steps = [f"{count(number, 'node')} to rack {printable(rack)}" for rack, number in additions.items()]
+        return f"add {' and '.join(steps)}. The voters then change by themselves"
+    return "the voters change by themselves once all nodes are up"
+
+
+def misplaced_topics(cluster: DescribeClusterResponse) -> list[Finding]:
+    """Report the topics that aren't where they should be, and that the cluster doesn't move by itself."""
+    placement = cluster.copies.placement
+    findings = []
+
+    if (topics := placement.misplaced_by_hand).names and cluster.copies.feature_level >= BALANCING_LEVEL:
+        what = (
+            "these compacted topics are spread unevenly over the nodes or racks, and stay so, because they were "
+            f"assigned by hand or created before 0.7.0: {some_of(topics.names, topics.total)}"
+        )
+        release = command("balance", topics.names[0]) if topics.total == 1 else "`walrusmq balance --all`"
+        findings.append(warning(what, f"let the cluster place them with {release}, or pin them: walrus.rotation=off"))
+
+    if (topics := placement.crowded_pinned).names:
+        what = f"these pinned topics are in fewer racks than they could be: {some_of(topics.names, topics.total)}"
+        unpin = command("topics alter", topics.names[0], "--config", "walrus.rotation=on")
+        findings.append(warning(what, f"reassign their partitions, or unpin each, as with {unpin}"))
+
+    if (topics := placement.crowded_rotating).names:
+        what = f"these topics are in fewer racks than they could be: {some_of(topics.names, topics.total)}"
+        now = command("rollover", topics.names[0])
+        findings.append(warning(what, f"they spread with their next segments. To begin those now, run {now} for each"))
+
+    return findings
+
+
+def moves(cluster: DescribeClusterResponse) -> list[Finding]:
+    """Say that the cluster is balancing itself."""
+    what = still_to_move(cluster)
+    return [ok(what)] if what else []
+
+
+def to_move(cluster: DescribeClusterResponse) -> tuple[int, int]:
+    """The partitions and the bytes that are still to move."""
+    partitions = sum(node.partitions_to_move for node in cluster.details)
+    size_bytes = cluster.copies.placement.moving_bytes + sum(node.bytes_to_move for node in cluster.details)
+    return partitions, size_bytes
+
+
+def still_to_move(cluster: DescribeClusterResponse) -> str:
+    """Describe what is still to move. Empty if there is nothing."""
+    partitions, size_bytes = to_move(cluster)
+    parts = []
+    if partitions:
+        parts.append(count(partitions, "partition"))
+    if size_bytes:
+        parts.append(f"{max(0.1, size_bytes / 2**20):,.1f} MiB of sealed segments")
+    return f"still to move: {' and '.join(parts)}" if parts else ""
+
+
+def shares(cluster: DescribeClusterResponse) -> dict[int, float]:
+    """Each node's fraction of the open segments' replicas. Empty if that is unknown, or there are no topics."""
+    written = {node.node_id: node.segments_written for node in cluster.details if node.segments_written != UNKNOWN}
+    total = sum(written.values())
+    return {node_id: segments / total for node_id, segments in written.items() if total}
