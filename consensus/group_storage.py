@@ -164,6 +164,27 @@ class GroupStorage:
             mark.advance(hard_state, self.log.last_index)
         if entries:
             self.reserve.fill()
+            if (max_bytes := self.reserve.max_log_bytes) is not None:
+                self.log.end_file_at(max_bytes // 2)
+
+    def save_snapshot(self, snapshot: Snapshot) -> int:
+        """Save this node's own snapshot. Returns the index up to which the log can be purged. Raises OSError."""
+        if self.reserve.max_log_bytes is None:
+            self.snapshots.save(snapshot)
+            return self.snapshots.remove_old()
+
+        try:
+            self.snapshots.replace_all(snapshot)
+            self.snapshots.remove_old()
+        finally:
+            self.reserve.fill()
+        return snapshot.last_index
+
+    def purge(self, up_to_index: int) -> None:
+        """Remove old files of the log, and refill the reserve before producers take their space. Raises OSError."""
+        self.log.purge(up_to_index)
+        if self.reserve.used_percent:
+            self.reserve.fill()
 
     def close(self) -> None:
         """Close the files."""

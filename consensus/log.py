@@ -181,6 +181,11 @@ class DurableLog:
             remove_if_present(self._files, self._path(self._first_indexes[0]))
             del self._first_indexes[0]
 
+    def end_file_at(self, size_bytes: int) -> None:
+        """Let the next append begin a new file if the last has this size, so that `purge` can remove it sooner."""
+        if self._end >= size_bytes:
+            self._needs_new_file = True
+
     def purge(self, up_to_index: int) -> None:
         """Remove the files that have no entry after ``up_to_index``. Raises OSError."""
         self._remove_void()

@@ -67,10 +67,10 @@ class LogWriter:
         """Set until `pop_written` returns the outcome. So a later batch can never overtake a failed batch."""
         self._retry_at_s = 0.0
         self._purge_index = 0
-        """The next write removes the log's files up to this index, which both kept snapshots cover. 0 removes none."""
+        """The next write removes the log's files up to this index, which all kept snapshots cover. 0 removes none."""
         self._saving_snapshot: asyncio.Task[None] | None = None
         self._snapshot_index = 0
-        self._snapshot_due_bytes = 0
+        self._snapshot_at_bytes = 0
         self._snapshot_allowed_bytes = 0
         self._upkeep: asyncio.Future[None] | None = None
         self._reserved_snapshot_bytes = -1
@@ -128,7 +128,7 @@ class LogWriter:
         """Runs on a thread. It also removes old files, because only one thread may use the log at a time."""
         if purge_index:
             try:
-                self._storage.log.purge(purge_index)
+                self._storage.purge(purge_index)
             except OSError as error:
                 logger.warning("old files of the metadata log couldn't be removed: %s", error)
         try:
@@ -158,14 +158,17 @@ class LogWriter:
         The log must first grow in proportion to ``last``. So the work per command stays the same as the state grows,
         and a start takes at most twice as long as one that has nothing to replay.
         """
-        self._snapshot_due_bytes = written_bytes + SNAPSHOT_EVERY_BYTES
+        self._snapshot_at_bytes = written_bytes
         self._snapshot_allowed_bytes = written_bytes + len(last.data) // REPLAY_COST
         self._snapshot_index = last.last_index
 
     def is_snapshot_due(self, applied_index: int) -> bool:
         """Whether the log has grown enough since the last snapshot, and no snapshot is being saved."""
-        entries, written_bytes = applied_index - self._snapshot_index, self._storage.log.written_bytes
-        is_due = entries >= self._snapshot_every_entries or written_bytes >= self._snapshot_due_bytes
+        entries = applied_index - self._snapshot_index
+        written_bytes = self._storage.log.written_bytes
+        max_bytes = min(self._storage.reserve.max_log_bytes or SNAPSHOT_EVERY_BYTES, SNAPSHOT_EVERY_BYTES)
+
+        is_due = entries >= self._snapshot_every_entries or written_bytes - self._snapshot_at_bytes >= max_bytes
         is_allowed = entries > 0 and written_bytes >= self._snapshot_allowed_bytes
         return is_due and is_allowed and self._saving_snapshot is None
 
@@ -179,11 +182,10 @@ class LogWriter:
         self, finish: Callable[[], Awaitable[Snapshot]], written_bytes: int, saved: Callable[[Snapshot, int], None]
     ) -> None:
         """Save first and remove afterwards, so that a crash always leaves a snapshot that the log continues."""
-        snapshots, snapshot = self._storage.snapshots, await finish()
+        snapshot = await finish()
         self.plan_snapshot(snapshot, written_bytes)
         try:
-            await self.in_thread(snapshots.save, snapshot)
-            self._purge_index = await self.in_thread(snapshots.remove_old)
+            self._purge_index = await self.in_thread(self._storage.save_snapshot, snapshot)
             saved(snapshot, self._purge_index)
         except OSError as error:
             logger.warning("a snapshot of the metadata at entry %d couldn't be written: %s", snapshot.last_index, error)

@@ -13,6 +13,7 @@ import logging
 import os
 from collections.abc import Callable, Iterator
 from functools import partial
+from threading import Lock
 from typing import Any, TypeVar, cast
 
 from walrusmq.runtime.files import Buffer, Files
@@ -26,6 +27,10 @@ RESERVE_BYTES = 128 << 10
 """Room for over a thousand deletions."""
 CATCH_UP_BYTES = 2 << 20
 """The extra reserve of a cluster's member, for the entries that it may miss while it is down."""
+TIGHT_PERCENT = 15
+"""Once this much of its reserve is in use, a cluster's member keeps its log short."""
+SHORT_LOG_PERCENT = 10
+"""It then takes a snapshot whenever the log has grown by this much of the reserve."""
 BLOCK_BYTES = 4096
 """Most file systems allocate space in blocks of this size."""
 NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
@@ -34,17 +39,31 @@ NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 class Reserve:
     """A file in the metadata folder that only takes up space. It is never read.
 
-    Calls block on the disk, and raise nothing. Any thread may make them: a race at worst leaves less space reserved.
+    Calls block on the disk, and raise nothing. Any thread may make them.
     """
 
     def __init__(self, folder: str, files: Files) -> None:
         self._path = os.path.join(folder, "reserve")
         self._files = files
         self._size_bytes = RESERVE_BYTES
+        self._resizing = Lock()
+        """Held from reading the file's size to changing it. A write beyond the end would leave a hole."""
+        self._is_member = False
         self.files = self.files_within(100)
         """A wrapper of the file system. If a write finds the disk full, it frees space from the reserve and retries."""
         self.used_percent = 0
         """How much of the reserve was missing after the last `fill`."""
+
+    @property
+    def max_log_bytes(self) -> int | None:
+        """How far the log may grow between two snapshots, while the disk of a cluster's member is full.
+
+        The other members may have room, and keep committing entries. If those used up the reserve, this node would
+        never learn of the deletions that free its disk.
+        """
+        if self._is_member and self.used_percent >= TIGHT_PERCENT:
+            return self._size_bytes * SHORT_LOG_PERCENT // 100
+        return None
 
     def files_within(self, percent: int) -> Files:
         """Like `files`, but a write fails if more than this much of the reserve would be in use after it."""
@@ -64,6 +83,7 @@ class Reserve:
     def grow(self, snapshot_bytes: int) -> None:
         """Reserve extra space for catching up with the cluster, even if the snapshot doubles in size meanwhile."""
         size_bytes = RESERVE_BYTES + CATCH_UP_BYTES + 2 * snapshot_bytes
+        self._is_member = True
         self._fill_to(size_bytes)
         self._size_bytes = size_bytes  # only now, or a commit's call of `fill` would write the same bytes
 
@@ -89,9 +109,8 @@ class Reserve:
                 return True
             with self._opened() as (fd, size):
                 try:
-                    for at in range(size, wanted_bytes, RESERVE_BYTES):
-                        # a file system that compresses would store zeros in no space at all
-                        write_exactly(self._files, fd, os.urandom(min(wanted_bytes - at, RESERVE_BYTES)), at)
+                    while self._extend(fd, wanted_bytes):
+                        pass
                 finally:
                     if self._files.size(fd) > size:
                         self._files.fdatasync(fd)
@@ -102,6 +121,15 @@ class Reserve:
             return False
         return True
 
+    def _extend(self, fd: int, wanted_bytes: int) -> bool:
+        """Append one piece to the file. Returns whether more is missing. Raises OSError."""
+        with self._resizing:
+            size = self._files.size(fd)
+            piece_bytes = min(wanted_bytes - size, RESERVE_BYTES)
+            if piece_bytes > 0:  # a file system that compresses would store zeros in no space at all
+                write_exactly(self._files, fd, os.urandom(piece_bytes), size)
+            return size + piece_bytes < wanted_bytes
+
     def release(self, wanted_bytes: int, percent: int = 100) -> bool:
         """Free this much space, rounded up to whole blocks. Return False if that would use more than ``percent``.
 
@@ -110,7 +138,7 @@ class Reserve:
         try:
             if not self._files.size_of(self._path):
                 return False
-            with self._opened() as (fd, size):
+            with self._resizing, self._opened() as (fd, size):
                 if size - wanted_bytes < self._size_bytes * (100 - percent) // 100:
                     return False
                 self._files.ftruncate(fd, (size - wanted_bytes) // BLOCK_BYTES * BLOCK_BYTES)

@@ -72,7 +72,7 @@ class SnapshotStore:
     def __init__(self, folder: str, files: Files, urgent_files: Files | None = None) -> None:
         """``urgent_files`` is the file system that may use the reserved disk space (see ``reserve``).
 
-        It is used only for a snapshot from the leader. This node's own snapshots can wait until there is space.
+        It is used only by `install` and `replace_all`. Other snapshots can wait until there is space.
         """
         self._urgent_files = urgent_files or files
         self._folder = folder
@@ -111,6 +111,11 @@ class SnapshotStore:
         assert not self._valid or snapshot.last_index > self._valid[-1], "a snapshot never goes back"
         write_durably(self._files, self._path(snapshot.last_index), encode_snapshot(snapshot))
         self._valid = [*self._valid, snapshot.last_index][-SNAPSHOTS_KEPT:]
+
+    def replace_all(self, snapshot: Snapshot) -> None:
+        """Like `save`, for a full disk: use the reserve, and keep no older snapshot to fall back on. Raises OSError."""
+        write_durably(self._urgent_files, self._path(snapshot.last_index), encode_snapshot(snapshot))
+        self._valid = [snapshot.last_index]
 
     def install(self, snapshot: Snapshot) -> None:
         """Write and sync a snapshot from another node. Raises OSError.

@@ -100,3 +100,23 @@ def test_the_reserve_survives_a_power_loss(seed: int) -> None:
     storage.open()
     append(storage, BLOCKS)
     assert storage.log.last_index == 2
+
+
+def test_a_release_during_a_fill_leaves_no_hole(monkeypatch: pytest.MonkeyPatch) -> None:
+    storage, disk = on_a_full_disk()
+    disk.free_space = None
+    storage.reserve.release(BLOCK_BYTES)
+    size = disk.size
+
+    def release_after_first_look(fd: int) -> int:
+        found = size(fd)
+        monkeypatch.undo()
+        storage.reserve.release(BLOCK_BYTES)
+        return found
+
+    monkeypatch.setattr(disk, "size", release_after_first_look)
+    storage.reserve.fill()
+
+    content = disk.pread(disk.open(f"{FOLDER}/reserve"), RESERVE_BYTES, 0)
+    assert len(content) == RESERVE_BYTES
+    assert bytes(BLOCK_BYTES) not in content
