@@ -178,6 +178,7 @@ class LogOpener:
         log.skip_to(log_start_offset)
         if log.position and not opened.is_missing and segment.id > 1 and not log.folder.had_log(segment.id):
             self._expected.add({log.file.path: 1})  # no other file would reveal the loss of this log
+        self._resources.uploaded_ends.pop(log.file.path, None)
         self.clean_points.pop(key, None)
         return opened
 
@@ -221,10 +222,16 @@ class LogOpener:
         log_start_offset: int = 0,
     ) -> LogRecovery:  # fmt: skip
         return LogRecovery(
-            self._files, log, producers, list(filter(self._holds, sealed)), self._resources.clock.now_ms(),
-            has_lost_power=self.verdict.demands(Action.EXPECT_HOLES), log_start_offset=log_start_offset,
+            self._files,
+            log,
+            producers,
+            list(filter(self._holds, sealed)),
+            self._resources.clock.now_ms(),
+            has_lost_power=self.verdict.demands(Action.EXPECT_HOLES),
+            log_start_offset=log_start_offset,
             synced_bytes=self._synced_bytes(log.folder, log.segment, point),
-        )  # fmt: skip
+            uploaded_end=self._resources.uploaded_ends.get(log.file.path),
+        )
 
     def _finish_scan(
         self, log: OpenLog, recovery: Recovery, sealed: Sequence[SealedSegment], config: LogConfig

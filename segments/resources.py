@@ -13,6 +13,7 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.full_disk import RefusedWrites
 from walrusmq.segments.lease import Lease
+from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
@@ -125,6 +126,8 @@ class StoreResources:
         self.searches = Background("walrus-searches")
         self.verifier = ReadVerifier(files, self.searches)
         self.removals = Removals(self.background)
+        self.uploaded_ends: dict[str, RecoveryPoint] = {}
+        """By path, how much of each unreplicated open log the object store had at the start. See `LogRecovery`."""
         self.salvaged_logs: set[str] = set()
         """The paths of damaged logs whose salvage is being recorded. They are set aside then, and not removed."""
         self.index_cache = IndexCache()

@@ -20,6 +20,8 @@ from walrusmq.broker.metadata.transaction_facts import (
     image_aborts,
     image_transactions,
 )
+from walrusmq.segments.log.checkpoint import RecoveryPoint
+from walrusmq.segments.log.transactions import Aborts, Transactions
 from walrusmq.segments.segment import Abort, OpenTransaction, SealedSegment, place_of
 
 MAX_TAILS = 32
@@ -97,6 +99,25 @@ def extended(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:
             abort for each in tails for abort in each.crossing_aborts if abort.first_offset < segment.first_offset
         ),
     )  # fmt: skip
+
+
+def end_of(tails: Sequence[Tail], started_ms: int) -> RecoveryPoint:
+    """The state of a log where its tails end, except for the producers."""
+    segment = extended(tails[0].as_segment(), tails)
+    transactions = Transactions(segment.first_offset, tails[-1].transactions)
+    transactions.abort_count = segment.abort_count
+    transactions.crossing = Aborts(segment.crossing_aborts)
+
+    return RecoveryPoint(
+        segment_id=segment.id,
+        first_offset=segment.first_offset,
+        end_offset=segment.end_offset,
+        position=segment.size_bytes,
+        max_timestamp=segment.max_timestamp,
+        started_ms=started_ms,
+        producers=b"",
+        transactions=transactions.encode(),
+    )
 
 
 def shortened(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:

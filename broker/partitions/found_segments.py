@@ -19,7 +19,7 @@ from walrusmq.broker.metadata.commands import AllocateProducerIds, Command
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
 from walrusmq.broker.metadata.image_parts import TopicImage
-from walrusmq.broker.metadata.tails import extended, stored_of
+from walrusmq.broker.metadata.tails import end_of, extended, stored_of
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.metadata.transaction_facts import compaction_command
 from walrusmq.broker.node_parts import NodeParts
@@ -76,12 +76,22 @@ class StartupRepair:
             _warn_of_gaps(verdict, len(self._led_alone()))
         if verdict.demands(Action.RAISE_FLOORS):
             await self._raise_floors()
+
+        self._note_uploaded_ends()
         check = self._continue_after_gap if is_restored else partial(self._check_or_postpone, led)
         for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
             checks = [check(topic, index) for topic, index in some if is_restored or self._is_suspect(topic, index)]
             await all_of(*checks)
         if len(self._image.nodes) > 1:
             await self._set_aside_later_logs()
+
+    def _note_uploaded_ends(self) -> None:
+        """Tell recovery which bytes of the open logs can be repaired from tails."""
+        for topic, index in self._led_alone():
+            partition = topic.partitions[index]
+            if tails := stored_of(partition.tails, partition.open.id):
+                path = self._store.folder_of(topic.name, topic.id, index).file(partition.open.id, LOG)
+                self._store.resources.uploaded_ends[path] = end_of(tails, self._clock.now_ms())
 
     def _led_alone(self) -> list[tuple[TopicImage, int]]:
         led = self._image.partitions_led_by(self._me.node_id)

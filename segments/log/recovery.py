@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
@@ -29,6 +29,7 @@ from walrusmq.segments.log.damage import (
     is_whole,
     may_be_unwritten,
     remove_ranges,
+    scan_intact,
 )
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET
@@ -36,7 +37,7 @@ from walrusmq.segments.log.offset_floors import raise_floor, read_floor
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import ABORTS, CHECKPOINT, INDEXES, LOG
 from walrusmq.segments.log.producer_files import load_producers
-from walrusmq.segments.log.producer_snapshots import decode_snapshot
+from walrusmq.segments.log.producer_snapshots import decode_snapshot, encode_snapshot
 from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log.scanner import LogPlace, header_at, scan_log
 from walrusmq.segments.log.set_aside import DELETE_ADVICE
@@ -98,6 +99,11 @@ class LogRecovery:
     """The log may have skipped ahead to this offset.
 
     Any other gap before its last batch is damage, unless `PartitionFolder.allows_gaps` is true for the log.
+    """
+    uploaded_end: RecoveryPoint | None = None
+    """The object store has the log up to here. Damage before it stays in place, and is repaired after a rollover.
+
+    The point lacks the producer state.
     """
 
     def __post_init__(self) -> None:
@@ -176,6 +182,13 @@ class LogRecovery:
                 self._begin_at(point, read)
             begin, place = log.position, self._place(end)
             self._scan_from_here(read, place)
+            if (uploaded := self.uploaded_end) is not None and log.position < min(uploaded.position, end):
+                if end < uploaded.position:  # it is short too, so the caller seals it with the uploaded size
+                    log.synced_to(log.end_offset, log.position, log.indexes.max_timestamp)
+                    return
+                self._skip_uploaded(uploaded, read)
+                self._scan_from_here(read, place)
+
             damage = find_damage(read, log.position, end, log.end_offset, place)
             is_followed = bool(damage) and not self._may_be_torn(read, damage[0])
             if not damage and self._misplaced_last(read, end) is not None:
@@ -192,6 +205,29 @@ class LogRecovery:
         log.synced_to(log.end_offset, log.position, log.indexes.max_timestamp)
         if limit is None:
             log.skip_to(self._synced_offset)
+
+    def _skip_uploaded(self, uploaded: RecoveryPoint, read: Read) -> None:
+        """Continue the scan behind damage that the object store can repair."""
+        log = self._log
+        logger.warning(
+            "%s (%s) is damaged at byte %d (%s), and will be repaired from the object store",
+            self._path,
+            self._folder.topic,
+            log.position,
+            self.recovery.cut_reason,
+        )
+
+        place = LogPlace.of_open(log.segment, uploaded.end_offset, uploaded.position)
+        for position, header in scan_intact(read, uploaded.position, place):
+            if position >= log.position:
+                self._producers.observe(header, self._now_ms, marker_at(read, position, header))
+
+        producers = encode_snapshot(self._producers.snapshot(self._now_ms))
+        self._begin_at(replace(uploaded, producers=producers), read)
+        log.is_damaged = True
+        self.recovery.needs_rollover = True
+        self.recovery.cut_bytes = 0
+        self.recovery.cut_reason = ""
 
     def scan_prefix(self, *, from_start: bool = False) -> bool:
         """For a replicated segment: find the end of the intact batches at the log's start, and change nothing.

@@ -151,6 +151,7 @@ class FoundSegments:
             ), opened.transactions  # fmt: skip
         # Use the oldest generation: it has every record of the later generations, and was completely written.
         if generation := min(self._generations.get(opened.id, [0])):
+            self._resources.uploaded_ends.pop(self._folder.file(opened.id, LOG), None)  # it has other bytes
             self._folder.rename_log(opened.id, generation, 0)
             self._generations[opened.id] = [0]
         log, producers = self._scan(opened, 0, sealed)
@@ -200,5 +201,6 @@ class FoundSegments:
         self, segment: OpenSegment, generation: int, sealed: Sequence[SealedSegment]
     ) -> tuple[OpenLog, Producers]:
         log, producers = self._resources.make_log(self._folder, segment, generation), Producers()
-        LogRecovery(self._files, log, producers, sealed, self._now_ms).scan()
+        uploaded_end = self._resources.uploaded_ends.get(log.file.path)
+        LogRecovery(self._files, log, producers, sealed, self._now_ms, uploaded_end=uploaded_end).scan()
         return log, producers

@@ -19,6 +19,7 @@ from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.log.handles import OpenFile
 from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES, OpenLog
+from walrusmq.segments.log.producer_files import parse_producers
 from walrusmq.segments.log.segment_start import SegmentStart
 from walrusmq.segments.sync.journal import LOGS_PER_SYNC_THREAD, MAX_FILE_BYTES, Appended, Journal, in_parallel
 
@@ -75,6 +76,20 @@ def _needs_listing(sync: LogSync) -> bool:
     """
     log = sync.log
     return sync.error is None and (log.segment.id == 1 or len(sync.folders) > 1 or log.unwritten_producers is not None)
+
+
+def _sync_producers(log: OpenLog, start: SegmentStart) -> None:
+    """Sync a log's `.producers` file. Raises OSError only if other replicas can take over.
+
+    The only replica must not lose records for a file that recovery rebuilds from the earlier segments.
+    """
+    try:
+        start.sync_content()
+    except OSError as error:
+        if log.segment.is_replicated:
+            raise
+        logger.warning("%s: its producer state couldn't be synced: %s", log.file.path, error)
+        log.unwritten_producers = parse_producers(start.content, log.segment.first_offset)
 
 
 class SyncRounds:
@@ -136,7 +151,7 @@ class SyncRounds:
             if log.sync_error is None:
                 work.append(partial(self._for_logs, [log], self._sync_file, sync))
                 if (start := self.journal.start_of(log)) is not None:
-                    work.append(partial(self._for_logs, [log], SegmentStart.sync_content, start))
+                    work.append(partial(self._for_logs, [log], partial(_sync_producers, log), start))
                 for folder in self.journal.folders_for(log, sync.folders):
                     folders.setdefault(folder, []).append(log)
         work += [partial(self._for_logs, logs, self._files.sync_folder, folder) for folder, logs in folders.items()]

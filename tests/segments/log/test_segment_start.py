@@ -183,6 +183,23 @@ async def test_a_refused_write_leaves_no_file_that_proves_a_log(tmp_path):
     await story.store.stop()
 
 
+async def test_a_failed_sync_of_the_producer_state_does_not_fail_its_log(tmp_path):
+    story = Offered(tmp_path).start()
+    await story.send(0, 0)
+    await story.roll(0)
+    await story.send(0, 1)
+
+    story.disk.fail("fdatasync", path=".producers", times=2)
+    assert await story.store.resources.commit.sync_file(story[0].log) is None
+    assert story[0].log.unwritten_producers
+
+    await story.cut_power()
+    story.start()
+    assert await story.send(0, 0) == 0, "a duplicate"
+    assert await story.send(0, 2) == 2
+    await story.store.stop()
+
+
 async def test_a_replay_needs_no_new_file_for_an_intact_producer_state(tmp_path):
     story = Offered(tmp_path).start()
     await story.offer(0)

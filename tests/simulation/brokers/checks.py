@@ -323,11 +323,9 @@ class Checks:
         self.losers.add(machine)
         self.unsyncable.add((machine.number, path))
         if not path.startswith(METADATA) and self._world.plan.fsync != "batch":
-            # a log's first sync includes those of its folder and its producers' file, and fails as a whole
-            logs = [name for name, _ in machine.disk.files(path) if OPEN_LOG.fullmatch(name) and path != TOPICS][-1:]
-            logs += [f"{path.removesuffix('.producers')}.log"] if path.endswith(".producers") else []
-            for log in logs:
-                self.records.lose(machine, list(self.records.found_in(machine.disk.content(log) or b"")))
+            # a log's first sync ends with that of its folder, and fails as a whole
+            logs = [file for name, file in machine.disk.files(path) if OPEN_LOG.fullmatch(name) and path != TOPICS]
+            self.records.lose(machine, [each for file in logs[-1:] for each in self.records.found_in(file.cached)])
             self.records.lose(machine, [each for each in self.records.all if machine.number in each.at_risk])
 
     def lost_power(self, machine: Machine) -> None:
