@@ -362,7 +362,13 @@ STORE_UNSTORED_LATE = Metric(
 STORE_SNAPSHOT_AGE = Metric(
     "walrus_store_snapshot_age_seconds",
     Kind.GAUGE,
-    "On the controller: the age of the newest snapshot of the metadata in the object store. 0 on other nodes.",
+    "On the controller: the age of the newest snapshot in the object store, or of its stalest partition. 0 elsewhere.",
+)
+STORE_STALE_PARTITION_AGE = Metric(
+    "walrus_store_stale_partition_age_seconds",
+    Kind.GAUGE,
+    "On the controller: the age of each partition that is older than the newest snapshot. Only the oldest 100.",
+    ("topic", "partition"),
 )
 STORE_SNAPSHOT_LATE = Metric(
     "walrus_store_snapshot_late",

@@ -22,9 +22,11 @@ from walrusmq.broker.metadata.commands import (
     ResourceType,
     RolloverSegment,
     SetConfigs,
+    SetHolders,
     UnregisterNode,
 )
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.store_claim import BeginTurn
 from walrusmq.consensus.errors import ProposalRefused
 from walrusmq.consensus.reserve import Reserve
 from walrusmq.runtime.lifecycle import Lifecycle
@@ -41,9 +43,9 @@ class Share(IntEnum):
     MARKING = 45
     """It makes records deletable: a config, or a log start that drops no segment yet."""
     SEALING = 60
-    """It helps to seal a segment whose records are all deleted."""
+    """It helps to seal a segment whose records are all deleted, or to upload one that is past local retention."""
     FREEING = 75
-    """It drops a segment."""
+    """It drops a segment, or its local replicas."""
     ALL = 100
 
 
@@ -79,14 +81,33 @@ class ReserveShares:
         self._lifecycle = lifecycle
         self._proposed_bytes = 0
         """What the proposals in progress will take."""
+        self._offloading: list[tuple[tuple[bytes, int, int], Share]] = []
         self.voters_used_percent = 0
         """A majority of the voters has used at most this much of its reserve, according to the controller."""
+
+    @contextmanager
+    def offloading(self, segment: tuple[bytes, int, int], share: Share) -> Iterator[None]:
+        """Give this share to the commands that move a segment (topic id, partition, id) to the object store."""
+        self._offloading.append((segment, share))
+        try:
+            yield
+        finally:
+            self._offloading.remove((segment, share))
+
+    def _share_of(self, command: Any) -> Share:
+        shares = [share_of(command, self._image)]
+        if isinstance(command, BeginTurn):
+            shares += [share for _, share in self._offloading]
+        elif isinstance(command, SetHolders):
+            changed = command.topic_id, command.partition, command.segment_id
+            shares += [share for segment, share in self._offloading if segment == changed]
+        return max(shares)
 
     @contextmanager
     def admitted(self, command: Any, size_bytes: int) -> Iterator[None]:
         """Count a proposal while it is in progress. Raises ReserveSpent. A node's start may propose anything."""
         size_bytes += ENTRY_BYTES
-        share = share_of(command, self._image) if self._lifecycle.is_serving else Share.ALL
+        share = self._share_of(command) if self._lifecycle.is_serving else Share.ALL
         if share is not Share.ALL and self._would_exceed(share, size_bytes):
             raise ReserveSpent("the disk is full, and its last space is kept for deleting topics and records")
         self._proposed_bytes += size_bytes

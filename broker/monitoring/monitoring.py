@@ -29,6 +29,7 @@ from walrusmq.metrics.catalogue import (
     STORE_FAILING,
     STORE_SNAPSHOT_AGE,
     STORE_SNAPSHOT_LATE,
+    STORE_STALE_PARTITION_AGE,
     STORE_UNSTORED_AGE,
     STORE_UNSTORED_LATE,
 )
@@ -108,6 +109,9 @@ class Monitoring:
         metrics.provide(STORE_FAILING, lambda: int(bool(services.store_problems())))
         metrics.provide(STORE_CACHE, lambda: 0 if object_store is None else object_store.cache.size_bytes)
         metrics.provide(STORE_SNAPSHOT_AGE, lambda: 0 if object_store is None else object_store.snapshots.age_s)
+        metrics.provide(
+            STORE_STALE_PARTITION_AGE, dict if object_store is None else object_store.snapshots.stale_ages_s
+        )
         metrics.provide(STORE_SNAPSHOT_LATE, lambda: int(object_store is not None and object_store.snapshots.is_late))
         metrics.provide(STORE_UNSTORED_AGE, lambda: max(0, services.unstored_age_ms()) / 1000)
         metrics.provide(STORE_UNSTORED_LATE, lambda: int(object_store is not None and object_store.backlog.is_late))

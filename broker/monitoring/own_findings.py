@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.feature_levels import highest_level
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.assembly import ObjectStore
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
+
+MAX_STALE_PARTITIONS = 5
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,11 +91,26 @@ def data_folder(node: Subject) -> Iterator[Finding]:
         yield warning(f"node {node.node_id} can't read its data folder: {error}", "check the disk and its permissions")
 
 
+def stale_partitions(node: Subject) -> Iterator[Finding]:
+    """Report the partitions that are older than the newest snapshot. They are named only if there are no ACLs."""
+    if node.object_store is None:
+        return
+
+    ages_s = node.object_store.snapshots.stale_ages_s()
+    for (topic, index), age_s in islice(ages_s.items(), MAX_STALE_PARTITIONS):
+        name = f"{topic}-{index}" if node.services.authorizer is None else "a partition"
+        yield warning(
+            f"node {node.node_id}'s newest snapshot has {name} as it was {age_s:,.0f} s ago, so a restore would too",
+            "look for a dead node, or for failing uploads. `walrusmq store check` names all such partitions",
+        )
+
+
 CHECKS: tuple[Callable[[Subject], Iterator[Finding]], ...] = (
     certificates,
     clock_jump,
     held_back_level,
     data_folder,
+    stale_partitions,
 )
 
 

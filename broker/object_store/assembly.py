@@ -40,7 +40,7 @@ from walrusmq.broker.object_store.repairs import RETRY_S, Repairs
 from walrusmq.broker.object_store.rewrites import Rewrites
 from walrusmq.broker.object_store.scans import Scans
 from walrusmq.broker.object_store.snapshots import Snapshots
-from walrusmq.broker.object_store.sweeper import Sweeper
+from walrusmq.broker.object_store.sweeper import KINDS, Sweeper
 from walrusmq.broker.object_store.tails import Tails
 from walrusmq.broker.object_store.uploads import Uploads
 from walrusmq.broker.settings.sources import SettingError
@@ -126,8 +126,10 @@ class ObjectStore:
         self._parts.image.subscribe(self._follow)
         self._tasks.run(self._keep_checking(), "checking the object store")
         self._tasks.every(self._uploads.stand_ins.check_s, self._uploads.stand_in, "standing in for other holders")
+        self._tasks.every(lambda: uploads.RECORD_AGAIN_S, self._uploads.record_again, "recording uploads")
         self._tasks.every(self._retention_check_s, self._retention.schedule_all, "applying local retention")
-        self._tasks.every(self.sweeper.interval_s, self.sweeper.sweep, "sweeping the object store")
+        for kind in KINDS:
+            self._tasks.every(self.sweeper.interval_s, partial(self.sweeper.sweep, [kind]), "sweeping the object store")
         self._periodic_snapshots.every(self.snapshots.check_s, self.snapshots.store_if_due, "storing a snapshot")
         self._tasks.every(self.snapshots.check_s, self._uploads.store_due_rewrites, "storing compacted segments")
         self._tasks.every(lambda: RETRY_S, self._repairs.forget_checks, "forgetting the checked objects")

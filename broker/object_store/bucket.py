@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
 from walrusmq._extras import the_extra
+from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.value_types import HIDDEN
 from walrusmq.protocol.errors import KafkaStorageError
@@ -46,6 +47,9 @@ RETRIES: Any = {
 }
 """obstore's own retries, for lost connections and throttling. Callers also retry later."""
 LISTED_AT_ONCE = 500
+LIST_TIMEOUT_S = 60.0
+LONG_LIST_TIMEOUT_S = 900.0
+"""The timeouts for that many objects. Among segments and tails, a versioned bucket skips millions of delete markers."""
 MAX_ERROR_CHARACTERS = 400
 MIN_SECRET_CHARACTERS = 4
 """Shorter secrets aren't masked in errors, because they would match ordinary text."""
@@ -240,8 +244,10 @@ class _Obstore:
     async def list(self, prefix: str) -> AsyncIterator[Sequence[Listed]]:
         async with self._call(prefix) as store:
             stream = store.list(prefix, chunk_size=LISTED_AT_ONCE)
+
+        timeout_s = LIST_TIMEOUT_S if {SEGMENTS, TAILS}.isdisjoint(prefix.split("/")) else LONG_LIST_TIMEOUT_S
         while True:
-            async with self._call(prefix):
+            async with self._call(prefix, timeout_s):
                 found = await anext(stream, None)
             if found is None:
                 return

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.features import Feature
@@ -18,7 +18,7 @@ from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Refused, 
 from walrusmq.broker.object_store.scans import sealed_segments, segment_at
 from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.tasks import SharedWork, all_of
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
@@ -34,6 +34,7 @@ MAX_MADE = 200_000
 
 Turns can't shut a clone out of such a store, so a node deletes only the objects that it remembers storing.
 """
+DELETES_AT_ONCE = 16
 MAX_FAILED_DELETES = 20
 """After this many failed deletions in a row, the store counts as down. Permission errors aren't counted."""
 
@@ -106,27 +107,37 @@ class Claim:
     def may_delete(self, key: str) -> bool:
         return is_in_folder(key, self._image.store.folder) and (bool(self._turns.is_exclusive) or key in self._made)
 
-    async def delete(self, keys: Iterable[str], decided_at: int, on_deleted: Callable[[], None] = lambda: None) -> None:
+    async def delete(self, keys: Sequence[str], decided_at: int, on_deleted: Callable[[], None] = lambda: None) -> None:
         """Delete objects that were unused at the log index ``decided_at``.
 
         A failed deletion doesn't stop the others, up to `MAX_FAILED_DELETES` in a row. The first StoreError is raised
         at the end.
         """
-        failure, in_a_row = None, 0
-        async for key in self._parts.slicer.each(keys):
-            await self.confirm(decided_at)
-            if not self.may_delete(key):
-                continue
-            try:
-                await self._bucket.delete([key])
-            except StoreError as error:
-                failure, in_a_row = failure or error, in_a_row + (not isinstance(error, Refused))
-                if in_a_row == MAX_FAILED_DELETES:
-                    break
-            else:
-                in_a_row = 0
-                self._made.pop(key, None)
-                on_deleted()
+        failure: StoreError | None = None
+        in_a_row = 0
+        left = iter(keys)
+
+        async def delete_some() -> None:
+            nonlocal failure, in_a_row
+            async for key in self._parts.slicer.each(left):
+                await self.confirm(decided_at)
+                if in_a_row >= MAX_FAILED_DELETES:
+                    return
+                if not self.may_delete(key):
+                    continue
+
+                try:
+                    await self._bucket.delete([key])
+                except StoreError as error:
+                    failure = failure or error
+                    if not isinstance(error, Refused):
+                        in_a_row += 1
+                else:
+                    in_a_row = 0
+                    self._made.pop(key, None)
+                    on_deleted()
+
+        await all_of(*(delete_some() for _ in range(min(len(keys), DELETES_AT_ONCE))))
         if failure is not None:
             raise failure
 

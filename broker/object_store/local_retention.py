@@ -8,9 +8,11 @@ long ago. Each node verifies the object once more, just before it removes its fi
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.reserve_shares import Share
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.runtime.time_slicer import Steps
     from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.log_config import LogConfig
 
 logger = logging.getLogger("walrusmq.store")
 
@@ -37,6 +40,24 @@ WHAT = "replace local copies"  # in reports, this follows "the object store can'
 
 Due = tuple[SegmentName, str]
 """A segment to drop, and the key that its object had when the drop was queued."""
+
+
+def frees_space(config: LogConfig, sealed: Sequence[SealedSegment], segment: SealedSegment, now_ms: int) -> bool:
+    """Whether local retention will drop a segment once it is uploaded, as far as the metadata tells."""
+    if not config.has_local_retention:
+        return False
+    if config.local_retention_ms >= 0 and segment.max_timestamp < now_ms - config.local_retention_ms:
+        return True
+    if config.local_retention_bytes < 0:
+        return False
+
+    # The segment's own size stands in for that of the open segment, which only the leader knows.
+    later_bytes = 0
+    for later in reversed(sealed):
+        later_bytes += later.size_bytes
+        if later.id <= segment.id or later_bytes >= config.local_retention_bytes:
+            break
+    return later_bytes >= config.local_retention_bytes
 
 
 class LocalRetention:
@@ -59,10 +80,12 @@ class LocalRetention:
         """The index of the metadata log at which each drop was queued. One later turn covers all these drops."""
         self._checks = WorkQueue(self._check, 1, logger, "applying local retention")
         self._drops = WorkQueue(self._drop, AT_ONCE, logger, "dropping the local replicas of a segment")
+        self._saves = WorkQueue(self._save_later, 1, logger, "saving the producer state")
 
     async def stop(self) -> None:
         await self._checks.stop()
         await self._drops.stop()
+        await self._saves.stop()
 
     def schedule_check(self, key: PartitionKey) -> None:
         """Check a partition soon, if this node leads it."""
@@ -125,28 +148,50 @@ class LocalRetention:
         return (self._led.node_id,) if self._led.node_id in segment.holders else segment.holders
 
     async def _drop(self, due: Due) -> None:
-        (name, key), known_at = due, self._known_at.pop(due, self._image.applied_index)
-        current, partition = find_sealed(self._image, name), self._led.get(name.topic_id, name.partition)
+        name, key = due
+        known_at = self._known_at.pop(due, self._image.applied_index)
+        current = find_sealed(self._image, name)
+        partition = self._led.get(name.topic_id, name.partition)
         if current is None or partition is None or current.segment.stored_key != key:
             return
-        segment, log = current.segment, partition.log
+
+        segment = current.segment
+        if self._staying(partition, segment) == segment.holders:
+            return
+
         try:
-            if self._staying(partition, segment) == segment.holders:
-                return
-            if not is_in_folder(key, await self._claim.confirm(known_at)):
-                return
-            if not await self._downloads.is_intact(segment):
-                return
-            # Save the producer state first, because it can be rebuilt only from local segments.
-            if log.unwritten_producers is not None:
-                shared = partition.resources
-                await shared.file_thread(log.folder).run(
-                    partial(save_producers, shared.files, log, log.unwritten_producers)
-                )
-            if not partition.is_gone and log.unwritten_producers is None:
-                await self._changes.record(current, self._staying(partition, segment))
+            with self._parts.proposer.shares.offloading(name, Share.FREEING):
+                if not is_in_folder(key, await self._claim.confirm(known_at)):
+                    return
+                if not await self._downloads.is_intact(segment):
+                    return
+                if await self._settle_producers(partition) and not partition.is_gone:
+                    await self._changes.record(current, self._staying(partition, segment))
             self._health.worked(WHAT)
         except StoreError as error:
             self._health.failed(WHAT, error)
         except (KafkaError, OSError) as error:
             logger.info("%s: segment %d keeps its replicas until the next check: %s", partition, segment.id, error)
+
+    async def _settle_producers(self, partition: Partition) -> bool:
+        """Save the producer state, which only local segments can rebuild. Returns whether those may go."""
+        if await _save_producers(partition):
+            return True
+        if not self._parts.disk.is_full():
+            return False
+
+        self._saves.retry(partition)  # it needs the space that they free
+        return True
+
+    async def _save_later(self, partition: Partition) -> None:
+        if not partition.is_gone and not await _save_producers(partition):
+            self._saves.retry(partition)
+
+
+async def _save_producers(partition: Partition) -> bool:
+    """Returns whether the open segment's producer state is on the disk."""
+    log = partition.log
+    if log.unwritten_producers is not None:
+        saving = partial(save_producers, partition.resources.files, log, log.unwritten_producers)
+        await partition.resources.file_thread(log.folder).run(saving)
+    return log.unwritten_producers is None

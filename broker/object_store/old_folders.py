@@ -28,16 +28,18 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.store")
 
 
-async def list_objects(bucket: Bucket, folder: str, partition: str = "") -> AsyncIterator[Sequence[Listed]]:
+async def list_objects(
+    bucket: Bucket, folder: str, partition: str = "", kinds: Sequence[str] = (SEGMENTS, TAILS)
+) -> AsyncIterator[Sequence[Listed]]:
     """The segments and tails in a cluster's folder, or only those of one partition. Raises StoreError."""
-    for kind in (SEGMENTS, TAILS):
+    for kind in kinds:
         async for some in bucket.list(f"{folder}/{kind}/{partition}".rstrip("/")):
             yield some
 
 
-async def last_upload_in(bucket: Bucket, folder: str) -> int:
+async def last_upload_in(bucket: Bucket, folder: str, kinds: Sequence[str] = (SEGMENTS, TAILS)) -> int:
     """The index of the metadata log at which the folder's newest upload began, or -1. Raises StoreError."""
-    listing = list_objects(bucket, folder)
+    listing = list_objects(bucket, folder, kinds=kinds)
     return max([max((begun_at(each.key) for each in some), default=-1) async for some in listing], default=-1)
 
 
@@ -114,6 +116,8 @@ class OldFolders:
             if each is None or (topic := image.topics.get(each.topic_id)) is None:
                 continue
             if each.segment.size_bytes and each.segment.leader_epoch < topic.epoch_floor:
+                if each.segment.generation and not each.segment.stored_key:
+                    continue  # compaction has rewritten it, and the snapshot names its original
                 if not each.segment.stored_key:
                     raise StoreError(f"segment {each.segment.id} of {each.topic}-{each.index} isn't stored")
                 await self._downloads.verify(each.segment)

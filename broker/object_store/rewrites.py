@@ -40,6 +40,7 @@ DEFERRED_BYTES = 64 << 10
 LONGEST_DEFERRAL_MS = 300_000
 """Rewrites wait for one snapshot interval, but no longer than this. Until then, the store can't repair them."""
 FIRST_WAIT_S = 300.0
+MAX_DOUBLINGS = 4
 """How long the cleaner waits for a slow store. The wait doubles each time, so that the uploads finish at last."""
 MAX_ORIGINALS = 100_000
 """Limits the memory for one partition."""
@@ -270,6 +271,6 @@ class Rewrites:
         if now_s - progress.waiting_since_s < FIRST_WAIT_S * 2**progress.timeouts:
             return False
 
-        progress.timeouts += 1
+        progress.timeouts = min(progress.timeouts + 1, MAX_DOUBLINGS)
         progress.waiting_since_s = now_s
         return True

@@ -125,6 +125,8 @@ class Snapshots:
         self._due_ms = 0
         self._sealed_ms: int | None = None
         """When the segments with committed offsets were sealed, for a snapshot that isn't stored yet."""
+        self._unsealed: dict[PartitionKey, int] = {}
+        """The ids of the segments among those that couldn't be sealed."""
         self._chains: dict[PartitionKey, PartitionImage] = {}
         """The partitions of the snapshot that is being taken."""
         self._named: dict[SnapshotName, array[int]] = {}
@@ -149,9 +151,11 @@ class Snapshots:
             return 0
         return self._age_s(min([self._newest_ms, *(stale.as_of_ms for stale in self._stale[:1])]))
 
-    def stale_ages_s(self) -> dict[tuple[str, int], float]:
+    def stale_ages_s(self) -> dict[tuple[str, ...], float]:
         """The ages of the partitions that are older than the newest snapshot, by topic and index, oldest first."""
-        return {(stale.topic, stale.partition): self._age_s(stale.as_of_ms) for stale in self._stale[:MAX_REPORTED]}
+        return {
+            (stale.topic, str(stale.partition)): self._age_s(stale.as_of_ms) for stale in self._stale[:MAX_REPORTED]
+        }
 
     def _age_s(self, time_ms: int) -> float:
         return max(0, self._parts.clock.now_ms() - time_ms) / 1000
@@ -200,6 +204,7 @@ class Snapshots:
         self._newest_ms = None
         self._sealed_ms = None
         self._due_ms = 0
+        self._unsealed = {}
         self._described = None
         self._stale = ()
         self._health.worked(WHAT)
@@ -222,7 +227,13 @@ class Snapshots:
         topic = self._image.topic(stale.topic)
         if topic is None or stale.partition >= len(topic.partitions):
             return True
-        return self._is_stored_up_to((topic.id, stale.partition), stale.end_offset)
+
+        key = topic.id, stale.partition
+        is_unsealed = self._is_unsealed(key, topic.partitions[stale.partition])
+        return not is_unsealed and self._is_stored_up_to(key, stale.end_offset)
+
+    def _is_unsealed(self, key: PartitionKey, partition: PartitionImage) -> bool:
+        return self._unsealed.get(key) == partition.open.id
 
     def _is_stored_up_to(self, key: PartitionKey, offset: int) -> bool:
         return self._rewrites.is_restorable(key) and self._rewrites.stored_offset(key) >= offset
@@ -338,6 +349,7 @@ class Snapshots:
             logger.info("the snapshot is stored, but the nodes may not know yet: %s", str(error) or "no answer")
 
     async def _seal_offsets(self) -> None:
+        self._unsealed = {}
         for name in (OFFSETS_TOPIC, SCHEMAS_TOPIC):
             await self._seal_state(name)
 
@@ -347,9 +359,11 @@ class Snapshots:
         if topic is None or not ((config := self._log_config(topic)).is_stored and config.is_reserved):
             return
         for some in batches(range(len(topic.partitions)), SEALS_AT_ONCE):
+            open_ids = {index: topic.partitions[index].open.id for index in some}
             seals = [self._rollovers.roll_over(topic.id, index, reason=RolloverReason.AGE) for index in some]
             for index, error in zip(some, await asyncio.gather(*seals, return_exceptions=True), strict=True):
                 if isinstance(error, KafkaError):
+                    self._unsealed[topic.id, index] = open_ids[index]
                     logger.warning("the snapshot lacks the latest commits in %s-%d: %s", name, index, error)
                 elif error is not None:
                     raise error
@@ -386,7 +400,7 @@ class Snapshots:
                 key = topic.id, index
                 if not self._rewrites.is_restorable(key):
                     copied.unrestorable.add(key)
-                if not self._is_stored_up_to(key, due_offsets.get(key, 0)):
+                if self._is_unsealed(key, partition) or not self._is_stored_up_to(key, due_offsets.get(key, 0)):
                     copied.stale.append(key)
 
                 self._chains[key] = replace(partition, sealed=self._rewrites.restorable_segments(key, partition))
@@ -411,7 +425,10 @@ class Snapshots:
             topic = copied.image.topics[topic_id]
             present = topic.partitions[index]
             stored = previous.stand_in(topic, index) if (topic_id, index) in copied.unrestorable else present
-            stale.append(previous.describe(topic, index, stored))
+            described = previous.describe(topic, index, stored)
+            if self._is_unsealed((topic_id, index), present):  # only its leader knows where the open segment ends
+                described = described._replace(end_offset=described.end_offset + 1)
+            stale.append(described)
 
             topic.partitions[index] = self._chains[topic_id, index] = stored
             if stored is not present and of_segment(present.tails, present.open.id):

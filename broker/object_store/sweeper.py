@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.store_claim import ClaimStore, begun_at
+from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS, ClaimStore, begun_at
 from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreError
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.listings import Listings, unnamed_among
-from walrusmq.broker.object_store.old_folders import list_objects
 from walrusmq.broker.object_store.scans import partitions_of
 from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
@@ -35,6 +34,8 @@ LONGEST_INTERVAL_S = 900.0
 REPAIRS_AT_ONCE = 16
 DELETED_AT_ONCE = 20_000
 """How many keys are compared with the metadata and the snapshots together."""
+KINDS = SEGMENTS, TAILS
+"""Each kind of object is swept by itself, so that a slow listing of one doesn't hold up the other."""
 WHAT = "be swept"  # in reports, this follows "the object store can't"
 
 
@@ -60,8 +61,10 @@ class Sweeper:
         self._bucket = bucket
         self._claim = claim
         self._health = health
-        self._unnamed_since_s: dict[str, dict[str, float]] = {}
-        """By partition and key, so that no single table gets large."""
+        self._unnamed_since_s: dict[str, dict[str, dict[str, float]]] = {SEGMENTS: {}, TAILS: {}}
+        """By kind, partition and key, so that no single table gets large."""
+        self._failing: set[str] = set()
+        self._deleting = asyncio.Lock()
         self._unprotected = unprotected
 
     def interval_s(self) -> float:
@@ -71,36 +74,47 @@ class Sweeper:
     def _delay_s(self) -> float:
         return self._parts.settings.remote_storage_delete_delay_ms / 1000
 
-    async def sweep(self) -> None:
+    async def sweep(self, kinds: Sequence[str] = KINDS) -> None:
         """Sweep once, if this node is the controller."""
         if self._parts.proposer.log.leader == self._parts.me.node_id:
-            await self.sweep_here()
+            await self.sweep_here(kinds)
 
-    async def sweep_here(self) -> None:
+    async def sweep_here(self, kinds: Sequence[str] = KINDS) -> None:
         """Sweep once. A node that isn't the controller only looks for missing objects."""
-        try:
-            await self._claim.check()
-            await self._sweep(await self._claim.folder())
-        except StoreError as error:
-            self._health.failed(WHAT, error, self.interval_s())
-        except KafkaError as error:
-            logger.info("the object store is swept later: %s", error)
-        else:
-            self._health.worked(WHAT)
+        for kind in kinds:
+            try:
+                await self._claim.check()
+                await self._sweep(await self._claim.folder(), kind)
+            except StoreError as error:
+                self._failing.add(kind)
+                self._health.failed(WHAT, error, self.interval_s())
+            except KafkaError as error:
+                logger.info("the object store is swept later: %s", error)
+            else:
+                self._failing.discard(kind)
+                if not self._failing:
+                    self._health.worked(WHAT)
 
-    async def _sweep(self, folder: str) -> None:
-        slicer, image, listings, missing = self._parts.slicer, self._image, Listings(self._image), []
-        listed_at = image.applied_index
-        async for some in list_objects(self._bucket, folder):
+    async def _sweep(self, folder: str, kind: str) -> None:
+        slicer = self._parts.slicer
+        prefix = f"{folder}/{kind}"
+        listings = Listings(self._image)
+        listed_at = self._image.applied_index
+        async for some in self._bucket.list(prefix):
             await slicer.run(listings.add(some))
-        async for topic, index, partition in slicer.each(partitions_of(image.topics.values())):
-            absent = await slicer.run(listings.compare(topic, index, partition, folder))
-            missing += [each for each in absent if begun_at(each.segment.stored_key) <= listed_at]
-        due = await slicer.run(self._due_among(listings))
+
+        missing = []
+        async for topic, index, partition in slicer.each(partitions_of(self._image.topics.values())):
+            absent = await slicer.run(listings.compare(topic, index, partition, prefix))
+            missing += [held for held in absent if begun_at(held.segment.stored_key) <= listed_at]
+
+        due = await slicer.run(self._due_among(listings, kind))
         lost = await self._repair(missing)
         if self._parts.proposer.log.leader == self._parts.me.node_id:
             for keys in batches(due, DELETED_AT_ONCE):
-                await self._delete([key async for key in slicer.each(keys) if self._claim.may_delete(key)])
+                async with self._deleting:  # so that each snapshot is downloaded only once
+                    await self._delete([key async for key in slicer.each(keys) if self._claim.may_delete(key)])
+
         if lost:
             first = lost[0]
             raise ObjectMissing(
@@ -108,12 +122,16 @@ class Sweeper:
                 f"{first.segment.first_offset} to {first.segment.end_offset - 1} of {first.topic}-{first.index}"
             )
 
-    def _due_among(self, listings: Listings) -> Steps[list[str]]:
+    def _due_among(self, listings: Listings, kind: str) -> Steps[list[str]]:
         """Note since when each object has been unreferenced. Returns those whose delay is over."""
-        now_s, before, due = self._parts.clock.monotonic(), self._unnamed_since_s, []
-        self._unnamed_since_s = {}
+        now_s = self._parts.clock.monotonic()
+        before = self._unnamed_since_s[kind]
+        self._unnamed_since_s[kind] = {}
+
+        due = []
         for prefix, keys in listings.unnamed():
-            known, unnamed = before.pop(prefix, {}), self._unnamed_since_s.setdefault(prefix, {})
+            known = before.pop(prefix, {})
+            unnamed = self._unnamed_since_s[kind].setdefault(prefix, {})
             for key in keys:
                 if 0 <= begun_at(key) <= self._image.applied_index:
                     unnamed[key] = known.get(key, now_s)

@@ -10,9 +10,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterator, Sequence
-from contextlib import nullcontext
+from contextlib import contextmanager
 from functools import partial
-from itertools import islice, takewhile
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import MAX_BATCHED, NewTail, RecordTails
@@ -24,6 +24,7 @@ from walrusmq.broker.object_store.turns import random_name
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import Background, Pace
+from walrusmq.runtime.time_slicer import batches
 from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.log.scanner import LogPlace, scan_log
@@ -46,6 +47,8 @@ AT_ONCE = 16
 LARGE_AT_ONCE = 2
 LARGE_BYTES = 1 << 20
 """The limits on parallel uploads, which keep their memory below 50 MB."""
+LINGER_S = 1.0
+"""How long an uploaded tail waits for those that are under way, so that they share a command."""
 MAX_LISTED = 20_000
 """How many transactions and aborts one command lists. An entry of the metadata log may have 1 MB."""
 WHAT = "take the newest records"  # in reports, this follows "the object store can't"
@@ -92,64 +95,86 @@ class Tails:
         self._claim = claim
         self._health = health
         self._thread = Background("walrus-tails")
-        self._due: dict[Partition, None] = {}
-        """The partitions whose tails are queued or under way."""
-        self._rounds: WorkQueue[None] = WorkQueue(self._store_due, 1, logger, "storing tails")
-        self._slots = asyncio.Semaphore(AT_ONCE)
-        self._large_slots = asyncio.Semaphore(LARGE_AT_ONCE)
+        self._due: set[Partition] = set()
+        """The partitions whose tails are queued, under way, or not recorded yet."""
+        self._uploaded: dict[Partition, NewTail] = {}
+        self._small = WorkQueue(self._store, AT_ONCE, logger, "storing a tail")
+        self._large = WorkQueue(self._store, LARGE_AT_ONCE, logger, "storing a tail")
+        self._recordings: WorkQueue[None] = WorkQueue(self._record_uploaded, 1, logger, "recording tails")
+        self._has_failed = False
+        """Whether an upload has failed since the last recording."""
 
     async def stop(self) -> None:
-        await self._rounds.stop()
+        await self._small.stop()
+        await self._large.stop()
+        await self._recordings.stop()
         await self._thread.stop()
 
     def store_soon(self, partition: Partition) -> None:
-        if partition not in self._due:
-            self._due[partition] = None
-            self._rounds.add(None)
+        if partition in self._due or not self._is_open(partition, partition.log):
+            return
 
-    async def _store_due(self, _: None) -> None:
-        while some := list(islice(self._due, MAX_BATCHED)):
-            try:
-                await self._store(some)
-            except StoreError as error:
-                self._health.failed(WHAT, error)
-            except KafkaError as error:
-                logger.info("tails are stored later: %s", error)
-            else:
-                self._health.worked(WHAT)
-            finally:
-                for partition in some:
-                    del self._due[partition]
+        self._due.add(partition)
+        tails = usable_tails(self._image, partition)
+        staying = tails[: begin_of_next(tails, partition.high_position)]
+        size_bytes = partition.high_position - (staying[-1].end_position if staying else 0)
+        queue = self._large if size_bytes > LARGE_BYTES else self._small
+        queue.add(partition)
 
-    async def _store(self, partitions: Sequence[Partition]) -> None:
-        """One partition's failure doesn't hold up the others. The first is raised at the end, as a KafkaError."""
-        folder = await self._claim.folder()
-        outcomes = await asyncio.gather(*(self._upload(each, folder) for each in partitions), return_exceptions=True)
-        if uploaded := [each for each in outcomes if isinstance(each, NewTail)]:
-            # If a network folder was unmounted, the uploads have gone to the local disk without an error.
-            await self._claim.check()
-            for command in _commands(uploaded):
-                await self._parts.proposer.propose(command)
-        for outcome in outcomes:
-            if isinstance(outcome, BaseException):
-                raise outcome
+    async def _store(self, partition: Partition) -> None:
+        with self._reporting():
+            if tail := await self._upload(partition, await self._claim.folder()):
+                self._uploaded[partition] = tail
+
+        if partition not in self._uploaded:
+            self._due.discard(partition)
+
+        if len(self._uploaded) >= min(len(self._due), MAX_BATCHED):
+            self._recordings.add(None)
+        else:
+            self._recordings.add_later(None, LINGER_S)
+
+    async def _record_uploaded(self, _: None) -> None:
+        for uploaded in batches(list(self._uploaded.items()), MAX_BATCHED):
+            with self._reporting():
+                # If a network folder was unmounted, the uploads have gone to the local disk without an error.
+                await self._claim.check()
+                for command in _commands([tail for _, tail in uploaded]):
+                    await self._parts.proposer.propose(command)
+                if not self._has_failed:
+                    self._health.worked(WHAT)
+
+            for partition, _tail in uploaded:
+                del self._uploaded[partition]
+                self._due.discard(partition)
+        self._has_failed = False
+
+    @contextmanager
+    def _reporting(self) -> Iterator[None]:
+        try:
+            yield
+        except StoreError as error:
+            self._has_failed = True
+            self._health.failed(WHAT, error)
+        except KafkaError as error:
+            logger.info("tails are stored later: %s", error)
 
     async def _upload(self, partition: Partition, folder: str) -> NewTail | None:
         """Returns None if the partition needs no tail any more. Raises KafkaError."""
-        async with self._slots:
-            log = partition.log
-            place = LogPlace.of_open(log.segment, partition.high_watermark, partition.high_position)
-            if not log.segment.is_replicated and log.synced_position < place.size_bytes:
-                await _sync(partition)  # or a crash could put other records at these offsets
-            try:
-                if self._is_open(partition, log):
-                    return await self._put(partition, log, place, folder)
-            except (OSError, DamagedLog) as error:
-                if self._is_open(partition, log):
-                    log.is_damaged |= isinstance(error, DamagedLog)
-                    partition.mark_open_log_suspect()
-                    raise StoreError(f"this node's copy of {partition} can't be read: {error}") from error
-            return None
+        log = partition.log
+        place = LogPlace.of_open(log.segment, partition.high_watermark, partition.high_position)
+        if not log.segment.is_replicated and log.synced_position < place.size_bytes:
+            await _sync(partition)  # or a crash could put other records at these offsets
+
+        try:
+            if self._is_open(partition, log):
+                return await self._put(partition, log, place, folder)
+        except (OSError, DamagedLog) as error:
+            if self._is_open(partition, log):
+                log.is_damaged |= isinstance(error, DamagedLog)
+                partition.mark_open_log_suspect()
+                raise StoreError(f"this node's copy of {partition} can't be read: {error}") from error
+        return None
 
     def _is_open(self, partition: Partition, log: OpenLog) -> bool:
         return partition.is_open and partition.log is log and partition.topic_id in self._image.topics
@@ -164,8 +189,7 @@ class Tails:
         tail = tail._replace(stored_key=tail_key(folder, *name, tail.position, index, random_name()))
         segment = tail.as_segment()
         parts = self._uploads.parts_of(LogBlocks(self._files, log.file.path, segment, tail.position))
-        async with self._large_slots if tail.size_bytes > LARGE_BYTES else nullcontext():
-            await self._uploads.put(segment, parts)
+        await self._uploads.put(segment, parts)
         return NewTail(topic_id=partition.topic_id, partition=partition.index, tail=command_tail(tail))
 
 

@@ -22,9 +22,11 @@ from walrusmq.broker.metadata.commands import (
 )
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import StaleMove
+from walrusmq.broker.metadata.reserve_shares import ReserveSpent, Share
 from walrusmq.broker.metadata.store_claim import is_in_folder, segment_key
 from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, StoreError
 from walrusmq.broker.object_store.claim import Claim
+from walrusmq.broker.object_store.local_retention import frees_space
 from walrusmq.broker.object_store.objects import LogBlocks
 from walrusmq.broker.object_store.stand_ins import Rank, StandIns
 from walrusmq.broker.object_store.turns import random_name
@@ -56,6 +58,8 @@ LAST_RETRY_S = 10.0
 """The pause after a failure. It doubles while uploads keep failing."""
 MAX_PROPOSALS = 10
 """The limit on attempts to record an object's key, if its segment's metadata keeps changing."""
+RECORD_AGAIN_S = 5.0
+"""How often a node with a full disk tries to record the uploads for which the metadata log had no room."""
 NEW, FAILED = 0, 1
 WHAT = "take segments"  # in reports, this follows "the object store can't"
 
@@ -92,6 +96,8 @@ class Uploads:
         self._large = self._new_queue(LARGE_AT_ONCE)
         self._small_rewrites = self._new_queue(SMALL_REWRITES_AT_ONCE)
         self._large_rewrites = self._new_queue(LARGE_REWRITES_AT_ONCE)
+        self._unrecorded: dict[SegmentName, tuple[LocalSegment, str]] = {}
+        """The uploads that wait for room in the metadata log, with their keys. A restore finds them by a listing."""
         self.stand_ins = StandIns()
 
     def _new_queue(self, at_once: int) -> WorkQueue[SegmentName]:
@@ -114,6 +120,11 @@ class Uploads:
         async for name in self._parts.slicer.each(self._rewrites.newly_due()):
             if name is not None:
                 self._consider(name)
+
+    async def record_again(self) -> None:
+        """Call this every `RECORD_AGAIN_S`."""
+        async for name, (uploaded, _) in self._parts.slicer.each(list(self._unrecorded.items())):
+            self._queue_of(uploaded).add(name, FAILED)
 
     async def stand_in(self) -> None:
         """Upload the segments that other holders have failed to upload in time, if this node can reach the store."""
@@ -183,10 +194,17 @@ class Uploads:
         return current
 
     async def _store(self, name: SegmentName) -> None:
+        uploaded, key = self._unrecorded.pop(name, (None, ""))
         if (current := self._mine(name)) is None:
             return
+
         try:
-            await self._record(current, await self._upload(current))
+            with self._parts.proposer.shares.offloading(name, self._share_of(current)):
+                if uploaded is None or uploaded.key != current.key or not self._image.store.admits(key):
+                    key = await self._upload(current)
+                await self._record(current, key)
+        except ReserveSpent:
+            self._unrecorded[name] = current, key
         except (KafkaError, OSError, DamagedLog) as error:
             if isinstance(error, StoreError):
                 self._health.failed(WHAT, error)
@@ -197,6 +215,13 @@ class Uploads:
         else:
             self.stand_ins.taken.discard(name)
             self._health.worked(WHAT)
+
+    def _share_of(self, current: LocalSegment) -> Share:
+        """How much of a full disk's reserve the segment's upload may use."""
+        topic = self._image.topics[current.topic_id]
+        sealed = topic.partitions[current.index].sealed
+        is_freeing = frees_space(self._log_config(topic), sealed, current.segment, self._parts.clock.now_ms())
+        return Share.SEALING if is_freeing else Share.ORDINARY
 
     async def _report_damage(self, current: LocalSegment, error: Exception) -> None:
         try:

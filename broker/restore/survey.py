@@ -6,13 +6,14 @@ A restore and ``walrusmq store check`` both use `Survey`, so the check predicts 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Collection, Iterable
 from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.metadata.store_claim import begun_at
+from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS, begun_at
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError, Throttled
 from walrusmq.broker.object_store.lineage import StalePartition
@@ -32,6 +33,10 @@ if TYPE_CHECKING:
     from walrusmq.runtime.time_slicer import TimeSlicer
     from walrusmq.segments.segment import SealedSegment
 
+logger = logging.getLogger("walrusmq.restore")
+
+TAILS_LISTING_S = 30.0
+"""A restore does without a slower listing of the tails, since its snapshot names all that it needs."""
 TABLES_AT_ONCE = 32
 OBJECTS_AT_ONCE = 8
 """How many whole objects are verified in parallel. Each keeps a few blocks in memory."""
@@ -88,7 +93,7 @@ class Survey:
         """Raises StoreError."""
         image = self._image
         self._dropped = new_image.drop_transactions(image)
-        self.last_upload = await last_upload_in(self._downloads.bucket_at(""), self.source.name.folder)
+        self.last_upload = await self._find_last_upload()
         named = [(topic, each) for topic, _, chain in image.partitions() for each in chain.sealed if each.stored_key]
         faults = await self._faults_among(named)
         await self._add_later({each.stored_key for _, each in named}, faults, sources)
@@ -102,6 +107,20 @@ class Survey:
         for partition in offsets.partitions if offsets else ():
             self.groups.append(StoredGroups())
             await self.groups[-1].load(partition, self._downloads, self._slicer)
+
+    async def _find_last_upload(self) -> int:
+        """A result that is too low only makes a later restore ask which cluster is meant. Raises StoreError."""
+        bucket = self._downloads.bucket_at("")
+        name = self.source.name
+        last_segment = await last_upload_in(bucket, name.folder, [SEGMENTS])
+
+        try:
+            async with asyncio.timeout(TAILS_LISTING_S):
+                last_tail = await last_upload_in(bucket, name.folder, [TAILS])
+        except (TimeoutError, StoreError) as error:
+            logger.warning("the tails can't be listed, which costs no records: %s", str(error) or "it takes too long")
+            last_tail = name.log_index
+        return max(last_segment, last_tail)
 
     async def _faults_among(self, named: Iterable[tuple[TopicImage, SealedSegment]]) -> dict[str, StoreError]:
         """Check the segments' objects, and return the errors by key. Raises StoreError if the whole store fails."""

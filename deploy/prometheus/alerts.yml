@@ -189,8 +189,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has stored no snapshot of the metadata for {{ humanizeDuration $value }}."
+          summary: "{{ $labels.instance }} has stored no complete snapshot of the metadata for {{ humanizeDuration $value }}."
           description: "A restore from the object store would lose all that came since. `walrusmq doctor` says why."
+
+      - alert: WalrusPartitionStaleInSnapshot
+        expr: walrus_store_stale_partition_age_seconds > 120 and ignoring (topic, partition) walrus_store_snapshot_late == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A restore would give {{ $labels.topic }}-{{ $labels.partition }} as it was {{ humanizeDuration $value }} ago."
+          description: "Its segments aren't uploaded. Look for a dead node, or for uploads that fail or are too slow."
 
       - alert: WalrusTlsFilesRefused
         expr: walrus_tls_files_refused == 1

@@ -180,6 +180,8 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'walrus_store_snapshot_age_seconds{instance="one"}', values: "1000+60x10"}
+      - {series: 'walrus_store_stale_partition_age_seconds{instance="one", topic="t", partition="0"}', values: "1000+60x10"}
+      - {series: 'walrus_store_stale_partition_age_seconds{instance="two", topic="t", partition="0"}', values: "1000+60x10"}
       - {series: 'walrus_store_snapshot_late{instance="one"}', values: "1x10"}
       - {series: 'walrus_store_snapshot_age_seconds{instance="two"}', values: "1000+60x10"}
       - {series: 'walrus_store_snapshot_late{instance="two"}', values: "0x10"}
@@ -187,6 +189,7 @@ tests:
       - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})
         eval_time: 8m
         exp_samples:
+          - {labels: '{alertname="WalrusPartitionStaleInSnapshot", instance="one", topic="t", partition="0"}', value: 1}
           - {labels: '{alertname="WalrusSnapshotTooOld", instance="one"}', value: 1}
 
   # The test's clock starts at 0, so these certificates have 10 and 30 days left.

@@ -7,8 +7,11 @@ from glob import glob
 
 import pytest
 from support.disks.crash_disk import CrashDisk
+from support.external.buckets import MemoryBucket
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.nodes.embedded_clusters import put, roll
 from support.nodes.replicated_topic import replicated_topic
+from support.nodes.tiered import in_memory
 from support.waiting import until
 from support.wire.reading import only_partition
 
@@ -43,8 +46,9 @@ def log_bytes(node: Node) -> int:
 async def spend_reserve(node: Node) -> None:
     """Propose commands that free nothing, until they are refused."""
     with pytest.raises(ReserveSpent):  # noqa: PT012
-        while True:
-            await node.proposer.propose(setting(ResourceType.GROUP, "g" * 1000, "share.auto.offset.reset", "latest"))
+        for number in range(1_000):  # each adds to the metadata, so that no snapshot frees their space
+            group = f"{number:g>1000}"
+            await node.proposer.propose(setting(ResourceType.GROUP, group, "share.auto.offset.reset", "latest"))
             await asyncio.sleep(0.005)
 
 
@@ -98,3 +102,40 @@ async def test_a_batch_that_only_the_leader_had_is_stored_once_when_it_is_retrie
         assert await nodes.put(b"deleted", producer=Producer(7, 0, 0)) == 0, "a duplicate"
         assert await nodes.put(b"retried", producer=Producer(7, 0, 1)) == 1
         assert nodes.leader.led.get("t", 0).high_watermark == 2
+
+
+async def test_a_single_full_node_follows_more_changes_than_its_reserve_holds(tmp_path, monkeypatch):
+    monkeypatch.setattr(reserve, "CATCH_UP_BYTES", 128 << 10)
+    async with replicated_topic(tmp_path, log_retention_check_interval_ms=50, **QUICK) as nodes:
+        await nodes.create(1, 2, 3)
+        await nodes.put(bytes(500_000))
+        await until(lambda: log_bytes(nodes[3]) > 500_000)
+        nodes.disks[3].room = 0
+
+        change = setting(ResourceType.GROUP, "g" * 8000, "share.auto.offset.reset", "latest")
+        for _ in range(80):
+            await nodes[1].proposer.propose(change)
+            await until(lambda: nodes[3].image.applied_index == nodes[1].image.applied_index)
+
+        await nodes[1].proposer.propose(setting(ResourceType.TOPIC, "t", "retention.ms", "1"))
+        await until(lambda: not log_bytes(nodes[3]))
+
+
+async def test_a_disk_that_has_filled_during_an_outage_of_the_store_is_freed_afterwards(tmp_path):
+    disk = CrashDisk(tmp_path)
+    bucket = MemoryBucket()
+    async with running_node(tmp_path, files=disk, **in_memory(bucket, **QUICK)) as node, await Wire.to(node) as wire:
+        await node.object_store.claim.folder()
+        await create_topic(wire, "t", retention_ms="-1", local_retention_bytes="0")
+        await put([node], "t", bytes(500_000))
+
+        bucket.is_full = True
+        disk.room = 0
+        await roll([node], "t", node.node_id)
+        await spend_reserve(node)
+        log = node.led.get("t", 0).log
+        assert log.unwritten_producers is not None
+
+        bucket.is_full = False
+        await until(lambda: not log_bytes(node))
+        await until(lambda: log.unwritten_producers is None)

@@ -21,6 +21,7 @@ from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.object_store import snapshots
 from walrusmq.broker.object_store.snapshot_objects import SnapshotName
 from walrusmq.client import Admin
+from walrusmq.protocol.errors import RequestTimedOut
 from walrusmq.segments.sealed import merging
 
 
@@ -165,3 +166,16 @@ async def test_a_snapshot_does_not_mix_a_merged_segment_with_its_earlier_pieces(
         assert [each.id for each in sealed[:2]] == ([1, 2] if has_pieces else [4, 5])
         await until(lambda: all(each.holders for each in new.led.get("c", 0).chain.sealed))
         assert [each.value for each in await read_compacted(wire, "c")][:5] == [b"a", b"b", b"c", b"d", b"e"]
+
+
+async def test_committed_offsets_that_cannot_be_sealed_count_as_stale(tmp_path, monkeypatch):
+    async def time_out(*_, **__):
+        raise RequestTimedOut("the rollover isn't recorded yet")
+
+    async with old_node(tmp_path) as node:
+        monkeypatch.setattr(node.partitions.requested_rollovers, "roll_over", time_out)
+        await commit(node, "g", 1)
+        await until(lambda: ("__consumer_offsets", "0") in node.object_store.snapshots.stale_ages_s())
+
+        monkeypatch.undo()
+        await until(lambda: not node.object_store.snapshots.stale_ages_s())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 from contextlib import asynccontextmanager
@@ -398,7 +399,8 @@ async def test_no_merge_comes_between_a_shutdowns_last_upload_and_its_snapshot(t
         assert await values(new) == written
 
 
-async def test_many_partitions_share_a_command(tmp_path, bucket):
+async def test_many_partitions_share_a_command(tmp_path, bucket, monkeypatch):
+    monkeypatch.setattr("walrusmq.broker.object_store.tails.LINGER_S", 60)
     async with tailing(tmp_path, bucket, 20, remote_storage_upload_ms=10**6) as node:
         commands = []
         node.image.subscribe(lambda change: commands.append(type(change.command)))
@@ -456,12 +458,104 @@ def test_the_settings_decide_between_tails_and_seals(given, tails_ms, within_ms)
     assert (settings.store_tails_ms, settings.store_within_ms) == (tails_ms, within_ms)
 
 
-async def test_damage_between_intact_batches_is_repaired_from_the_tails(tmp_path, bucket):
-    records = [b"first", b"a" * 2000, b"last"]
+@pytest.mark.parametrize("ending", ["stopped", "killed", "killed and cut"])
+async def test_damage_between_intact_batches_is_repaired_from_the_tails(tmp_path, bucket, ending):
+    records = [b"first", b"a" * 2000, b"third", b"last"]
     async with tailing(tmp_path, bucket) as old:
         await store(old, *records)
         log = Path(old.led.get("t", 0).log.file.path)
-        await old.stop()
+        if ending == "stopped":
+            await old.stop()
+        elif ending == "killed":
+            bucket.is_full = True
+            records.append(b"in no tail")
+            await put([old], "t", records[-1])
+
+    bucket.is_full = False
     flip_bit(log)
+    if ending == "killed and cut":
+        os.truncate(log, tails(old)[-1].end_position - 10)
+
     async with running_node(tmp_path / "old", **in_memory(bucket, **QUICK)) as node:
         assert await committed_values(node) == records
+
+
+async def test_a_tail_that_hangs_holds_up_no_other(tmp_path, bucket, monkeypatch):
+    store_object = bucket.put
+    hanging = []
+
+    async def hang_in_partition_1(key, data):
+        if "-1/" in key:
+            hanging.append(key)
+            await asyncio.Event().wait()
+        await store_object(key, data)
+
+    monkeypatch.setattr(bucket, "put", hang_in_partition_1)
+    monkeypatch.setattr("walrusmq.broker.object_store.tails.LINGER_S", 0.01)
+    async with tailing(tmp_path, bucket, 2) as node:
+        await put([node], "t", b"slow", partition=1)
+        await until(lambda: hanging)
+
+        await store(node, b"a")
+        assert not tails(node, 1)
+
+
+async def test_a_shutdown_does_not_wait_for_a_snapshot_that_hangs(tmp_path, bucket, monkeypatch):
+    store_object = bucket.put
+    hanging = []
+
+    async def hang_once(key, data):
+        if "/snapshots/" in key and not hanging:
+            hanging.append(key)
+            await asyncio.Event().wait()
+        await store_object(key, data)
+
+    async with tailing(tmp_path, bucket) as old:
+        monkeypatch.setattr(bucket, "put", hang_once)
+        await until(lambda: hanging)
+        await store(old, b"a")
+        await old.stop()
+
+    async with restored(tmp_path, bucket) as new:
+        assert new.led.get("t", 0).high_watermark == 1
+
+
+async def test_a_listing_of_tails_that_hangs_holds_up_no_sweep_of_segments_and_no_restore(
+    tmp_path, bucket, monkeypatch
+):
+    list_objects = bucket.list
+
+    async def hang_for_tails(prefix):
+        if prefix.endswith("/tails"):
+            await asyncio.Event().wait()
+        async for listed in list_objects(prefix):
+            yield listed
+
+    monkeypatch.setattr(bucket, "list", hang_for_tails)
+    monkeypatch.setattr("walrusmq.broker.restore.survey.TAILS_LISTING_S", 0.01)
+    async with tailing(tmp_path, bucket, remote_storage_delete_delay_ms=0) as old:
+        await store(old, b"a")
+        unused = f"{old.image.store.folder}/segments/{'0' * 32}-0/0000000001-0-1-unused"
+        bucket.objects[unused] = b"unused"
+        await until(lambda: unused not in bucket.objects)
+        await next_snapshot(old)
+
+    async with restored(tmp_path, bucket) as new:
+        assert await values(new) == [b"a"]
+
+
+async def test_a_large_segment_is_sealed_only_after_both_intervals(tmp_path, bucket, monkeypatch):
+    monkeypatch.setattr(backlog, "SEALED_BYTES", 1)
+    clock = StoppedClock()
+    intervals = {"remote_storage_upload_ms": 4_000, "remote_snapshot_interval_ms": 5_000}
+    async with tailing(tmp_path, bucket, clock=clock, **intervals) as node:
+        await put([node], "t", b"a")
+        await node.object_store.backlog.check()
+
+        clock.run_for(8, node)
+        await node.object_store.backlog.check()
+        await put([node], "t", b"b")
+
+        clock.run_for(2, node)
+        await until(lambda: sealed(node))
+        assert sealed(node)[0].end_offset == 2

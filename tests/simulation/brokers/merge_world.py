@@ -526,6 +526,15 @@ class MergeMistake(NamedTuple):
 
 MERGE_MISTAKES = (
     MergeMistake(
+        "snapshots keep an old copy of a busy table",
+        Plot(("restore_busy",)),
+        FRESH,
+        (
+            Edit("broker.object_store.rewrites:_Progress.add_original", "if lacks_object(segment) or", "if True or"),
+            Edit("broker.object_store.rewrites:Rewrites.cleaner_limit", "if progress is None or", "if True or"),
+        ),
+    ),
+    MergeMistake(
         "a returning node removes its pieces",
         Plot(("only_pieces",), nodes=3),
         KEYS_KEPT,

@@ -115,6 +115,7 @@ class User(Client):
             request = ProduceRequest(acks=-1, timeout_ms=2_000, topic_data=[topic])
             await self._ask_leader(request, 9, lambda answer: answer.responses[0].partition_responses[0])
             self._line.owed.add(mark)
+            self.world.acknowledged_us[mark] = self.world.events.now_us
             self.world.statistics.acknowledged += 1
 
     async def transact(self) -> None:

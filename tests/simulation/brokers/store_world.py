@@ -47,6 +47,8 @@ SNAPSHOT_MS = 2_000
 GRACE_MS = 1_500
 STORED_S = 8
 """Enough for a tail and a snapshot, or else for a seal and its upload."""
+PROMISED_S = 12
+"""With tails, a restore has each record that is this old, unless an object was harmed."""
 QUICKER = (
     (assembly, "CHECK_S", 0.5),
     (backlog, "GRACE_MS", GRACE_MS),
@@ -139,6 +141,8 @@ class StoreWorld(BrokerWorld):
         self.clusters: list[Cluster] = []
         self.cluster_of: dict[Machine, Cluster] = {}
         self.transactional: set[bytes] = set()
+        self.acknowledged_us: dict[bytes, int] = {}
+        """When each record outside a transaction was acknowledged."""
         self._harmed: set[str] = set()
 
     def settings(self, machine: Machine) -> dict[str, object]:
@@ -310,6 +314,28 @@ class StoreWorld(BrokerWorld):
         self.run_until(self._not_serving, STARTS)
         self.write(cluster)
 
+    def damage_log(self, cluster: Cluster) -> None:
+        """After a crash, a record is damaged in the only replica of the open segment. Its tail brings it back."""
+        self.trickle(cluster)
+        self._chance.choice([self.write, self.transact])(cluster)
+        machine = cluster.machines[0]
+        marks = sorted(self._marks_in(tail.stored_key for tail in cluster.tails()))
+        if len(cluster.machines) > 1 or self._harmed or not marks:
+            return
+
+        mark = self._chance.choice(marks)
+        cluster.owed = self._synced(cluster)
+        machine.lose_power()
+        for path, file in machine.disk.files(TOPICS):
+            if path.endswith(".log") and mark in file.cached:
+                file.cached[file.cached.index(mark)] ^= 1
+                file.sync(file.cached)
+
+        machine.start()
+        self.run_until(self._not_serving, STARTS)
+        self.write(cluster)
+        self._check_records(cluster)
+
     def wrong_clock(self, cluster: Cluster) -> None:
         """The clocks are hours off for a while, during which a segment begins and a snapshot is taken."""
         by_ms = self._chance.choice([8, 8, -8]) * HOUR_MS
@@ -457,12 +483,19 @@ class StoreWorld(BrokerWorld):
         marks = self._marks_in(each.stored_key for each in (*cluster.segments(), *tails))
         return (cluster.owed & marks) - self.transactional
 
+    def _promised(self, cluster: Cluster) -> set[bytes]:
+        """The records that a restore must bring back because of their age, whatever the cluster has uploaded."""
+        if self._harmed or not self.plot.upload_ms or self.statistics.faults.get("lose bucket"):
+            return set()
+        until_us = self.events.now_us - PROMISED_S * US_PER_S
+        return {mark for mark in cluster.owed if self.acknowledged_us.get(mark, until_us) < until_us}
+
     def _folders(self) -> str:
         return ",".join(sorted({key.partition("/")[0] for key in self.bucket.objects if "/" in key}))
 
     def _restore(self, cluster: Cluster, *, is_lost: bool, owed: Iterable[bytes] = ()) -> None:
         """Restore from the bucket's URL. If the node refuses that, name the cluster's newest snapshot."""
-        new = Cluster([], cluster.topic, {*owed, *self._stored(cluster)}, set(cluster.known))
+        new = Cluster([], cluster.topic, {*owed, *self._stored(cluster), *self._promised(cluster)}, set(cluster.known))
         self.bucket.refused = ""
         # in a folder that was shared, only a snapshot tells which cluster owns an object. A trial restore names one too
         if self.statistics.faults["clone"] or not is_lost:
@@ -491,7 +524,7 @@ ACTIONS = (
 )  # fmt: skip
 TAIL_ACTIONS = (
     "trickle", "transact", "transact", "crash", "crash", "wrong_clock", "restore_later", "restore_later",
-    "restore_older", "lose_log", "lose_log",
+    "restore_older", "lose_log", "lose_log", "damage_log",
 )  # fmt: skip
 
 
