@@ -25,12 +25,14 @@ pytestmark = [pytest.mark.slow, pytest.mark.posix("process groups"), pytest.mark
 
 PLATFORMATIC = "@platformatic/kafka"
 WITH_CONSUMER_PROTOCOL = ("confluent-kafka", "Java", "franz-go", PLATFORMATIC)
+#: `redeliver` is a live reset too, so only the soak run starts the command for all clients.
+WITH_COMMAND = ("sarama", PLATFORMATIC)
 KINDS = [(client, "classic") for client in PIPES] + [(client, "consumer") for client in WITH_CONSUMER_PROTOCOL]
 #: The test kit's own interval would hide that heartbeats are quicker after a change.
 SETTINGS = {**LONG_LEASES, "group.consumer.heartbeat.interval.ms": 5000, "gateway.listen": 0}
 
 
-def follow_resets(cluster: LocalCluster, admin: Admin, consumers: PipedConsumers, client: str, protocol: str) -> None:
+def follow_redeliver(cluster: LocalCluster, admin: Admin, consumers: PipedConsumers, protocol: str) -> None:
     def has_committed(offset: int) -> bool:
         return list(admin.group_offsets(name).values()) == [offset]
 
@@ -46,6 +48,9 @@ def follow_resets(cluster: LocalCluster, admin: Admin, consumers: PipedConsumers
     consumers.until(lambda: len(consumers.handled()) >= 5 and has_committed(3))
     assert consumers.handled() == list("abcbc")
 
+
+def follow_command(cluster: LocalCluster, consumers: PipedConsumers, client: str) -> None:
+    name = consumers.name
     words = ["groups", "reset", name, "--to", "0", "--live", "--wait", str(PATIENCE_S), "-b", cluster.bootstrap_servers]
     said = subprocess.run([*installed_command(), *words], env=ENVIRONMENT, capture_output=True, text=True, check=True)
     assert "has 1 member again" in said.stderr
@@ -63,7 +68,9 @@ def trials(request, workshop, tmp_path_factory) -> Iterator[dict[tuple[str, str]
 
     def trial(client: str, protocol: str) -> None:
         with closing(PipedConsumers(workshop, client, bootstrap, folder, protocol)) as consumers:
-            follow_resets(cluster, admin, consumers, client, protocol)
+            follow_redeliver(cluster, admin, consumers, protocol)
+            if client in WITH_COMMAND or request.param == "directly":
+                follow_command(cluster, consumers, client)
 
     folder = tmp_path_factory.mktemp("consumers")
     settings = {name.replace(".", "_"): value for name, value in SETTINGS.items()}

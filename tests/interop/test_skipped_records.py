@@ -62,7 +62,10 @@ def get_past(bootstrap: str, admin: Admin, producer: Producer, consumers: PipedC
         subprocess.run(redrive, env=ENVIRONMENT, check=True)
         consumers.until(lambda: consumers.handled()[-1] == "good-41")
 
-    # The consumer must be able to decompress what `redrive` sends.
+
+def read_redriven(bootstrap: str, producer: Producer, consumers: PipedConsumers) -> None:
+    """kafkajs can't decompress our usual codec."""
+    name = consumers.name
     producer.send(f"spare.{name}", "long" * 1000)
     words = ["redrive", f"spare.{name}", "--to", name, "-b", bootstrap]
     subprocess.run([*installed_command(), *words], env=ENVIRONMENT, check=True)
@@ -76,6 +79,8 @@ def trials(broker, workshop, tmp_path_factory) -> Iterator[dict[str, Future]]:
     def trial(client: str) -> None:
         with closing(PipedConsumers(workshop, client, broker.bootstrap, folder)) as consumers:
             get_past(broker.bootstrap, admin, producer, consumers)
+            if client == "kafkajs":
+                read_redriven(broker.bootstrap, producer, consumers)
 
     folder = tmp_path_factory.mktemp("consumers")
     with (

@@ -66,7 +66,7 @@ def test_the_operator_finds_a_bad_record_and_skips_it_while_the_consumers_run(tm
         assert "shop" in {each["client_id"] for each in walrusmq("clients", "--topic", "orders") if each["writes"]}
 
         eventually(lambda: supervised(lambda: workers.admin.describe_group("orders").members))
-        walrusmq("groups", "reset", "orders", "--partition", stuck["partition"], "--by", 1, "--live")
+        walrusmq("groups", "reset", "orders", "--partition", stuck["partition"], "--by", 1, "--live", "--wait", 0)
         eventually(lambda: supervised(workers.are_done), 90)
         assert workers.handled().keys() == {(index, offset) for index in (0, 1) for offset in range(5)} - {(1, 3)}
         assert about_applications() == []
