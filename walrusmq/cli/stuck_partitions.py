@@ -100,7 +100,8 @@ async def long_stuck(
         return set()
 
     topics = [unmoved for report in reports for unmoved in report.unmoved if unmoved.group_id == group.group]
-    return old & {(unmoved.topic, index) for unmoved in topics for index in unmoved.indexes}
+    places = {(unmoved.topic, index) for unmoved in topics for index in unmoved.indexes}
+    return {where for where in old if where in places}
 
 
 def show_long_stuck(name: str, stuck: set[TopicPartition]) -> None:

@@ -191,7 +191,10 @@ export function remember() {
     topic.records.add(cluster.time, topic.total.records)
     topic.bytes.add(cluster.time, topic.total.bytes)
   }
-  for (const group of cluster.groups.values()) group.lag.add(cluster.time, lagOf(group) ?? 0)
+  for (const group of cluster.groups.values()) {
+    const lag = lagOf(group)
+    if (lag !== null) group.lag.add(cluster.time, lag)
+  }
   cluster.received.add(cluster.time, sum(cluster.nodes.map(node => node.received ?? 0)))
   cluster.repaired.add(cluster.time, sum(cluster.nodes.map(node => node.repaired ?? 0)))
   cluster.sent.add(cluster.time, sum(cluster.nodes.map(node => node.sent ?? 0)))

@@ -25,7 +25,7 @@ const memberTable = isShared => new Table([
   { head: "host", kind: "wide", cell: member => member.host },
   { head: "member id", kind: "wide quiet", cell: member => isolated(member.instance ?? member.id) },
   { head: "partitions", kind: "names", cell: ({ partitions }) => Object.entries(partitions).map(([topic, indexes]) => `${topic} ${ranges(indexes)}`).join("; ") || quiet("none") },
-  ...isShared ? [] : [{ head: "lag", kind: "figure", cell: member => exact(totalLag(member.rows.map(row => row.lag ?? null))) }],
+  ...isShared ? [] : [{ head: "lag", kind: "figure", cell: member => lagText(totalLag(member.rows.map(row => row.lag ?? null)), member.rows) }],
 ], { key: member => member.id })
 
 const partitionTable = isShared => new Table([
@@ -49,8 +49,10 @@ const rebalanceTable = () => new Table([
   { head: "members", kind: "figure wide", cell: each => exact(each.members) },
 ], { key: each => each.at, empty: "Its coordinator remembers none." })
 
-const summaryOf = group => [group.state, plural(group.members.length, "member"), ...isQueue(group)
-  ? ["a queue", `backlog ${exact(lagOf(group))}`, `${exact(inFlight(group))} of them in flight`] : [`${group.protocol} protocol`, `lag ${exact(lagOf(group))}`,
+const lagText = (lag, rows) => exact(lag) + (lag && rows.some(row => row.lag === null) ? " or more" : "")
+
+const summaryOf = (group, rows) => [group.state, plural(group.members.length, "member"), ...isQueue(group)
+  ? ["a queue", `backlog ${exact(lagOf(group))}`, `${exact(inFlight(group))} of them in flight`] : [`${group.protocol} protocol`, `lag ${lagText(lagOf(group), rows)}`,
     ...lagOf(group) && group.behindS !== null ? [`${duration(group.behindS)} behind`] : []]].join(" · ")
 
 export class Group {
@@ -94,7 +96,7 @@ export class Group {
     this.missing.hidden = Boolean(group)
     this.parts.hidden = !group
     this.chart.draw(group ? [this.name] : [])
-    fill(this.summary, group ? summaryOf(group) : "")
+    fill(this.summary, group ? summaryOf(group, this.#partitionsOf(group, [])) : "")
     if (!group) return
     if (this.isShared !== isQueue(group)) this.#build(isQueue(group))
     if (performance.now() - this.askedMs > DESCRIBE_MS) this.#describe()

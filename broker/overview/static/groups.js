@@ -35,7 +35,8 @@ export class LagChart {
   element = make("figure", { id: "lag", className: "topic" }, this.caption, this.place)
 
   /** Among many groups, some share a colour. Then the chart chooses its own. */
-  draw(names) {
+  draw(wanted) {
+    const names = wanted.filter(name => cluster.groups.get(name).lag.points.length)
     const groups = names.map(name => cluster.groups.get(name)), areDistinct = new Set(groups.map(group => group.tint)).size === groups.length
     this.element.hidden = !names.length
     fill(this.caption, groups.some(isQueue) ? "Records that aren't done" : "Unread records")
