@@ -111,7 +111,7 @@ INTERNAL_BYTES_RECEIVED = Metric(
 LINK_BROKEN = Metric(
     "walrus_link_broken",
     Kind.GAUGE,
-    "1 if this node has no connection to a peer that the cluster counts as live.",
+    "Whether this node lacks a connection to a peer that the cluster counts as live.",
     ("node_id", "peer_id"),
 )
 INTERNAL_BYTES_SENT = Metric("walrus_internal_bytes_sent_total", Kind.COUNTER, "Bytes sent to other nodes.")
