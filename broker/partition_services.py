@@ -17,7 +17,7 @@ from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import StartupRepair
-from walrusmq.broker.partitions.hand_overs import HandOvers, IsFailingOver
+from walrusmq.broker.partitions.hand_overs import BatchForwarder, IsFailingOver
 from walrusmq.broker.partitions.leases import Leases
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.monitor import Monitor
@@ -65,21 +65,21 @@ class PartitionServices:
         leases.on_lapsed = self._answer_waiting_requests
         self.rollovers = Rollovers(parts, store.appends, cluster.call, seals=lambda: self.replication.seals)
         earlier = EarlierBatches(image, settings, clock, cluster.request, parts.awake)
-        self.hand_overs = HandOvers(image, cluster.request, earlier, is_failing_over, parts.awake)
+        self.hand_overs = BatchForwarder(image, cluster.request, earlier, is_failing_over, parts.awake)
         self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs, self._replicate)
         self.remote_reads = RemoteReads(cluster.call, image.is_live, self._nearest_holders)
-        self.loaded_sealed: RepairServices | None = None
-        """Like `sealed`, but None on a node that hasn't needed it."""
+        self.loaded_repair: RepairServices | None = None
+        """Like `repair`, but None on a node that hasn't needed it."""
         self.requested_rollovers = RequestedRollovers(
             parts, self.led, self.rollovers, cluster.call, lambda: self.replication.failover
         )
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
         self._monitor = Monitor(parts, self.led, self.rollovers, self.retention, store)
         self._rebalancing = Rebalancing(
-            parts, self.requested_rollovers, cluster.call, move_replica=lambda move: self.sealed.changes.move(move)
+            parts, self.requested_rollovers, cluster.call, move_replica=lambda move: self.repair.changes.move(move)
         )
-        self.cleaner = Cleaner(parts, lambda: self.sealed.changes, store, self.led)
-        self._scrubber = Scrubber(parts, store, lambda: self.sealed.transfers)
+        self.cleaner = Cleaner(parts, lambda: self.repair.changes, store, self.led)
+        self._scrubber = Scrubber(parts, store, lambda: self.repair.transfers)
         self._replication: ReplicationServices | None = None
         self._follows_image = self._may_repair = False
         self.lacks_store: list[str] = []
@@ -167,12 +167,12 @@ class PartitionServices:
 
     def start_background_work(self, opened: AsyncExitStack) -> None:
         """Start the periodic checks. Repair starts as soon as there is another node, an object store or damage."""
-        self._parts.image.subscribe(self._start_sealed)
-        opened.push_async_callback(self._stop_sealed)
+        self._parts.image.subscribe(self._start_repair)
+        opened.push_async_callback(self._stop_repair)
         self._may_repair = True
-        self._start_sealed()
+        self._start_repair()
         if len(self._parts.image.nodes) == 1 and self._has_salvaged():  # a backup's file may have been put back
-            self.sealed.start()
+            self.repair.start()
         self._check_store_setting()
         for work in (self._monitor, self._rebalancing, self.cleaner, self._scrubber):
             work.start()
@@ -188,8 +188,8 @@ class PartitionServices:
         """See `StoreResources.report_damage`. While the node starts, readers wait, and then report it again."""
         if not self._may_repair:
             return True
-        self.sealed.start()
-        return self.sealed.inventory.report_damage(folder, segment, why)
+        self.repair.start()
+        return self.repair.inventory.report_damage(folder, segment, why)
 
     def _check_store_setting(self) -> None:
         image = self._parts.image
@@ -215,24 +215,24 @@ class PartitionServices:
         return {} if self._replication is None else self._replication.stream.backlogs()
 
     @property
-    def sealed(self) -> RepairServices:
+    def repair(self) -> RepairServices:
         """The components that repair and move sealed segments. They are created on first use."""
-        if self.loaded_sealed is None:
+        if self.loaded_repair is None:
             from walrusmq.broker.repair.assembly import RepairServices
 
-            self.loaded_sealed = RepairServices(self._parts, self._store, self._cluster.call, self.led.log_config)
-        return self.loaded_sealed
+            self.loaded_repair = RepairServices(self._parts, self._store, self._cluster.call, self.led.log_config)
+        return self.loaded_repair
 
-    def _start_sealed(self, *_: object) -> None:
+    def _start_repair(self, *_: object) -> None:
         image = self._parts.image
         if len(image.nodes) > 1 or image.removed_nodes or image.store.owner:
-            self.sealed.start()
+            self.repair.start()
 
-    async def _stop_sealed(self) -> None:
+    async def _stop_repair(self) -> None:
         self._may_repair = False
-        self._parts.image.unsubscribe(self._start_sealed)
-        if self.loaded_sealed is not None:
-            await self.loaded_sealed.stop()
+        self._parts.image.unsubscribe(self._start_repair)
+        if self.loaded_repair is not None:
+            await self.loaded_repair.stop()
 
     def _peer_handlers(self) -> Mapping[type, PeerHandler]:
         from walrusmq.broker.partitions.peer_requests import PeerRequests
@@ -240,7 +240,7 @@ class PartitionServices:
         from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 
         reads = PeerRequests(self._parts, self._store, self.led, self._cluster.has_applied)
-        handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.sealed.peer_handlers()}
+        handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.repair.peer_handlers()}
         handlers |= self.replication.peer_handlers()
         replica_reads = ReplicaReads(self._store, self._cluster.call)
         return {**handlers, ReadCopyRequest: replica_reads.answer}

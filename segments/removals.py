@@ -45,7 +45,7 @@ class Removals:
 
     def hurry(self) -> None:
         """Start all delayed removals now."""
-        self._queue.hurry()
+        self._queue.retry_now()
 
     async def stop(self) -> None:
         """Try each remaining removal once, and stop the thread. The caller must stop the ``writes`` threads first."""

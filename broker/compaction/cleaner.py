@@ -13,7 +13,7 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.work_queue import Pauses, WorkQueue
+from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 
 if TYPE_CHECKING:
     from walrusmq.broker.compaction.compaction_rounds import CompactionRounds, DueRound
@@ -61,8 +61,8 @@ class Cleaner:
         self._tasks = Tasks(logger)
         self._is_at_work = asyncio.Lock()
         self._rounds: CompactionRounds | None = None
-        pauses = Pauses(RETRY_AFTER_FAILURE_S, RETRY_AFTER_FAILURE_S)
-        self._retries = WorkQueue(self._retry, 1, logger, "a compaction round", pauses)
+        retry_policy = RetryPolicy(RETRY_AFTER_FAILURE_S, RETRY_AFTER_FAILURE_S)
+        self._retries = WorkQueue(self._retry, 1, logger, "a compaction round", retry_policy)
         self._store_limit: Callable[[PartitionKey], StoreLimit | None] = lambda key: NO_LIMIT
         self._waiting: set[Partition] = set()
         """The partitions that were already logged as waiting for a dead node."""

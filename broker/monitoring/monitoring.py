@@ -89,7 +89,7 @@ class Monitoring:
         self._encryption = encryption
         self._object_store = object_store
         self.catching_up = CatchingUp(
-            services, lambda: partitions.loaded_sealed is not None and partitions.loaded_sealed.inventory.is_checking
+            services, lambda: partitions.loaded_repair is not None and partitions.loaded_repair.inventory.is_checking
         )
         self.readiness = Readiness(
             services.me, lifecycle, services.store, services.proposer, partitions.leases, services.disk,
@@ -192,7 +192,7 @@ class Monitoring:
             unready=self.readiness.reasons,
             warnings=self.readiness.warnings,
             is_catching_up=lambda: bool(self.catching_up.waits_for),
-            sealed=lambda: self._partitions.loaded_sealed,
+            sealed=lambda: self._partitions.loaded_repair,
             health=self._own_health,
         )
 

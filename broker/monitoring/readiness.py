@@ -60,7 +60,7 @@ class Readiness:
 
     def for_doctor(self, partitions: PartitionServices) -> list[str]:
         """List this node's problems, for ``walrusmq doctor``. No topic is named, since ACLs may hide it."""
-        rollovers, sealed = partitions.rollovers, partitions.loaded_sealed
+        rollovers, sealed = partitions.rollovers, partitions.loaded_repair
         refused, stuck = len(self._store.write_failures()), rollovers.count_older(rollovers.patience_s(STUCK_S))
         lines = [f"the disk has refused the last write of {refused} of its partitions"] if refused else []
         lines += [f"{stuck} of its partitions can't open their next segment, and take no records"] if stuck else []

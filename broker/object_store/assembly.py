@@ -106,7 +106,7 @@ class ObjectStore:
         """When any node last recorded a segment's object."""
         self._uploads = Uploads(parts, store.files, partitions, bucket, claim, downloads, health, rewrites)
         self._retention = LocalRetention(parts, partitions, claim, downloads, health)
-        self._repairs: Repairs = Repairs(parts, store.files, partitions.sealed.changes, claim, downloads, health)
+        self._repairs: Repairs = Repairs(parts, store.files, partitions.repair.changes, claim, downloads, health)
         self._old_folders = OldFolders(parts, downloads)
         self._tails = Tails(parts, store.files, self._uploads, claim, health)
         self.backlog = Backlog(parts, partitions, self._tails, health, rewrites)
@@ -117,7 +117,7 @@ class ObjectStore:
         self._periodic_snapshots = Tasks(logger)
         partitions.cleaner.use_object_store(rewrites.cleaner_limit)
         partitions.remote_reads.use_object_store(self._reads)
-        partitions.sealed.transfers.use_object_store(downloads)
+        partitions.repair.transfers.use_object_store(downloads)
 
     def start(self) -> None:
         """Call this once the partitions are open, before anything reads them."""

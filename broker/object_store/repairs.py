@@ -27,7 +27,7 @@ from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.runtime.throttle import Throttle
-from walrusmq.runtime.work_queue import Pauses, WorkQueue
+from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.log.abort_files import write_aborts
 from walrusmq.segments.log.partition_folder import ABORTS
 from walrusmq.segments.sealed.compacted_files import salvage
@@ -75,7 +75,7 @@ class Repairs:
         self._claim = claim
         self._downloads = downloads
         self._health = health
-        self._queue = WorkQueue(self.repair, AT_ONCE, logger, "repairing an object", Pauses(RETRY_S, RETRY_S))
+        self._queue = WorkQueue(self.repair, AT_ONCE, logger, "repairing an object", RetryPolicy(RETRY_S, RETRY_S))
         self._work = SharedWork()
         self._checked: set[str] = set()
         self._throttle = Throttle(lambda: parts.settings.scrub_bytes_per_second)

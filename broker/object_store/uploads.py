@@ -34,7 +34,7 @@ from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import Background
-from walrusmq.runtime.work_queue import Pauses, WorkQueue
+from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
@@ -85,7 +85,7 @@ class Uploads:
         self._image = parts.image
         self._files = files
         self._log_config = partitions.led.log_config
-        self._changes = partitions.sealed.changes
+        self._changes = partitions.repair.changes
         self._bucket = bucket
         self._claim = claim
         self._downloads = downloads
@@ -101,8 +101,8 @@ class Uploads:
         self.stand_ins = StandIns()
 
     def _new_queue(self, at_once: int) -> WorkQueue[SegmentName]:
-        pauses = Pauses(FIRST_RETRY_S, LAST_RETRY_S, at_once)
-        return WorkQueue(self._store, at_once, logger, "storing a segment", pauses)
+        retry_policy = RetryPolicy(FIRST_RETRY_S, LAST_RETRY_S, at_once)
+        return WorkQueue(self._store, at_once, logger, "storing a segment", retry_policy)
 
     async def stop(self) -> None:
         """Abandon the uploads. The next start repeats them."""

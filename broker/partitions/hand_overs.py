@@ -189,7 +189,7 @@ class Forwarded:
         """Set once all of these batches have their outcome."""
 
 
-class HandOvers:
+class BatchForwarder:
     """Forwards batches to their leaders. Each gets one outcome, and success means that the leader acknowledged it."""
 
     def __init__(

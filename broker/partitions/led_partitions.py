@@ -35,7 +35,7 @@ from walrusmq.broker.metadata.image_parts import HoldersChanged, PartitionImage,
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC, configs_in_effect, is_internal
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
-from walrusmq.broker.partitions.hand_overs import HandOvers
+from walrusmq.broker.partitions.hand_overs import BatchForwarder
 from walrusmq.broker.partitions.moves import Moves
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.partitions.topic_traffic import TopicTraffic
@@ -52,7 +52,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.runtime.work_queue import Pauses, WorkQueue
+from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.chain_changes import move_log_start, switch_generation, switch_holders
 from walrusmq.segments.leader.partition import Partition
@@ -74,7 +74,7 @@ NO_EPOCH = -1
 PARTITIONS_AT_ONCE = 200
 """Partitions that are closed or configured before other work gets its turn."""
 MAX_SHARED_CONFIGS = 1000
-OPEN_PAUSES = Pauses(1.0, 30.0)
+OPEN_RETRY_POLICY = RetryPolicy(1.0, 30.0)
 """The pauses between attempts to open a partition. They don't grow while it only waits for disk space."""
 
 Topic = dict[int, "Partition"]
@@ -125,7 +125,7 @@ class LedPartitions:
         store: SegmentStore,
         rollovers: Rollovers,
         slicer: TimeSlicer,
-        hand_overs: HandOvers,
+        hand_overs: BatchForwarder,
         replicate: Callable[[Partition], None],
     ) -> None:
         self._me = me
@@ -137,7 +137,9 @@ class LedPartitions:
         self.moves = Moves()
         self._slicer = slicer
         self._tasks = Tasks(logger)
-        self._openings = WorkQueue(self._try_opening, PARTITIONS_AT_ONCE, logger, "opening a partition", OPEN_PAUSES)
+        self._openings = WorkQueue(
+            self._try_opening, PARTITIONS_AT_ONCE, logger, "opening a partition", OPEN_RETRY_POLICY
+        )
         self._topic_lines = LogBudget.summed(logger, "topics", lines=2 * TOPIC_LINES, per_source=TOPIC_LINES)
         self._has_registry = False
         self._configs: dict[tuple[bool, frozenset[tuple[str, str]]], LogConfig] = {}
@@ -354,7 +356,7 @@ class LedPartitions:
 
     def _open_again(self, opening: _Opening) -> None:
         if opening.lacks_space:
-            self._openings.add_later(opening, OPEN_PAUSES.first_s)
+            self._openings.add_later(opening, OPEN_RETRY_POLICY.first_s)
         else:
             self._openings.retry(opening)
 

@@ -32,7 +32,7 @@ from walrusmq.broker.repair.mending import Mending
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.work_queue import Pauses, WorkQueue
+from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.sealed.replica_files import cut, first_offsets_in, is_of_another_segment
@@ -53,7 +53,7 @@ logger = logging.getLogger("walrusmq.repair")
 
 SEGMENTS_AT_ONCE = 50
 """How many segments are checked at once, so that their commands share entries of the metadata log."""
-PAUSES = Pauses(0.25, 30.0)
+RETRY_POLICY = RetryPolicy(0.25, 30.0)
 """The pauses before an unfinished check of a segment, or a failed listing, is repeated."""
 URGENT, USUAL = 0, 1
 
@@ -91,8 +91,10 @@ class Inventory:
         self._log_config = log_config
         self.mending = Mending(parts, store, changes, replica_reads)
         self._tasks = Tasks(logger)
-        self._checks = WorkQueue(self._check_segment, SEGMENTS_AT_ONCE, logger, "checking a segment's files", PAUSES)
-        self._relistings = WorkQueue(self._list, 1, logger, "listing a partition's files", PAUSES)
+        self._checks = WorkQueue(
+            self._check_segment, SEGMENTS_AT_ONCE, logger, "checking a segment's files", RETRY_POLICY
+        )
+        self._relistings = WorkQueue(self._list, 1, logger, "listing a partition's files", RETRY_POLICY)
         self._listings: WorkQueue[None] = WorkQueue(self._list_all, 1, logger, "listing the segments' files")
         self._measurings: WorkQueue[None] = WorkQueue(self._measure_new, 1, logger, "measuring new segments")
         self._new: list[tuple[RolloverSegment, SealedSegment, str]] = []
@@ -259,7 +261,7 @@ class Inventory:
         try:
             wait_s = await self._put_in_order(name, findings)
         except (KafkaError, OSError) as error:
-            if self._checks.retry(name, USUAL) >= PAUSES.longest_s:
+            if self._checks.retry(name, USUAL) >= RETRY_POLICY.longest_s:
                 self.mending.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
             # The repair may be waiting for a dead node. That must not keep this node from becoming ready.
             if len(self._image.live_nodes) < len(self._image.nodes):
@@ -267,7 +269,7 @@ class Inventory:
             return
         self._mismatched.discard(name)
         if wait_s:
-            self._checks.add_later(name, min(wait_s, PAUSES.longest_s), USUAL)
+            self._checks.add_later(name, min(wait_s, RETRY_POLICY.longest_s), USUAL)
         elif wait_s is not None or findings.unneeded_since_s or findings.damage:
             self._checks.retry(name, USUAL)
         else:

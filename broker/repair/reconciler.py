@@ -39,7 +39,7 @@ from walrusmq.protocol.errors import (
     RequestTimedOut,
 )
 from walrusmq.runtime.bursts import Bursts
-from walrusmq.runtime.work_queue import Pauses, WorkQueue
+from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.sealed.replica_files import PART_BYTES
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ SCANS_AT_ONCE = 2
 SMALL_AT_ONCE = 32
 LARGE_AT_ONCE = 4
 """Small segments have their own queue, so that they share syncs and commands, and never wait for large ones."""
-PAUSES = Pauses(0.1, 30.0, shared_by=1000)
+RETRY_POLICY = RetryPolicy(0.1, 30.0, probes=1000)
 """Failed repairs share their pauses, because they usually have one cause, such as a node's full disk."""
 MAX_TIMER_S = 86_400.0
 
@@ -76,7 +76,7 @@ class Reconciler:
         self._log_config = log_config
         self._scans: WorkQueue[Scope] = WorkQueue(self._scan, SCANS_AT_ONCE, logger, "looking for segments to repair")
         self._repairs = [
-            WorkQueue(self._repair, at_once, logger, "repairing a segment", PAUSES)
+            WorkQueue(self._repair, at_once, logger, "repairing a segment", RETRY_POLICY)
             for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
         ]
         self._bursts = Bursts(parts.metrics.produce_requests)
@@ -142,7 +142,7 @@ class Reconciler:
             self._nodes_changed_s = self._parts.awake.monotonic()
             self._unready_since_s.clear()
             for queue in self._repairs:
-                queue.hurry()
+                queue.retry_now()
             self._scan_all()
 
     def _scan_all(self) -> None:

@@ -4,7 +4,7 @@ An open segment's replicas are its *members*. They never change: instead, the se
 with other members.
 
 - Replication: ``stream`` sends the leader's batches, ``progress`` tracks them, and ``followers`` stores them.
-  ``patience`` says how long to wait for another node's disk.
+  ``replica_timeout`` says how long to wait for another node's disk.
 - Membership: ``member_changes`` seals a segment that needs other members. ``rejoins`` says when a failed node may be a
   member again.
 - Failover: ``failover`` asks the members how much they have, and ``failover_end`` picks the segment's end. ``warm_up``

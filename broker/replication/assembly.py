@@ -32,8 +32,8 @@ from walrusmq.broker.replication.close_requests import CloseHandler, CloseReques
 from walrusmq.broker.replication.failover import Failover
 from walrusmq.broker.replication.followers import Followers
 from walrusmq.broker.replication.member_changes import MemberChanges
-from walrusmq.broker.replication.patience import Patience
 from walrusmq.broker.replication.rejoins import Rejoins
+from walrusmq.broker.replication.replica_timeout import ReplicaTimeout
 from walrusmq.broker.replication.seals import Seals
 from walrusmq.broker.replication.stream import Stream
 from walrusmq.broker.replication.warm_up import compile_codecs
@@ -59,14 +59,14 @@ class ReplicationServices:
         self._tasks, self._warming_up = Tasks(logger), Tasks(logger)
         self._has_opened = has_opened = asyncio.Event()
         self.rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000, cluster.steady_links_s)
-        patience = Patience(parts, self.rejoins, cluster.stream_to)
+        replica_timeout = ReplicaTimeout(parts, self.rejoins, cluster.stream_to)
         self.stream = Stream(
-            parts, store.appends, cluster.stream_to, patience, on_lost=self._lost,
+            parts, store.appends, cluster.stream_to, replica_timeout, on_lost=self._lost,
             on_failed_sync=self.report_failed_sync,
         )  # fmt: skip
         self._followers = Followers(parts, store, led.log_config, has_opened)
         self.close_handler = CloseHandler(parts, store, ReplicaReads(store, cluster.call), led.log_config, has_opened)
-        requests = CloseRequests(parts, cluster.call, self.close_handler, patience)
+        requests = CloseRequests(parts, cluster.call, self.close_handler, replica_timeout)
         self.seals = Seals(parts, requests, self.rejoins)
         self.failover = Failover(
             parts, store, led, requests, self.close_handler, self.seals, rollovers.slots, is_copy=cluster.is_copy

@@ -21,7 +21,7 @@ from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
-from walrusmq.broker.replication.patience import Patience
+from walrusmq.broker.replication.replica_timeout import ReplicaTimeout
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import (
@@ -235,12 +235,14 @@ class CloseRequests:
     It waits for an answer as long as the node makes progress, so a long queue at its disk is no failure.
     """
 
-    def __init__(self, parts: NodeParts, call_peer: CallPeer, handler: CloseHandler, patience: Patience) -> None:
+    def __init__(
+        self, parts: NodeParts, call_peer: CallPeer, handler: CloseHandler, replica_timeout: ReplicaTimeout
+    ) -> None:
         self._image = parts.image
         self._awake = parts.awake
         self._call_peer = call_peer
         self._handler = handler
-        self._patience = patience
+        self._replica_timeout = replica_timeout
         self._batchers = {int(step): NodeBatcher(self._send, MAX_SENT_QUESTIONS) for step in Step}
         """Each step has its own batcher, so that a slow step doesn't hold up a quick one."""
         self._advanced_s: dict[int, float] = {}
@@ -249,7 +251,7 @@ class CloseRequests:
     async def ask(self, node_id: int, question: Question) -> Answer:
         """Ask any node, even this one.
 
-        The answer is REQUEST_TIMED_OUT if that node makes no progress within the time that `Patience` allows.
+        The answer is REQUEST_TIMED_OUT if that node makes no progress within the time that `ReplicaTimeout` allows.
         """
         asked_s = self._awake.monotonic()
         while True:
@@ -262,17 +264,17 @@ class CloseRequests:
             if self._awake.monotonic() + ASK_AGAIN_S >= self._deadline_s(node_id, asked_s):
                 break
             await asyncio.sleep(ASK_AGAIN_S)
-        self._patience.ran_out(node_id, self._awake.monotonic() - asked_s)
+        self._replica_timeout.ran_out(node_id, self._awake.monotonic() - asked_s)
         return Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it didn't answer in time")
 
     def _deadline_s(self, node_id: int, asked_s: float) -> float:
-        since_s = max(asked_s, self._advanced_s.get(node_id, asked_s), self._patience.link_advanced_s(node_id))
-        return min(since_s + self._patience.limit_s(node_id) + TRAVEL_MS / 1000, asked_s + LONGEST_MS / 1000)
+        since_s = max(asked_s, self._advanced_s.get(node_id, asked_s), self._replica_timeout.link_advanced_s(node_id))
+        return min(since_s + self._replica_timeout.limit_s(node_id) + TRAVEL_MS / 1000, asked_s + LONGEST_MS / 1000)
 
     @property
     def _patience_ms(self) -> int:
         """The timeout of one request. A node responds in time however slow its disk is, unless it is frozen."""
-        return min(round(self._patience.usual_s * 1000), LONGEST_MS) + TRAVEL_MS
+        return min(round(self._replica_timeout.usual_s * 1000), LONGEST_MS) + TRAVEL_MS
 
     async def _send(self, node_id: int, asked: list[tuple[Question, float]]) -> list[Answer]:
         """``asked`` has each question with the time at which it was first asked. They share the earliest deadline."""
@@ -283,7 +285,7 @@ class CloseRequests:
         )
         here = partial(self._handler.answer_in_time, closer=node_id)
         try:
-            async with self._awake.timeout(left_s, partial(self._patience.link_advanced_s, node_id)):
+            async with self._awake.timeout(left_s, partial(self._replica_timeout.link_advanced_s, node_id)):
                 response: CloseSegmentsResponse = await self._call_peer(node_id, request, self._patience_ms, here)
         except TimeoutError:
             return [_UNFINISHED] * len(questions)

@@ -17,7 +17,7 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.placement.members import Change, wanted_change
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
-from walrusmq.runtime.work_queue import Pauses, WorkQueue
+from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.log_config import LogConfig
 
 logger = logging.getLogger("walrusmq.rollovers")
@@ -39,7 +39,7 @@ class MemberChanges:
         self._rollovers = rollovers
         self._rejoins = rejoins
         self._checks: WorkQueue[None] = WorkQueue(
-            self._check_all, 1, logger, "checking the members of segments", Pauses(CHECK_AGAIN_S, CHECK_AGAIN_S)
+            self._check_all, 1, logger, "checking the members of segments", RetryPolicy(CHECK_AGAIN_S, CHECK_AGAIN_S)
         )
         self._has_started = False
 

@@ -1,7 +1,7 @@
 """The leader's side of replication: pushes the batches of all replicated segments to their followers.
 
 The batches from one iteration of the event loop go to a follower in one request, called a *frame*. A follower is *lost*
-for a segment if it refuses batches, is disconnected, makes no progress for as long as `Patience` allows, or lags by
+for a segment if it refuses batches, is disconnected, makes no progress within the `ReplicaTimeout`, or lags by
 that much while another follower is much faster. A lost follower still counts for the high watermark. So nothing more is
 acknowledged until a new segment opens without that follower.
 """
@@ -15,8 +15,8 @@ from collections.abc import Callable
 from functools import partial
 
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.replication.patience import Patience
 from walrusmq.broker.replication.progress import MIN_WINDOW_BYTES, FollowerProgress, Frame
+from walrusmq.broker.replication.replica_timeout import ReplicaTimeout
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest, StreamBatchesResponse
@@ -163,12 +163,18 @@ class Stream:
     """
 
     def __init__(
-        self, parts: NodeParts, appends: AppendQueue, connection_to: Callable[[int], DialedConnection | None],
-        patience: Patience, *, on_lost: Callable[[Partition, int], None], on_failed_sync: Callable[[], None],
-    ) -> None:  # fmt: skip
+        self,
+        parts: NodeParts,
+        appends: AppendQueue,
+        connection_to: Callable[[int], DialedConnection | None],
+        replica_timeout: ReplicaTimeout,
+        *,
+        on_lost: Callable[[Partition, int], None],
+        on_failed_sync: Callable[[], None],
+    ) -> None:
         """``on_lost`` gets a partition and the follower that it has lost."""
         self.on_failed_sync = on_failed_sync
-        self._patience = patience
+        self._replica_timeout = replica_timeout
         self._image = parts.image
         self._metrics = parts.metrics
         self._appends = appends
@@ -324,7 +330,7 @@ class Stream:
         if (connection := self._connection_to(follower.node_id)) is not None:
             progress.delivered(connection.written_bytes - connection.undelivered_bytes(), now_s)
 
-        limit_s = self._patience.limit_s(follower.node_id)
+        limit_s = self._replica_timeout.limit_s(follower.node_id)
         if progress.stalled_s(now_s) >= limit_s:
             why = f"it hasn't acknowledged batches for {limit_s * 1000:.0f} ms"
             if connection is not None and oldest.missing_bytes:
@@ -334,7 +340,7 @@ class Stream:
         else:
             return
 
-        self._patience.ran_out(follower.node_id, limit_s)
+        self._replica_timeout.ran_out(follower.node_id, limit_s)
         self._give_up(follower, why)
 
     def _give_up(self, follower: Follower, why: str, also: list[ReplicatedSegment] | None = None) -> None:

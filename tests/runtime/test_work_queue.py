@@ -9,7 +9,7 @@ import pytest
 from support.timing.skipped_waits import jumping_loop
 from support.waiting import until
 
-from walrusmq.runtime.work_queue import Pauses, WorkQueue
+from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 
 logger = logging.getLogger("walrusmq.test")
 
@@ -60,9 +60,9 @@ def loop():
 class Flaky:
     """A queue whose items fail while they are `broken`. It records when each one runs."""
 
-    def __init__(self, loop, pauses, broken, raises=False):
+    def __init__(self, loop, retry_policy, broken, raises=False):
         self.loop, self.broken, self.raises, self.runs = loop, set(broken), raises, []
-        self.queue = WorkQueue(self._work, 2, logger, "the work", pauses)
+        self.queue = WorkQueue(self._work, 2, logger, "the work", retry_policy)
 
     async def _work(self, item):
         self.runs.append((self.loop.time(), item))
@@ -95,7 +95,7 @@ class Flaky:
 @pytest.mark.parametrize("raises", [False, True])
 @pytest.mark.traceback
 def test_each_item_has_its_own_pauses_and_is_forgotten_once_it_succeeds(loop, raises):
-    flaky = Flaky(loop, Pauses(1, 4), "ab", raises)
+    flaky = Flaky(loop, RetryPolicy(1, 4), "ab", raises)
     flaky.add("a")
     flaky.at(7.5, flaky.queue.add, "b")
     flaky.at(12, flaky.broken.clear)
@@ -105,7 +105,7 @@ def test_each_item_has_its_own_pauses_and_is_forgotten_once_it_succeeds(loop, ra
 
 
 def test_an_item_that_is_added_during_its_pause_runs_at_once_and_its_pauses_begin_again(loop):
-    flaky = Flaky(loop, Pauses(1, 60), "a")
+    flaky = Flaky(loop, RetryPolicy(1, 60), "a")
     flaky.add("a")
     flaky.at(4, flaky.queue.add, "a")
     flaky.at(10, flaky.queue.stop)
@@ -113,7 +113,7 @@ def test_an_item_that_is_added_during_its_pause_runs_at_once_and_its_pauses_begi
 
 
 def test_an_outage_costs_few_attempts_and_its_backlog_needs_no_more_pauses(loop):
-    flaky = Flaky(loop, Pauses(1, 4, shared_by=2), range(100))
+    flaky = Flaky(loop, RetryPolicy(1, 4, probes=2), range(100))
     flaky.add(range(100))
     flaky.at(8, flaky.queue.add, "new")
     flaky.at(9, flaky.broken.clear)
@@ -125,7 +125,7 @@ def test_an_outage_costs_few_attempts_and_its_backlog_needs_no_more_pauses(loop)
 
 
 def test_items_that_always_fail_do_not_keep_others_in_the_shared_pause(loop):
-    flaky = Flaky(loop, Pauses(1, 1, shared_by=2), "abcde")
+    flaky = Flaky(loop, RetryPolicy(1, 1, probes=2), "abcde")
     flaky.add("abcde")
     flaky.at(0.5, flaky.broken.remove, "e")
     flaky.at(10, flaky.queue.stop)
@@ -133,21 +133,21 @@ def test_items_that_always_fail_do_not_keep_others_in_the_shared_pause(loop):
 
 
 def test_a_delayed_item_runs_once_at_its_first_deadline_or_when_hurried(loop):
-    flaky = Flaky(loop, Pauses(1, 1), "")
+    flaky = Flaky(loop, RetryPolicy(1, 1), "")
     for time_s, item, delay_s in ((0, "a", 5), (1, "a", 5), (1, "b", 60), (1, "c", 60)):
         flaky.at(time_s, flaky.queue.add_later, item, delay_s)
     flaky.at(2, flaky.queue.add, "b")
-    flaky.at(9, flaky.queue.hurry)
+    flaky.at(9, flaky.queue.retry_now)
     flaky.at(100)
     assert flaky.runs == [(2, "b"), (5, "a"), (9, "c")]
     assert not flaky.has_state()
 
 
-@pytest.mark.parametrize("shared_by", [0, 1])
+@pytest.mark.parametrize("probes", [0, 1])
 @pytest.mark.parametrize(("end", "times"), [("stop", [0]), ("finish", [0, 0.5])])
 @pytest.mark.traceback
-def test_no_timer_outlives_the_queue(loop, shared_by, end, times):
-    flaky = Flaky(loop, Pauses(1, 1, shared_by), "abc", raises=True)
+def test_no_timer_outlives_the_queue(loop, probes, end, times):
+    flaky = Flaky(loop, RetryPolicy(1, 1, probes), "abc", raises=True)
     flaky.add("abc")
     flaky.at(0.5, getattr(flaky.queue, end))
     flaky.at(0.5, flaky.queue.retry, "a")
@@ -158,7 +158,7 @@ def test_no_timer_outlives_the_queue(loop, shared_by, end, times):
 @pytest.mark.traceback
 def test_exceptions_are_all_counted_and_do_not_flood_the_log(loop, caplog):
     caplog.set_level(logging.INFO, logger.name)
-    flaky = Flaky(loop, Pauses(60, 60), range(100), raises=True)
+    flaky = Flaky(loop, RetryPolicy(60, 60), range(100), raises=True)
     flaky.add(range(100))
     flaky.at(11)
     assert caplog.messages == ["the work failed", "99 more failures in the work in the last 10 s: KeyError (99)"]

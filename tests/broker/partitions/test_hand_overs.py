@@ -45,7 +45,7 @@ class Stage:
         image: Any = SimpleNamespace(topics={TOPIC_ID: topic}, applied_index=1, has_leader=lambda _: self.has_leader)
         image.supports = lambda feature: feature.level <= feature_level
         awake = AwakeClock(asyncio.get_running_loop().time, MAX_STEP_S)
-        self.lanes = hand_overs.HandOvers(image, self._ask, Mock(), lambda _: self.is_failing_over, awake)
+        self.lanes = hand_overs.BatchForwarder(image, self._ask, Mock(), lambda _: self.is_failing_over, awake)
 
     def _ask(self, node_id: int, request: Any, timeout_ms: float) -> asyncio.Future[Any]:
         parts = request.partitions or [request]

@@ -303,7 +303,7 @@ async def test_a_longer_replica_waits_for_room_to_be_set_aside_unless_its_segmen
             assert "is removed to free the full disk" in caplog.text
             return
         with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
-            await nodes[2].partitions.sealed.transfers.set_aside_surplus(SegmentName(topic_id, 0, 1))
+            await nodes[2].partitions.repair.transfers.set_aside_surplus(SegmentName(topic_id, 0, 1))
         nodes.disks[2].heal()
         await until(lambda: "sealed after an outage without this node's answer" in caplog.text)
         (name,) = nodes[2].store.names_set_aside()

@@ -290,7 +290,7 @@ SEALED_SEGMENTS = (
             Edit(
                 "broker.assembly.startup:Startup.register",
                 "await self._cluster.register(",
-                "self._partitions.sealed.inventory.catch_up(); await self._cluster.register(",
+                "self._partitions.repair.inventory.catch_up(); await self._cluster.register(",
             ),
         ),
     ),
@@ -332,7 +332,7 @@ ONE_REPLICA = (
         "hand-over out of order",
         one_replica.segments_travel,
         checks.READ_ONCE,
-        (Edit("broker.partitions.hand_overs:HandOvers.begin", "in waiting:", "in reversed(waiting):"),),
+        (Edit("broker.partitions.hand_overs:BatchForwarder.begin", "in waiting:", "in reversed(waiting):"),),
     ),
     Mistake(
         "epoch not incremented",

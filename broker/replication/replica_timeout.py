@@ -12,7 +12,7 @@ from walrusmq.consensus.transport.dialed_connection import DialedConnection
 SHORTEST_LAG_MS = 100
 
 
-class Patience:
+class ReplicaTimeout:
     """The one timeout for batches, holds and offers.
 
     It is ``replica.lag.time.max.ms``, or longer while this node's own disk is slow. It also grows for a node that has
