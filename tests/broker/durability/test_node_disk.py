@@ -144,6 +144,7 @@ async def test_creating_a_topic_fails_on_a_full_disk_and_works_once_there_is_spa
         assert await read_all(wire, "t") == [(0, VALUE)]
         disk.room = None
         assert (await wire.ask(request, 7)).topics[0].error_code == 0
+        await until(lambda: node.disk.fault is None)  # if a periodic check saw the full disk, the next ones clear that
         assert (await readiness(node)) == (True, "ready\n")
 
 
