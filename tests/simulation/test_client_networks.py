@@ -100,15 +100,16 @@ async def test_a_slow_link_slows_a_producer_down_and_fails_no_record(world: Time
     began_s = world.now_s
 
     if way == "command":
-        async with sending(Producer(address), "t", "line") as deliveries:
+        async with sending(Producer(address, compression_type=None), "t", "line") as deliveries:
             for number in range(BULK_RECORDS):
                 await deliveries.send(number, Sent(key=None, value=VALUE))
     else:
-        async with Producer(address) as producer:
+        async with Producer(address, compression_type=None) as producer:
             for number in range(BULK_RECORDS):
                 await producer.enqueue("t", VALUE, key=b"%d" % number if way == "keyed" else None)
 
-    assert world.now_s - began_s < 1.05 * BULK_RECORDS * len(VALUE) / SLOW_BYTES_PER_S, "the link stays full"
+    ideal_s = BULK_RECORDS * len(VALUE) / SLOW_BYTES_PER_S
+    assert ideal_s < world.now_s - began_s < 1.05 * ideal_s, "the link stays full"
     assert await read_values(address, "t") == [VALUE] * BULK_RECORDS
 
 
@@ -118,7 +119,7 @@ async def test_fast_leaders_do_not_hide_a_slow_one(world: TimedWorld) -> None:
     address = await create_topic(world, replication_factor=1)
     slow_down(world, world.machines[1])
 
-    async with Producer(address) as producer:
+    async with Producer(address, compression_type=None) as producer:
         for number in range(3 * BULK_RECORDS):
             await producer.enqueue("t", VALUE, partition=number % 3)
         await producer.flush()

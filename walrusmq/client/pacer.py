@@ -24,6 +24,8 @@ MIN_WINDOW_BYTES = 256 << 10
 """The window of a leader whose rate isn't known. At 100 kbit/s, this still arrives within the default timeout."""
 MIN_RECOUNT_BYTES = 32 << 10
 """Counting the backlogs visits every batch, so at least this much is accepted between two counts."""
+MIN_SAMPLE_BYTES = 1024
+"""A lone batch below this size says nothing about the rate of its link."""
 PERIODS = 16
 """Acknowledged bytes are summed in this many periods, which leave the windows one at a time."""
 
@@ -56,6 +58,10 @@ class Pacer:
 
     def acknowledged(self, batch: Batch) -> None:
         """Add a stored batch to its leader's window."""
+        self._acknowledged_bytes += batch.size_bytes
+        if len(self._accumulator.unfinished) == 1 and batch.size_bytes < MIN_SAMPLE_BYTES:
+            return
+
         now = self._loop.time()
         timeout_s = self._accumulator.timeout_s
         waited_s = now - (batch.deadline - timeout_s)
@@ -68,7 +74,6 @@ class Pacer:
         # A batch that took longer than the window lasts has only partly moved within it.
         weight = self._window_s / max(waited_s, self._window_s)
         self._periods[-1].acknowledged_bytes[self._leader(batch.queue)] += int(batch.size_bytes * weight)
-        self._acknowledged_bytes += batch.size_bytes
 
     def is_backlogged(self, queue: PartitionQueue) -> bool:
         """Whether more waits for a partition's leader than its window allows."""

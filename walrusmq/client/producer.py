@@ -242,6 +242,11 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         To send many, don't wait for each: use `enqueue`.
         """
         self._started()
+        if self._is_plain and self._accumulator.allowance_bytes > 0:
+            delivery = await self.enqueue(topic, value, key, partition, timestamp_ms, headers)
+            return await delivery
+
+        # Otherwise `enqueue` might pace this caller, who waits for the record anyway.
         if self._loading is not None:
             await self._load(self._loading, topic, key, value)
 
