@@ -32,3 +32,11 @@ def test_quiet_partitions_gain_no_segments_and_upload_each_byte_a_few_times() ->
     done = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=True)
     segments, ratio = done.stdout.splitlines()[-1].split(" | ")[3:5]
     assert (segments, 2 < float(ratio) < 8) == ("3", True)
+
+
+@pytest.mark.soak
+def test_the_bill_of_a_quiet_partition_has_its_tails_in_both_directions() -> None:
+    command = [sys.executable, "-m", "benchmarks.store_bill", "--only", "quiet", "--minutes", "60"]
+    done = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=True)
+    written, uploaded, downloaded = map(float, done.stdout.splitlines()[-1].strip("| ").split(" | ")[-3:])
+    assert written < min(uploaded, downloaded)
