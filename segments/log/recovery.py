@@ -182,10 +182,7 @@ class LogRecovery:
                 self._begin_at(point, read)
             begin, place = log.position, self._place(end)
             self._scan_from_here(read, place)
-            if (uploaded := self.uploaded_end) is not None and log.position < min(uploaded.position, end):
-                if end < uploaded.position:  # it is short too, so the caller seals it with the uploaded size
-                    log.synced_to(log.end_offset, log.position, log.indexes.max_timestamp)
-                    return
+            if (uploaded := self.uploaded_end) is not None and log.position < uploaded.position <= end:
                 self._skip_uploaded(uploaded, read)
                 self._scan_from_here(read, place)
 

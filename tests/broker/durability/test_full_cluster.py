@@ -107,7 +107,7 @@ async def test_a_batch_that_only_the_leader_had_is_stored_once_when_it_is_retrie
 async def test_a_single_full_node_follows_more_changes_than_its_reserve_holds(tmp_path, monkeypatch):
     monkeypatch.setattr(reserve, "CATCH_UP_BYTES", 128 << 10)
     async with replicated_topic(tmp_path, log_retention_check_interval_ms=50, **QUICK) as nodes:
-        await nodes.create(1, 2, 3)
+        await nodes.create(1, 2, 3, retention_ms="-1")
         await nodes.put(bytes(500_000))
         await until(lambda: log_bytes(nodes[3]) > 500_000)
         nodes.disks[3].room = 0

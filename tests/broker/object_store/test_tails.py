@@ -41,6 +41,7 @@ from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.client import Consumer
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 from walrusmq.segments.sealed import merging
 
 
@@ -473,6 +474,8 @@ async def test_damage_between_intact_batches_is_repaired_from_the_tails(tmp_path
 
     bucket.is_full = False
     flip_bit(log)
+    if ending != "stopped":
+        (tmp_path / "old" / CLEAN_SHUTDOWN_FILE).unlink()
     if ending == "killed and cut":
         os.truncate(log, tails(old)[-1].end_position - 10)
 

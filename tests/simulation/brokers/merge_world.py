@@ -430,7 +430,7 @@ class MergeWorld(StoreWorld):
         before = self._slow_down_store(cluster)
         self._keep_writing(cluster, 16)
 
-        chosen = self._chance.choice(self._snapshots(cluster)[-2:])
+        chosen = self._snapshots(cluster)[0]  # with the newest, later objects could make up for what it lacks
         self._restore_as_of(cluster, chosen, before, promised_ms=_taken_ms(chosen))
 
     def restore_after_outage(self, cluster: Cluster) -> None:
@@ -532,6 +532,7 @@ MERGE_MISTAKES = (
         (
             Edit("broker.object_store.rewrites:_Progress.add_original", "if lacks_object(segment) or", "if True or"),
             Edit("broker.object_store.rewrites:Rewrites.cleaner_limit", "if progress is None or", "if True or"),
+            Edit("broker.object_store.snapshots:Snapshots._describe", "stale_partitions=stale", "stale_partitions=[]"),
         ),
     ),
     MergeMistake(
