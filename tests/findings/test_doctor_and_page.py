@@ -223,7 +223,7 @@ async def test_findings_and_settings_name_only_what_the_user_may_see(tmp_path):
 
 async def test_a_broken_link_is_named_with_both_ends():
     with LocalCluster() as nodes:
-        first, second, _ = (host.node for host in nodes._hosts)
+        first, second, _ = sorted((host.node for host in nodes._hosts), key=lambda node: node.node_id)
         with nodes.cut_link(*nodes.brokers[1:]):
             for node in (first, second):
                 await shown_by_both(node, "nodes 2 and 3 can't reach each other", "Stop no node")
