@@ -132,6 +132,15 @@ def test_a_copy_of_the_environment_does_not_replace_the_brokers_address(walrus, 
     assert variables["REGION"] == "north"
 
 
+@pytest.mark.posix("forks")
+def test_a_service_that_escapes_its_kill_gets_no_verdict(walrus, tmp_path):
+    try:
+        with pytest.raises(AssertionError, match="has survived its kill"):
+            walrus.assert_survives_crashes(service("as_daemon"), cwd=tmp_path, **ARGUMENTS)
+    finally:
+        psutil.Process(int((tmp_path / "daemon").read_text())).kill()
+
+
 def has_ended(pid):
     try:
         return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 import time
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
@@ -192,6 +193,20 @@ def with_worker_process():
     worker = subprocess.Popen([sys.executable, "-P", __file__, "never_commits"])
     Path("pids").write_text(f"{os.getpid()} {worker.pid}")
     worker.wait()
+
+
+def as_daemon():
+    """Like ``docker run``, this only stands for a worker that isn't its descendant."""
+    if Path("daemon").exists() or os.fork():
+        with suppress(ChildProcessError):
+            os.wait()
+        input()
+
+    os.setsid()
+    if os.fork() == 0:
+        Path("daemon").write_text(str(os.getpid()))
+        for record in records(subscribed({"heartbeat.interval.ms": 200})):
+            append(record.value())
 
 
 def insert_into_postgresql(record):
