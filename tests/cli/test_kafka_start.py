@@ -67,7 +67,7 @@ def test_a_protection_that_only_an_unread_variable_has_stops_the_start(tmp_path:
 
 
 def test_lines_that_are_added_to_a_sample_win_over_the_variables(sample: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(image, "KAFKAS_FILES", (str(sample),))
+    monkeypatch.setattr(image, "KAFKA_FILES", (str(sample),))
     assert image.mounted_file() is None
     with sample.open("a") as file:
         file.write("listeners=SASL_PLAINTEXT://:2\n")

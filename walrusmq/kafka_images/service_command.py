@@ -17,8 +17,8 @@ STAND_IN = "/opt/kafka/bin/stand-in"
 #: This variable preserves the service's command. A shell execs its last program, so the process list may no longer show
 #: the original command.
 COMMAND_VARIABLE = "_WALRUS_SERVICE_COMMAND"
-BITNAMIS_FILE = "/opt/bitnami/kafka/config/server.properties"
-BITNAMIS_VARIABLES = {"KAFKA_CONF_FILE": BITNAMIS_FILE, "KAFKA_CONF_DIR": os.path.dirname(BITNAMIS_FILE)}
+BITNAMI_FILE = "/opt/bitnami/kafka/config/server.properties"
+BITNAMI_VARIABLES = {"KAFKA_CONF_FILE": BITNAMI_FILE, "KAFKA_CONF_DIR": os.path.dirname(BITNAMI_FILE)}
 
 
 def run_program(words: Sequence[str]) -> None:
@@ -30,9 +30,11 @@ def run_program(words: Sequence[str]) -> None:
     if program is not None:
         for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
             signal.signal(ignored_by_python, signal.SIG_DFL)
+
         # Go through a shell, because a shell can also run a script that has no #! line.
-        variables = {**BITNAMIS_VARIABLES, **os.environ, COMMAND_VARIABLE: " ".join(words)}
+        variables = {**BITNAMI_VARIABLES, **os.environ, COMMAND_VARIABLE: " ".join(words)}
         os.execve("/bin/sh", ["sh", "-c", 'exec "$@"', "sh", *words], variables)
+
     if shutil.which(words[0]) or re.search(r"/|\.sh\Z|kafka", words[0]):
         raise click.UsageError(
             f"this image can't run {words[0]!r}: remove the service's `command:`, and give what it sets up as KAFKA_* "

@@ -30,10 +30,10 @@ TWO = {
 def root(tmp_path, monkeypatch):
     """Moves the image's folders into the test's."""
     monkeypatch.setattr(image, "DATA_FOLDER", f"{tmp_path}/data")
-    monkeypatch.setattr(image, "KAFKAS_FOLDERS", (f"{tmp_path}/kafka/data", f"{tmp_path}/bitnami/kafka/data"))
-    monkeypatch.setattr(image, "KAFKAS_FILES", (f"{tmp_path}/mounted.properties",))
+    monkeypatch.setattr(image, "KAFKA_FOLDERS", (f"{tmp_path}/kafka/data", f"{tmp_path}/bitnami/kafka/data"))
+    monkeypatch.setattr(image, "KAFKA_FILES", (f"{tmp_path}/mounted.properties",))
     monkeypatch.setattr(image, "MOUNTS", f"{tmp_path}/mounts")
-    monkeypatch.setattr(protection, "BITNAMIS_FOLDERS", (str(tmp_path),))
+    monkeypatch.setattr(protection, "BITNAMI_FOLDERS", (str(tmp_path),))
     mount(tmp_path, "data")
     return tmp_path
 
@@ -222,7 +222,7 @@ def test_pem_files_are_taken_and_the_pages_of_a_protected_node_stay_inside():
     assert converted.ssl_certificate_location == "/a.pem"
 
 
-def test_bitnamis_tls_demands_certificates_unless_told_otherwise(root):
+def test_bitnami_tls_demands_certificates_unless_told_otherwise(root):
     files = [
         write_file(root / "certs" / f"kafka.{name}") for name in ("keystore.pem", "keystore.key", "truststore.pem")
     ]
@@ -233,7 +233,7 @@ def test_bitnamis_tls_demands_certificates_unless_told_otherwise(root):
     assert in_image(variables, KAFKA_TLS_CLIENT_AUTH="none").ssl_client_auth == "none"
 
 
-def test_users_come_from_a_jaas_file_or_from_bitnamis_variables(root):
+def test_users_come_from_a_jaas_file_or_from_bitnami_variables(root):
     def users(**variables):
         return {name: each.text for name, each in in_image(SASL | variables).listed_users.items()}
 

@@ -20,7 +20,7 @@ IN_IMAGE = {"WALRUS_IN_IMAGE": "true"}
 
 @pytest.fixture(autouse=True)
 def no_mounted_file(monkeypatch):
-    monkeypatch.setattr(image, "KAFKAS_FILES", ())
+    monkeypatch.setattr(image, "KAFKA_FILES", ())
 
 
 def all_ask(what):

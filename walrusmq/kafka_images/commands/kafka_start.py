@@ -26,18 +26,18 @@ from typing import TYPE_CHECKING
 import click
 
 from walrusmq.cli.commands import Failed, Group, command, tell
-from walrusmq.kafka_images.service_command import BITNAMIS_FILE, BITNAMIS_VARIABLES, COMMAND_VARIABLE, STAND_IN
+from walrusmq.kafka_images.service_command import BITNAMI_FILE, BITNAMI_VARIABLES, COMMAND_VARIABLE, STAND_IN
 
 if TYPE_CHECKING:
     from walrusmq.protocol.scram import Credential
 
-#: The user's scripts are searched for the patterns in `_LOST`. These limit the number of scripts, and the bytes read
-#: from each.
+#: The user's scripts are searched for the patterns in `_IGNORED_SECURITY`. These limit the number of scripts, and
+#: the bytes read from each.
 MAX_SCRIPTS = 100
 MAX_SCRIPT_BYTES = 1 << 20
 TEMPLATE = "/etc/confluent/docker/kafka.properties.template"
 #: Script lines that would secure Kafka but have no effect here, each with advice. A line must match all its patterns.
-_LOST = {
+_IGNORED_SECURITY = {
     (re.compile(r"\bkafka-acls\b"),): (
         "calls kafka-acls, which this image lacks: replace it with `walrusmq acls`. See docs/acls.md"
     ),
@@ -53,16 +53,33 @@ _LOST = {
 _SCRAM = re.compile(r"(SCRAM-SHA-[0-9]{3})=\[(.*)\]", re.DOTALL)
 
 TOOLS = (
-    *("acls", "broker-api-versions", "cluster", "configs", "console-consumer", "console-producer", "consumer-groups"),
-    *("metadata-quorum", "run-class", "server-start", "storage", "topics"),
+    "acls",
+    "broker-api-versions",
+    "cluster",
+    "configs",
+    "console-consumer",
+    "console-producer",
+    "consumer-groups",
+    "metadata-quorum",
+    "run-class",
+    "server-start",
+    "storage",
+    "topics",
 )
-CONFLUENT, APACHE, BITNAMI = "/etc/confluent/docker", "/etc/kafka/docker", "/opt/bitnami/scripts/kafka"
+CONFLUENT = "/etc/confluent/docker"
+APACHE = "/etc/kafka/docker"
+BITNAMI = "/opt/bitnami/scripts/kafka"
 #: The properties file that each image passes to the server.
-CONFLUENTS_FILE = "/etc/kafka/kafka.properties"
-APACHES_FILE = "/opt/kafka/config/server.properties"
+CONFLUENT_FILE = "/etc/kafka/kafka.properties"
+APACHE_FILE = "/opt/kafka/config/server.properties"
 SAMPLES = (
-    *(CONFLUENTS_FILE, "/etc/kafka/server.properties", "/etc/kafka/kraft/server.properties"),
-    *(APACHES_FILE, "/opt/kafka/config/kraft/server.properties", f"{APACHE}/server.properties", BITNAMIS_FILE),
+    CONFLUENT_FILE,
+    "/etc/kafka/server.properties",
+    "/etc/kafka/kraft/server.properties",
+    APACHE_FILE,
+    "/opt/kafka/config/kraft/server.properties",
+    f"{APACHE}/server.properties",
+    BITNAMI_FILE,
 )
 #: Where scripts write JAAS files and certificates.
 OTHER_FOLDERS = ("/etc/kafka/secrets", "/opt/bitnami/kafka/config/certs")
@@ -72,21 +89,21 @@ _NOTHING = ": WalrusMQ needs nothing here"
 #: script, they take effect.
 SCRIPTS = {
     f"{CONFLUENT}/run": f"set -e\n. {CONFLUENT}/configure\n{CONFLUENT}/ensure\nexec {CONFLUENT}/launch",
-    f"{CONFLUENT}/launch": f". {CONFLUENT}/bash-config\n{_START} {CONFLUENTS_FILE}",
+    f"{CONFLUENT}/launch": f". {CONFLUENT}/bash-config\n{_START} {CONFLUENT_FILE}",
     f"{CONFLUENT}/configure": f". {CONFLUENT}/bash-config",
     f"{CONFLUENT}/ensure": f"set -e\n. {CONFLUENT}/bash-config",
     f"{CONFLUENT}/bash-config": _NOTHING,
     f"{APACHE}/run": f"set -e\n. {APACHE}/configureDefaults\n. {APACHE}/configure\n. {APACHE}/launch",
-    f"{APACHE}/launch": f". {APACHE}/bash-config\n{_START} {APACHES_FILE}",
+    f"{APACHE}/launch": f". {APACHE}/bash-config\n{_START} {APACHE_FILE}",
     f"{APACHE}/configure": _NOTHING,
     f"{APACHE}/configureDefaults": _NOTHING,
     f"{APACHE}/bash-config": _NOTHING,
     "/__cacert_entrypoint.sh": 'exec "$@"',
-    f"{BITNAMI}-env.sh": "\n".join(f"export {name}={text}" for name, text in BITNAMIS_VARIABLES.items()),
+    f"{BITNAMI}-env.sh": "\n".join(f"export {name}={text}" for name, text in BITNAMI_VARIABLES.items()),
     f"{BITNAMI}/entrypoint.sh": f'set -e\n. {BITNAMI}-env.sh\n[[ $* != *run.sh* ]] || {BITNAMI}/setup.sh\nexec "$@"',
     f"{BITNAMI}/setup.sh": f"set -e\n. {BITNAMI}-env.sh\nfor script in /docker-entrypoint-initdb.d/*.sh; do\n"
     '  if [[ -x $script ]]; then "$script"; elif [[ -e $script ]]; then . "$script"; fi\ndone',
-    f"{BITNAMI}/run.sh": f'{_START} {BITNAMIS_FILE} ${{KAFKA_EXTRA_FLAGS:-}} "$@"',
+    f"{BITNAMI}/run.sh": f'{_START} {BITNAMI_FILE} ${{KAFKA_EXTRA_FLAGS:-}} "$@"',
     "/entrypoint.sh": f'exec {BITNAMI}/entrypoint.sh "$@"',
     "/run.sh": f'exec {BITNAMI}/run.sh "$@"',
 }
@@ -98,33 +115,47 @@ def install() -> None:
     Kafka's scripts and sample files are made writable for everybody, because services edit them and may run as any
     user.
     """
-    from walrusmq.kafka_images.settings.start_line import SAMPLE
+    _install_tools()
 
-    def put(path: str, text: str, mode: int) -> None:
-        os.makedirs(os.path.dirname(path), exist_ok=True)
-        Path(path).write_text(text)
-        os.chmod(path, mode)
+    for folder in (*OTHER_FOLDERS, *map(os.path.dirname, SAMPLES)):
+        os.makedirs(folder, exist_ok=True)
+    os.symlink("/opt/kafka/bin", "/opt/bitnami/kafka/bin")
 
-    put(
-        STAND_IN,
-        '#!/bin/sh\nexec /opt/walrusmq/bin/python -I -m walrusmq.kafka_images.commands.kafka_tools "$0" "$@"\n',
-        0o755,
-    )
+    for path, text in SCRIPTS.items():
+        _write_file(path, f"#!/bin/bash\n{text}\n", mode=0o777)
+    _install_samples()
+
+    edited_folders = {os.path.dirname(path) for path in (*SAMPLES, *SCRIPTS)} - {"/"}
+    for folder in edited_folders.union(OTHER_FOLDERS):
+        os.chmod(folder, 0o777)
+
+
+def _install_tools() -> None:
+    """All tools are links to one script, which tells them apart by its name."""
+    script = '#!/bin/sh\nexec /opt/walrusmq/bin/python -I -m walrusmq.kafka_images.commands.kafka_tools "$0" "$@"\n'
+    _write_file(STAND_IN, script, mode=0o755)
+
     links = [f"{folder}/kafka-{name}.sh" for name in TOOLS for folder in ("/opt/kafka/bin", "/usr/local/bin")]
     links += [f"/usr/bin/kafka-{name}" for name in TOOLS]
     links += [f"/usr/bin/{name}" for name in ("cub", "dub", "nc") if shutil.which(name) is None]
-    for folder in ("/usr/local/bin", *OTHER_FOLDERS, *map(os.path.dirname, SAMPLES)):
-        os.makedirs(folder, exist_ok=True)
+
+    os.makedirs("/usr/local/bin", exist_ok=True)
     for link in links:
         os.symlink(STAND_IN, link)
-    os.symlink("/opt/kafka/bin", "/opt/bitnami/kafka/bin")
-    for path, text in SCRIPTS.items():
-        put(path, f"#!/bin/bash\n{text}\n", 0o777)
+
+
+def _install_samples() -> None:
+    from walrusmq.kafka_images.settings.start_line import SAMPLE
+
     for number, path in enumerate(SAMPLES):
-        put(f"/opt/kafka/samples/{number}", SAMPLE, 0o666)
+        _write_file(f"/opt/kafka/samples/{number}", SAMPLE, mode=0o666)
         os.symlink(f"/opt/kafka/samples/{number}", path)
-    for folder in {*OTHER_FOLDERS, *map(os.path.dirname, (*SAMPLES, *SCRIPTS))} - {"/"}:
-        os.chmod(folder, 0o777)
+
+
+def _write_file(path: str, text: str, *, mode: int) -> None:
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    Path(path).write_text(text)
+    os.chmod(path, mode)
 
 
 @command("kafka-server-start", context_settings={"ignore_unknown_options": True})
@@ -141,18 +172,26 @@ def kafka_server_start(words: tuple[str, ...]) -> int:
             raise Failed(f"{SWITCH_VARIABLE} turns Kafka's settings off: remove it, or the service's `command:`")
     except SettingError as error:
         raise Failed(str(error)) from None
+
     is_daemon = words[:1] == ("-daemon",)
-    os.environ.update({IMAGE_VARIABLE: "true", start_line.VARIABLE: shlex.join(words[is_daemon:])})
-    return 0 if is_daemon and os.fork() else main(["serve"])
+    os.environ[IMAGE_VARIABLE] = "true"
+    os.environ[start_line.VARIABLE] = shlex.join(words[1:] if is_daemon else words)
+
+    if is_daemon and os.fork() != 0:
+        return 0  # the child serves
+    return main(["serve"])
 
 
 def _refuse_lost_protection() -> None:
     if os.path.exists(TEMPLATE):
         raise Failed(f"{TEMPLATE} isn't read: remove the line that writes or mounts it, and set KAFKA_* variables")
+
     for where, text in _callers():
         for number, line in enumerate(text.split("\n"), 1):
-            for patterns, why in () if line.lstrip().startswith("#") else _LOST.items():
-                if all(each.search(line) for each in patterns):
+            if line.lstrip().startswith("#"):
+                continue
+            for patterns, why in _IGNORED_SECURITY.items():
+                if all(pattern.search(line) for pattern in patterns):
                     raise Failed(f"line {number} of {where} {why}")
 
 
@@ -165,11 +204,14 @@ def _command_lines() -> Iterator[str]:
     from walrusmq.runtime.system.linux import Linux  # the image always runs Linux
 
     yield os.environ.get(COMMAND_VARIABLE, "")
+
     parents = Linux().parent_ids()
-    pids, ancestor = [pid for pid, parent in parents.items() if parent == os.getpid()], os.getppid()
+    pids = [pid for pid, parent in parents.items() if parent == os.getpid()]
+    ancestor = os.getppid()
     while ancestor in parents:
         pids.append(ancestor)
         ancestor = parents.pop(ancestor)
+
     for pid in pids:
         with suppress(OSError):
             yield Path(f"/proc/{pid}/cmdline").read_text(errors="replace").replace("\0", " ")
@@ -181,8 +223,9 @@ def _callers() -> Iterator[tuple[str, str]]:
     seen = set[str]()
     for where, text in texts:  # the loop appends the scripts that it finds
         yield where, text
+
         named = set(re.findall(r"[\w./-]++(?:\*\.sh)?", text))
-        for path in {path for each in named for path in glob.glob(each)} - seen:
+        for path in {path for pattern in named for path in glob.glob(pattern)} - seen:
             if len(seen) < MAX_SCRIPTS and os.path.isfile(path) and os.access(path, os.R_OK):
                 seen.add(path)
                 with open(path, errors="replace") as file:
@@ -209,7 +252,12 @@ def random_uuid() -> None:
 @click.option("-r", "--release-version", "-I", "--initial-controllers", expose_value=False, help="Have no effect.")
 @click.option("-f", "--feature", multiple=True, expose_value=False, help="Has no effect.")
 @click.option(
-    *("-g", "--ignore-formatted", "-s", "--standalone", "-N", "--no-initial-controllers"),
+    "-g",
+    "--ignore-formatted",
+    "-s",
+    "--standalone",
+    "-N",
+    "--no-initial-controllers",
     is_flag=True,
     expose_value=False,
     help="Have no effect.",
@@ -226,6 +274,7 @@ def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
     users: formatted_users.Users = {}
     for name, credential in map(_scram_user, add_scram):
         users.setdefault(name, []).append(credential)
+
     try:
         folder = Settings.load({}, {**os.environ, start_line.VARIABLE: shlex.quote(config)}).data_dir
         if os.path.exists(os.path.join(folder, IDENTITY_NAME)):
@@ -242,19 +291,18 @@ def _scram_user(text: str) -> tuple[str, Credential]:
     from walrusmq.protocol.errors import KafkaError
     from walrusmq.protocol.scram import MIN_ITERATIONS, SALT_BYTES, SCRAM_MECHANISMS, Credential
 
-    whole = _SCRAM.fullmatch(text.strip())
-    parts = [part.partition("=") for part in whole[2].split(",")] if whole else []
-    given = {key: re.sub(r'(?s)\A"(.*)"\Z', r"\1", value) for key, _, value in parts}
-    secret = given.keys() - {"name", "iterations", "salt"}
-    has_secret = secret == {"password"} or (secret == {"saltedpassword"} and "salt" in given)
-    is_whole = has_secret and all(given.values()) and len(given) == len(parts)
     try:
-        if whole is None or whole[1] not in SCRAM_MECHANISMS or not is_whole:
-            raise ValueError
-        name, iterations = given.get("name", ""), int(given.get("iterations", MIN_ITERATIONS))
-        mechanism = checked_mechanism(name.encode().decode(), SCRAM_MECHANISMS[whole[1]])
+        parsed = _SCRAM.fullmatch(text.strip())
+        if parsed is None or parsed[1] not in SCRAM_MECHANISMS:
+            raise ValueError("unknown mechanism")
+        given = _scram_options(parsed[2])
+
+        name = given.get("name", "")
+        iterations = int(given.get("iterations", MIN_ITERATIONS))
+        mechanism = checked_mechanism(name.encode().decode(), SCRAM_MECHANISMS[parsed[1]])
         salt = base64.b64decode(given["salt"], validate=True) if "salt" in given else secrets.token_bytes(SALT_BYTES)
         check_hashing(mechanism, iterations, salt)
+
         if "password" in given:
             salted = mechanism.salted(given["password"], salt, iterations)
         else:
@@ -263,4 +311,22 @@ def _scram_user(text: str) -> tuple[str, Credential]:
         raise click.UsageError("--add-scram must look like SCRAM-SHA-256=[name=NAME,password=PASSWORD]") from None
     except KafkaError as error:
         raise click.UsageError(f"--add-scram: {error}") from None
+
     return name, Credential.of_salted(mechanism, iterations, salt, salted)
+
+
+def _scram_options(text: str) -> dict[str, str]:
+    """Parse ``name=NAME,password=PASSWORD``. Raises ValueError."""
+    options = {}
+    for part in text.split(","):
+        key, _, quoted = part.partition("=")
+        value = re.sub(r'(?s)\A"(.*)"\Z', r"\1", quoted)
+        if key in options or not value:
+            raise ValueError("an option is repeated or empty")
+        options[key] = value
+
+    secret_keys = options.keys() - {"name", "iterations", "salt"}
+    has_salted_password = secret_keys == {"saltedpassword"} and "salt" in options
+    if secret_keys != {"password"} and not has_salted_password:
+        raise ValueError("there must be exactly one password")
+    return options

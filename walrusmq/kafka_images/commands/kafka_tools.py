@@ -56,27 +56,37 @@ async def kafka_topics(
     """List, create or describe topics. This is WalrusMQ: `walrusmq topics` does more."""
     from walrusmq.client.admin import Admin
 
-    if lists + creates + describes != 1 or (topic is None and creates):
+    if [lists, creates, describes].count(True) != 1 or (topic is None and creates):
         raise click.UsageError("give one of --list, --describe and --create --topic NAME")
+
     if topic is not None and creates:
         await _create(bootstrap, topic, **new)
-        return
-    async with Admin(bootstrap) as admin:
-        if lists:
+    elif describes:
+        await _describe(bootstrap, topic)
+    else:
+        async with Admin(bootstrap) as admin:
             for name in await admin.list_topics():
                 if topic in (None, name):
                     tell(name)
-            return
-        found = await admin.describe_topics() if topic is None else [await existing(admin, topic)]
-    for each in found:
-        copies = len(each.partitions[0].replicas)
-        click.echo(f"Topic: {each.name}\tPartitionCount: {len(each.partitions)}\tReplicationFactor: {copies}")
-        for one in each.partitions:
-            replicas, in_sync = (",".join(map(str, nodes)) for nodes in (one.replicas, one.in_sync))
-            leader = one.leader if one.leader >= 0 else "none"
+
+
+async def _describe(bootstrap: str, name: str | None) -> None:
+    from walrusmq.client.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        topics = await admin.describe_topics() if name is None else [await existing(admin, name)]
+
+    for topic in topics:
+        factor = len(topic.partitions[0].replicas)
+        click.echo(f"Topic: {topic.name}\tPartitionCount: {len(topic.partitions)}\tReplicationFactor: {factor}")
+
+        for partition in topic.partitions:
+            leader = partition.leader if partition.leader >= 0 else "none"
+            replicas = ",".join(map(str, partition.replicas))
+            isr = ",".join(map(str, partition.in_sync))
             click.echo(
-                f"\tTopic: {each.name}\tPartition: {one.partition}\tLeader: {leader}\tReplicas: {replicas}"
-                f"\tIsr: {in_sync}"
+                f"\tTopic: {topic.name}\tPartition: {partition.partition}\tLeader: {leader}\tReplicas: {replicas}"
+                f"\tIsr: {isr}"
             )
 
 
@@ -145,17 +155,20 @@ async def kafka_metadata_quorum(action: str, status: bool, bootstrap: str) -> No
 
     log = RequestedTopic(topic_name="__cluster_metadata", partitions=[RequestedPartition(partition_index=0)])
     async with Admin(bootstrap) as admin:
-        cluster, response = await admin.describe_cluster(), await admin.ask(DescribeQuorumRequest(topics=[log]))
+        cluster = await admin.describe_cluster()
+        response = await admin.ask(DescribeQuorumRequest(topics=[log]))
+
     check(response.error_code, "describing the quorum")
     quorum = response.topics[0].partitions[0]
     check(quorum.error_code, "describing the quorum")
+
     rows = {
         "ClusterId": cluster.cluster_id,
         "LeaderId": quorum.leader_id,
         "LeaderEpoch": quorum.leader_epoch,
         "HighWatermark": quorum.high_watermark,
-        "CurrentVoters": [each.replica_id for each in quorum.current_voters],
-        "CurrentObservers": [each.replica_id for each in quorum.observers],
+        "CurrentVoters": [voter.replica_id for voter in quorum.current_voters],
+        "CurrentObservers": [observer.replica_id for observer in quorum.observers],
     }
     for name, value in rows.items():
         tell(f"{name + ':':<24}{value}")
@@ -208,7 +221,7 @@ def nc(only_connects: bool, timeout_s: float, host: str, port: int) -> None:
 
 
 _CHECKS = (kafka_broker_api_versions, kafka_cluster, kafka_metadata_quorum, cub, nc)
-TOOLS = {str(each.name): each for each in (kafka_server_start, kafka_storage, kafka_topics, *_CHECKS)}
+TOOLS = {str(tool.name): tool for tool in (kafka_server_start, kafka_storage, kafka_topics, *_CHECKS)}
 
 
 def main(words: Sequence[str]) -> int:
@@ -218,6 +231,7 @@ def main(words: Sequence[str]) -> int:
         advice = f"use `walrusmq {OTHERS[name]}`" if name in OTHERS else "remove that line. See docs/from-kafka.md"
         tell(f"{name}: this is WalrusMQ, without Kafka's tools: {advice}", err=True)
         return 2
+
     try:
         with TOOLS[name].make_context(name, list(words[1:])) as context:
             return TOOLS[name].invoke(context) or 0

@@ -18,10 +18,18 @@ Users = dict[str, list[Credential]]
 def write(folder: str, users: Users) -> None:
     """Store the salted credentials in a file that only its owner can read. Raises OSError."""
     rows = [
-        [name, each.mechanism, each.iterations, each.salt.hex(), each.stored_key.hex(), each.server_key.hex()]
+        [
+            name,
+            credential.mechanism,
+            credential.iterations,
+            credential.salt.hex(),
+            credential.stored_key.hex(),
+            credential.server_key.hex(),
+        ]
         for name, credentials in users.items()
-        for each in credentials
+        for credential in credentials
     ]
+
     os.makedirs(folder, exist_ok=True)
     path = os.path.join(folder, NAME)
     with open(f"{path}.new", "w", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
@@ -33,7 +41,8 @@ def write(folder: str, users: Users) -> None:
 
 def find(folder: str) -> str | None:
     """The path of the file, if the folder has one."""
-    return path if os.path.exists(path := os.path.join(folder, NAME)) else None
+    path = os.path.join(folder, NAME)
+    return path if os.path.exists(path) else None
 
 
 def read(path: str) -> Users:

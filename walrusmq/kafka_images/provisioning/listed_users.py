@@ -33,8 +33,13 @@ FILE_NAME = "listed-users.json"
 async def remove_unlisted(settings: Settings, image: ClusterImage, proposer: Proposer, files: Files) -> None:
     """Remove the credentials of users that are no longer listed. Raises KafkaError, OSError, SettingError."""
     stored = _stored_hashes(settings, files)
-    for name in sorted(image.users.by_name.keys() - settings.listed_users.keys()) if stored else ():
-        stale = [each for each in image.users.by_name.get(name, {}).values() if _hash(name, each) in stored]
+    if not stored:
+        return
+
+    for name in sorted(image.users.by_name.keys() - settings.listed_users.keys()):
+        credentials = image.users.by_name.get(name, {}).values()
+        stale = [credential for credential in credentials if _hash(name, credential) in stored]
+
         for credential in stale:
             with contextlib.suppress(ResourceNotFound):  # another node has removed it already
                 await proposer.propose(DeleteCredential(name=name, mechanism=credential.mechanism))
@@ -52,11 +57,15 @@ async def set_listed(settings: Settings, image: ClusterImage, proposer: Proposer
         if credentials := await asyncio.to_thread(_changed_credentials, password.text, stored):
             await proposer.propose(setting(name, credentials))
             logger.info("set the password of %r, whom Kafka's settings list", name)
+
     hashes = {
-        _hash(name, each) for name in settings.listed_users for each in image.users.by_name.get(name, {}).values()
+        _hash(name, credential)
+        for name in settings.listed_users
+        for credential in image.users.by_name.get(name, {}).values()
     }
     if hashes != _stored_hashes(settings, files):
         write_durably(files, _path(settings), json.dumps(sorted(hashes)).encode() + b"\n")
+
     others = sorted(image.users.by_name.keys() - {*settings.listed_users, settings.first_user})
     if settings.listed_users and others:
         logger.warning(
@@ -67,9 +76,9 @@ async def set_listed(settings: Settings, image: ClusterImage, proposer: Proposer
 
 def _changed_credentials(password: str, stored: dict[ScramMechanism, Credential]) -> list[Credential]:
     return [
-        Credential.of_password(each, password)
-        for each in ScramMechanism
-        if each not in stored or not stored[each].has_password(password)
+        Credential.of_password(mechanism, password)
+        for mechanism in ScramMechanism
+        if mechanism not in stored or not stored[mechanism].has_password(password)
     ]
 
 

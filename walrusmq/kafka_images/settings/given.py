@@ -14,7 +14,7 @@ from walrusmq.runtime.saved_text import UnreadableText, read_password, read_text
 
 #: Kafka has about 400 settings.
 MAX_ENTRIES = 2000
-#: The log line at startup names at most this many entries for each `Fate`.
+#: The log line at startup names at most this many entries for each `Outcome`.
 MAX_NAMED = 60
 #: Variables of the images that aren't named after their setting.
 OTHER_NAMES = {"CLUSTER_ID": "cluster.id", "KAFKA_KRAFT_CLUSTER_ID": "cluster.id"}
@@ -34,7 +34,7 @@ _NAME = re.compile(r"[\w.-]*+", re.ASCII)
 _PLACEHOLDER = re.compile(r"\$\{\w++:[^}]{0,1000}+\}")
 
 
-class Fate(Enum):
+class Outcome(Enum):
     """What has become of an entry."""
 
     TAKEN = "taken"
@@ -70,9 +70,9 @@ class KafkaSetup:
         self.own = own
         self.is_known = is_known
         self.warnings: list[str] = []
-        self.is_bitnamis = False
+        self.is_bitnami = False
         self.blanks: set[str] = set()
-        self._fates: dict[str, Fate] = {}
+        self._outcomes: dict[str, Outcome] = {}
 
     def read_file(self, path: str) -> None:
         """Add the entries of a properties file.
@@ -82,23 +82,30 @@ class KafkaSetup:
         named = path if path.isprintable() and len(path) <= MAX_SHOWN_CHARACTERS else shown(path)
         try:
             for number, name, text in entries(read_text(path)):
-                value = unescaped(text if _VERBATIM.search(name) else re.split(r"\s#", text)[0])
-                # A line that doesn't look like a setting may be a stray password, so only its number is logged.
-                is_name = self.is_known(dotted(name)) or (value and "." in name)
-                if is_name and not _VERBATIM.search(name) and (advice := backslash_advice(name, text)):
-                    self.warnings.append(advice)
-                self.add(
-                    dotted(name), Entry(value, name if is_name else f"line {number}", f"file {named}", Source.FILE)
-                )
+                self._add_line(number, name, text, where=f"file {named}")
         except (OSError, UnreadableText) as error:
             raise unreadable(f"the settings file {named}", error) from None
 
+    def _add_line(self, number: int, name: str, text: str, *, where: str) -> None:
+        is_secret = _VERBATIM.search(name)
+        value = unescaped(text if is_secret else re.split(r"\s#", text)[0])
+
+        # A line that doesn't look like a setting may be a stray password, so only its number is logged.
+        is_setting = self.is_known(dotted(name)) or (value and "." in name)
+        label = name if is_setting else f"line {number}"
+
+        if is_setting and not is_secret and (advice := backslash_advice(name, text)):
+            self.warnings.append(advice)
+        self.add(dotted(name), Entry(text=value, label=label, where=where, source=Source.FILE))
+
     def read_variables(self, environ: Mapping[str, str]) -> None:
         """Add the variables, which win over a file. Raises SettingError."""
-        for variable, name in kafkas_variables(environ).items():
+        for variable, name in kafka_variables(environ).items():
             if (start := _NAME.findall(variable)[0]) != variable:  # the rest is its value, and may be a password
                 raise SettingError(f"the variable {shown(start)} has no = right after its name: write NAME=value")
-            self.is_bitnamis |= variable.startswith(("KAFKA_CFG_", "KAFKA_TLS_"))
+            if variable.startswith(("KAFKA_CFG_", "KAFKA_TLS_")):
+                self.is_bitnami = True
+
             entry = Entry(environ[variable], variable, f"environment {variable}", Source.KAFKAS_VARIABLE)
             if name.endswith(".file") and name.removesuffix(".file") in FROM_FILES and unquoted(entry.text):
                 name = name_of(variable.removesuffix("_FILE"))
@@ -108,18 +115,21 @@ class KafkaSetup:
     def add(self, name: str, entry: Entry) -> None:
         """Add an entry, which wins over an earlier one. Raises SettingError."""
         is_empty = not unquoted(entry.text) and name != "log.cleanup.policy"
-        is_empty |= name in self.entries and is_blank_guard(name, entry.text)
+        if name in self.entries and is_blank_guard(name, entry.text):
+            is_empty = True
+
         # Compose passes an unset variable as an empty one. An empty value must not erase a value from another source.
-        if name in self.entries and not (
-            is_empty and (entry.source is Source.KAFKAS_VARIABLE or GUARDS.fullmatch(name))
-        ):
-            self.settle(self.entries.pop(name), Fate.OVERRIDDEN)
+        keeps_earlier = is_empty and (entry.source is Source.KAFKAS_VARIABLE or GUARDS.fullmatch(name))
+        if name in self.entries and not keeps_earlier:
+            self.record_outcome(self.entries.pop(name), Outcome.OVERRIDDEN)
+
         if is_empty:
             self.blanks.add(name)
-            self.settle(entry, Fate.NO_EFFECT)
+            self.record_outcome(entry, Outcome.NO_EFFECT)
         else:
             self.entries[name] = entry
-        if len(self.entries) + len(self._fates) > MAX_ENTRIES:
+
+        if len(self.entries) + len(self._outcomes) > MAX_ENTRIES:
             raise SettingError(f"there are more than {MAX_ENTRIES:,} of Kafka's settings ({entry.where})")
 
     def text(self, name: str) -> str:
@@ -140,14 +150,14 @@ class KafkaSetup:
         if entry is not None:
             if _PLACEHOLDER.search(entry.text):
                 raise self.refusal(entry, "has a placeholder, but there are no config providers: give the value itself")
-            self.settle(entry, Fate.TAKEN)
+            self.record_outcome(entry, Outcome.TAKEN)
         return entry
 
     def drop(self, *names: str) -> None:
         """Remove entries that have no effect."""
         for name in names:
             if name in self.entries:
-                self.settle(self.entries.pop(name), Fate.NO_EFFECT)
+                self.record_outcome(self.entries.pop(name), Outcome.NO_EFFECT)
 
     def imply(self, name: str, text: str, cause: Entry) -> None:
         """Add a setting that the entry ``cause`` implies, unless that setting is already given."""
@@ -158,10 +168,10 @@ class KafkaSetup:
         """Give an entry another value."""
         self.entries[name] = self.entries[name]._replace(text=text)
 
-    def settle(self, entry: Entry, fate: Fate) -> None:
-        """Record an entry's outcome for `report`. Once an entry is `Fate.TAKEN`, it stays so."""
-        if self._fates.get(entry.label) is not Fate.TAKEN:
-            self._fates[entry.label] = fate
+    def record_outcome(self, entry: Entry, outcome: Outcome) -> None:
+        """Record an entry's outcome for `report`. Once an entry is `Outcome.TAKEN`, it stays so."""
+        if self._outcomes.get(entry.label) is not Outcome.TAKEN:
+            self._outcomes[entry.label] = outcome
 
     @staticmethod
     def refusal(entry: Entry, why: str) -> SettingError:
@@ -174,20 +184,20 @@ class KafkaSetup:
     @property
     def has_unknown(self) -> bool:
         """Whether an ignored entry may be a spelling mistake."""
-        return Fate.UNKNOWN in self._fates.values()
+        return Outcome.UNKNOWN in self._outcomes.values()
 
     def report(self) -> str:
-        """One line that names all entries by their fate, without their values. Empty if there are none."""
+        """One line that names all entries by their outcome, without their values. Empty if there are none."""
         parts = []
-        for fate in Fate:
-            if labels := sorted(label for label, its in self._fates.items() if its is fate):
+        for outcome in Outcome:
+            if labels := sorted(label for label, found in self._outcomes.items() if found is outcome):
                 more = f" and {len(labels) - MAX_NAMED} more" if len(labels) > MAX_NAMED else ""
                 named = ", ".join(label[:MAX_SHOWN_CHARACTERS] for label in labels[:MAX_NAMED])
-                parts.append(f"{fate.value}: {named}{more}")
+                parts.append(f"{outcome.value}: {named}{more}")
         return f"Kafka's settings {'; '.join(parts)}" if parts else ""
 
 
-def kafkas_variables(environ: Mapping[str, str]) -> dict[str, str]:
+def kafka_variables(environ: Mapping[str, str]) -> dict[str, str]:
     """The variables that Kafka's images read, with their dotted names, in order of rising priority."""
     found = [
         variable
@@ -195,7 +205,8 @@ def kafkas_variables(environ: Mapping[str, str]) -> dict[str, str]:
         if variable.startswith("KAFKA_") or variable in OTHER_NAMES
         if not is_service_link(variable, text)
     ]
-    return {each: name_of(each) for each in sorted(found, key=lambda each: (each.startswith("KAFKA_CFG_"), each))}
+    found.sort(key=lambda variable: (variable.startswith("KAFKA_CFG_"), variable))
+    return {variable: name_of(variable) for variable in found}
 
 
 def name_of(variable: str) -> str:

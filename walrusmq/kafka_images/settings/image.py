@@ -29,9 +29,9 @@ HTTP_PORT = 9094
 #: The HTTP port if one of Kafka's listeners already uses `HTTP_PORT`. The Dockerfile's health check tries both.
 SPARE_HTTP_PORT = 9404
 #: Where Kafka's images keep their data. The Dockerfile creates these, so that a new volume there is writable.
-KAFKAS_FOLDERS = ("/var/lib/kafka/data", "/bitnami/kafka/data", "/tmp/kraft-combined-logs", "/tmp/kafka-logs")
+KAFKA_FOLDERS = ("/var/lib/kafka/data", "/bitnami/kafka/data", "/tmp/kraft-combined-logs", "/tmp/kafka-logs")
 #: Where Kafka's images look for a mounted file.
-KAFKAS_FILES = (
+KAFKA_FILES = (
     "/mnt/shared/config/server.properties",
     "/bitnami/kafka/config/server.properties",
     "/opt/bitnami/kafka/config/server.properties",
@@ -52,23 +52,31 @@ DEFAULT = Entry("", "", IMAGE_ORIGIN, Source.ENVIRONMENT)
 
 def mounted_file(besides: str | None = None) -> str | None:
     """The ``server.properties`` that one of Kafka's images would read."""
-    found = (each for each in KAFKAS_FILES if each != besides and os.path.exists(each))
-    return next((each for each in found if not is_untouched(each)), None)
+    for path in KAFKA_FILES:
+        if path != besides and os.path.exists(path) and not is_untouched(path):
+            return path
+    return None
 
 
 def default_addresses(setup: KafkaSetup, *, is_cluster: bool, is_protected: bool) -> dict[str, str]:
     """The image's default addresses, except where they would conflict with Kafka's listeners."""
     ports = ports_in(setup)
-    taken = {each.address.port for each in ports}
+    taken = {port.address.port for port in ports}
+
     # Our overview page shows records, which a user of Kafka doesn't expect. So a secured node serves the page only on
     # loopback.
     host = LOOPBACK if is_protected else ALL_INTERFACES
-    defaults = {"http.listen": f"{host}:{SPARE_HTTP_PORT if HTTP_PORT in taken else HTTP_PORT}"}
+    http_port = SPARE_HTTP_PORT if HTTP_PORT in taken else HTTP_PORT
+    defaults = {"http.listen": f"{host}:{http_port}"}
+
     if "listeners" not in setup.entries and not (is_protected and ports):
-        defaults["listen"], ports = f"{ALL_INTERFACES}:{CLIENT_PORT}", []
-    main_port = next((each.address.port for each in ports if not each.is_for_controllers), CLIENT_PORT)
+        defaults["listen"] = f"{ALL_INTERFACES}:{CLIENT_PORT}"
+        ports = []
+
+    main_port = next((port.address.port for port in ports if not port.is_for_controllers), CLIENT_PORT)
     if main_port and "advertised.listeners" not in setup.entries and not (is_cluster and ports):
         defaults["advertised.listener"] = f"localhost:{main_port}"
+
     if os.path.isdir(SCRIPTS_FOLDER):
         setup.warnings.append(f"the scripts in {SCRIPTS_FOLDER} run only if `command:` is /entrypoint.sh /run.sh")
     return {name: text for name, text in defaults.items() if name not in setup.entries}
@@ -86,18 +94,22 @@ def fitting_addresses(
     def is_narrow(address: Address) -> bool:
         return is_protected or not is_wildcard(address)
 
-    fitting = {
-        name: text
-        for name, text in defaults.items()
-        if settings.source(name) is Source.DEFAULT
-        or (settings.source(name) is Source.FILE and (name == ADVERTISED or not is_narrow(settings.value(name))))
-    }
-    named = [each for each in settings.client_listeners if each.name != LISTEN]
-    if named and (LISTEN in blanks or any(each.protocol != PLAINTEXT or is_narrow(each.address) for each in named)):
+    def may_override(name: str) -> bool:
+        if settings.source(name) is Source.FILE:
+            return name == ADVERTISED or not is_narrow(settings.value(name))
+        return settings.source(name) is Source.DEFAULT
+
+    fitting = {name: text for name, text in defaults.items() if may_override(name)}
+
+    # The default port would be a way around a restricted listener.
+    named = [listener for listener in settings.client_listeners if listener.name != LISTEN]
+    is_restricted = any(listener.protocol != PLAINTEXT or is_narrow(listener.address) for listener in named)
+    if named and (LISTEN in blanks or is_restricted):
         fitting.pop(LISTEN, None)
-    keeps_port = (
-        LISTEN in fitting or LISTEN not in defaults or settings.source(LISTEN) in (Source.ENVIRONMENT, Source.FLAG)
-    )
+
+    # Without the default port, advertise the first listener's.
+    is_chosen = settings.source(LISTEN) in (Source.ENVIRONMENT, Source.FLAG)
+    keeps_port = LISTEN in fitting or LISTEN not in defaults or is_chosen
     if not keeps_port and ADVERTISED in fitting:
         del fitting[ADVERTISED]
         main = settings.client_listeners[0]
@@ -110,14 +122,16 @@ def data_folder(asked: str | None, warnings: list[str]) -> str:
     """The folder for the data. ``asked`` is what ``log.dirs`` names."""
     mounts = _mounts()
     # A mount at /tmp is scratch space for a read-only container, not a volume for data.
-    volumes = [each for each in KAFKAS_FOLDERS if _is_below(each, mounts - {"/tmp"})]
+    volumes = [folder for folder in KAFKA_FOLDERS if _is_below(folder, mounts - {"/tmp"})]
     chosen = asked or next(iter(volumes), DATA_FOLDER)
+
     if asked is not None and not _has(asked, IDENTITY_NAME) and not _has(asked, KAFKAS_IDENTITY_NAME):
-        if inner := [each for each in KAFKAS_FOLDERS[:2] if Path(each).is_relative_to(asked)]:
+        if inner := [folder for folder in KAFKA_FOLDERS[:2] if Path(folder).is_relative_to(asked)]:
             chosen = inner[0]  # the image has created this subfolder, so the requested folder isn't empty
         elif volumes and not _is_below(asked, mounts):
             chosen = volumes[0]
             warnings.append(f"log.dirs names {asked}, which is on no volume: the data is in the volume {chosen}")
+
     if chosen != DATA_FOLDER and _has(DATA_FOLDER, IDENTITY_NAME) and not _has(chosen, IDENTITY_NAME):
         warnings.append(f"the data stays in {DATA_FOLDER}, where it is already: to use {chosen}, move it there")
         return DATA_FOLDER
@@ -133,6 +147,7 @@ def keep_stored_ids(setup: KafkaSetup, folder: str) -> None:
         stored = json.loads(read_text(os.path.join(folder, IDENTITY_NAME))) if folder == DATA_FOLDER else None
     except (OSError, ValueError):  # the folder is new, or the node will say what is wrong with it
         return
+
     for name, key in (("node.id", "node_id"), ("broker.id", "node_id"), ("cluster.id", "cluster_id")):
         if isinstance(stored, dict) and setup.text(name) != str(stored.get(key)):
             setup.drop(name)
@@ -143,9 +158,12 @@ def _mounts() -> set[str]:
     try:
         lines = read_text(MOUNTS).splitlines()
     except (OSError, UnreadableText):
-        return set(filter(os.path.ismount, (str(up) for each in KAFKAS_FOLDERS for up in _upwards(each)))) - {"/"}
+        candidates = {str(path) for folder in KAFKA_FOLDERS for path in _upwards(folder)}
+        return {path for path in candidates if os.path.ismount(path)} - {"/"}
+
+    # The fifth field is the mount point, with octal escapes.
     points = (line.split(" ")[4] for line in lines)
-    return {re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), each) for each in points} - {"/"}
+    return {re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), point) for point in points} - {"/"}
 
 
 def _upwards(folder: str) -> list[Path]:
@@ -154,7 +172,7 @@ def _upwards(folder: str) -> list[Path]:
 
 
 def _is_below(folder: str, mounts: set[str]) -> bool:
-    return any(str(each) in mounts for each in _upwards(folder))
+    return any(str(path) in mounts for path in _upwards(folder))
 
 
 def _has(folder: str, name: str) -> bool:

@@ -53,10 +53,12 @@ def read_sections(text: str) -> dict[str, list[Module]]:
             raise UnreadableText("must consist of sections such as KafkaServer { ... }; and comments begin with //")
         if name.lower() in sections:
             raise UnreadableText("has two sections with the same name: remove one")
+
         sections[name.lower()] = _modules(tokens)
         if not _consume(tokens, "}"):
             raise UnreadableText("has a section that doesn't end with };")
         _consume(tokens, ";")
+
     if not sections:  # treating an empty file as an empty list would remove all listed users
         raise UnreadableText("is empty")
     return sections
@@ -64,19 +66,24 @@ def read_sections(text: str) -> dict[str, list[Module]]:
 
 def read_user_lists(names: str, passwords: str) -> dict[str, str]:
     """Pair the items of two lists, which commas, semicolons or spaces separate. Raises UnreadableText."""
-    users, secrets = _items(unquoted(names)), _items(passwords)
+    users = _items(unquoted(names))
+    secrets = _items(passwords)
     if any(character in f"{_QUOTES}[]#" for name in users for character in (name[0], name[-1])):
         raise UnreadableText("must list the users without quotes, brackets or comments")
-    if secrets and (secrets[0][0] + secrets[-1][-1] == "[]" or {secrets[0][0], secrets[-1][-1]} <= set(_QUOTES)):
-        raise UnreadableText(
-            "goes with passwords in quotes or brackets, which would become a part of them: remove those"
-        )
+
+    if secrets:
+        outer_characters = secrets[0][0] + secrets[-1][-1]
+        if outer_characters == "[]" or set(outer_characters) <= set(_QUOTES):
+            raise UnreadableText(
+                "goes with passwords in quotes or brackets, which would become a part of them: remove those"
+            )
+
     if len(users) != len(secrets):
         raise UnreadableText("needs one password in KAFKA_CLIENT_PASSWORDS for each user in KAFKA_CLIENT_USERS")
-    return each_once(zip(users, secrets, strict=True))
+    return unique_pairs(zip(users, secrets, strict=True))
 
 
-def each_once(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
+def unique_pairs(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Collect pairs into a dict. Raises UnreadableText if a name occurs with two different values."""
     found: dict[str, str] = {}
     for name, value in pairs:
@@ -95,7 +102,7 @@ def _tokens(text: str) -> deque[str]:
     tokens = _TOKEN.findall(text)
     if tokens and tokens[-1].startswith("/*") and not tokens[-1][2:].endswith("*/"):
         raise UnreadableText("has a comment that doesn't end")
-    return deque(each for each in tokens if not each.startswith(("//", "/*")))
+    return deque(token for token in tokens if not token.startswith(("//", "/*")))
 
 
 def _modules(tokens: deque[str]) -> list[Module]:
@@ -103,10 +110,11 @@ def _modules(tokens: deque[str]) -> list[Module]:
     while tokens and tokens[0] != "}":
         if _consume(tokens, ";"):
             continue
-        name, flag = _word(tokens, _BARE_NAME), _word(tokens, _BARE_NAME)
+        name = _word(tokens, _BARE_NAME)
+        flag = _word(tokens, _BARE_NAME)
         if name is None or flag is None or flag.lower() not in FLAGS:
             raise UnreadableText("must begin each login module with its class and `required`, and end it with one ;")
-        modules.append(Module(name.rpartition(".")[2], each_once(_options(tokens))))
+        modules.append(Module(name.rpartition(".")[2], unique_pairs(_options(tokens))))
     return modules
 
 
@@ -114,14 +122,19 @@ def _options(tokens: deque[str]) -> Iterable[tuple[str, str]]:
     while not _consume(tokens, ";"):
         if not tokens or tokens[0] == "}":
             raise UnreadableText("has a login module that doesn't end with a semicolon, so a part may be missing")
-        name, has_sign, value = _word(tokens, _BARE_NAME), _consume(tokens, "="), _word(tokens, _BARE_VALUE)
+        name = _word(tokens, _BARE_NAME)
+        has_sign = _consume(tokens, "=")
+        value = _word(tokens, _BARE_VALUE)
         if name is None or not has_sign or value is None:
             raise UnreadableText(f"{OPTIONS_ADVICE}, and comments begin with //")
         yield name, value
 
 
 def _consume(tokens: deque[str], sign: str) -> bool:
-    return bool(tokens and tokens[0] == sign and tokens.popleft())
+    if not tokens or tokens[0] != sign:
+        return False
+    tokens.popleft()
+    return True
 
 
 def _word(tokens: deque[str], bare: re.Pattern[str]) -> str | None:

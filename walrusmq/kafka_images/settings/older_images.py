@@ -33,14 +33,23 @@ def imply_advertised_listener(setup: KafkaSetup) -> None:
 
 def listed_topics(setup: KafkaSetup) -> list[ListedTopic]:
     """The topics in ``KAFKA_CREATE_TOPICS``. Raises SettingError."""
-    separator, entry = setup.consume("create.topics.separator"), setup.consume("create.topics")
+    separator = setup.consume("create.topics.separator")
+    entry = setup.consume("create.topics")
     if entry is None:
         return []
+
     text = unquoted(entry.text)
-    for character in unquoted(separator.text) if separator else ",":
+    separators = unquoted(separator.text) if separator else ","
+    for character in separators:
         text = text.replace(character, " ")
-    found = [parts for word in text.split() if (parts := _TOPIC.fullmatch(word))]
-    if len(found) != len(text.split()) or len(found) > MAX_TOPICS:
-        form = "NAME:PARTITIONS:REPLICAS or NAME:PARTITIONS:REPLICAS:POLICY"
-        raise setup.refusal(entry, f"must list up to {MAX_TOPICS:,} topics as {form}, separated by commas")
-    return [ListedTopic(each[1], int(each[2] or -1), int(each[3] or -1), each[4]) for each in found]
+
+    topics: list[ListedTopic] = []
+    for word in text.split():
+        parsed = _TOPIC.fullmatch(word)
+        if parsed is None or len(topics) == MAX_TOPICS:
+            form = "NAME:PARTITIONS:REPLICAS or NAME:PARTITIONS:REPLICAS:POLICY"
+            raise setup.refusal(entry, f"must list up to {MAX_TOPICS:,} topics as {form}, separated by commas")
+
+        name, partitions, replicas, cleanup_policy = parsed.groups()
+        topics.append(ListedTopic(name, int(partitions or -1), int(replicas or -1), cleanup_policy))
+    return topics

@@ -33,11 +33,13 @@ def ports_in(setup: KafkaSetup, setting: str = "listeners") -> list[Port]:
     """The entries of ``listeners`` or ``advertised.listeners`` that the node will have."""
     protocols = protocols_in(setup)
     for_controllers = re.findall(r"[\w-]+", setup.in_force("controller.listener.names").upper())
-    return [
-        Port(name, address, protocols.get(name, name), name in for_controllers)
-        for given, address in _parsed(setup.in_force(setting))
-        for name in (PLAINTEXT if given.lower() in PLAIN_SCHEMES and given not in protocols else given,)
-    ]
+
+    ports = []
+    for given, address in _parsed(setup.in_force(setting)):
+        is_url_scheme = given.lower() in PLAIN_SCHEMES and given not in protocols
+        name = PLAINTEXT if is_url_scheme else given
+        ports.append(Port(name, address, protocols.get(name, name), is_for_controllers=name in for_controllers))
+    return ports
 
 
 def protocols_in(setup: KafkaSetup) -> dict[str, str]:
@@ -50,8 +52,11 @@ def imply_controller_listener(setup: KafkaSetup) -> None:
 
     Some images set ``controller.listener.names`` in their built-in file, so users leave it out.
     """
+    if "listeners" not in setup.entries:
+        return
+
     quorum = f"{setup.text('controller.quorum.voters')},{setup.text('controller.quorum.bootstrap.servers')}"
-    for port in ports_in(setup) if "listeners" in setup.entries else ():
+    for port in ports_in(setup):
         if port.name == "CONTROLLER" and str(port.address.port) in re.findall(r":([0-9]++)", quorum):
             setup.imply("controller.listener.names", port.name, setup.entries["listeners"])
 
@@ -59,10 +64,10 @@ def imply_controller_listener(setup: KafkaSetup) -> None:
 def imply_listeners(setup: KafkaSetup) -> None:
     """Derive ``listeners`` as Apache's and Confluent's images do: all interfaces, at each advertised port."""
     advertised = setup.entries.get("advertised.listeners")
-    if advertised is not None and advertised.source is Source.KAFKAS_VARIABLE and not setup.is_bitnamis:
+    if advertised is not None and advertised.source is Source.KAFKAS_VARIABLE and not setup.is_bitnami:
         ports = ports_in(setup, "advertised.listeners")
         if ports and "listen" not in setup.own:
-            setup.imply("listeners", ",".join(f"{each.name}://:{each.address.port}" for each in ports), advertised)
+            setup.imply("listeners", ",".join(f"{port.name}://:{port.address.port}" for port in ports), advertised)
 
 
 def name_advertised_hosts(setup: KafkaSetup, host: str | None) -> None:
@@ -77,6 +82,7 @@ def name_advertised_hosts(setup: KafkaSetup, host: str | None) -> None:
             kept.append(word)
         elif host is not None:
             kept.append(f"{parsed[0].name}://{host}:{parsed[0].address.port}")
+
     if kept:
         setup.rewrite("advertised.listeners", ",".join(kept))
     else:

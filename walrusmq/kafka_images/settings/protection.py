@@ -22,7 +22,7 @@ from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
 
 #: Where the images of Apache and Confluent look for the files that ``*_FILENAME`` and ``*_CREDENTIALS`` name.
 SECRETS_FOLDER = "/etc/kafka/secrets"
-BITNAMIS_FOLDERS = ("/bitnami/kafka/config", "/opt/bitnami/kafka/config")
+BITNAMI_FOLDERS = ("/bitnami/kafka/config", "/opt/bitnami/kafka/config")
 #: Each password is hashed at each start, which takes a few milliseconds.
 MAX_USERS = 200
 CLIENT_AUTH = "ssl.client.auth"
@@ -54,7 +54,8 @@ _GETS_TOKENS = re.compile(
     r"clientId|clientSecret|scope|(?:extension_|unsecuredLogin|ssl\.).*|oauth\.(?:client\.(?:id|secret)|token\.endpoint\.uri)"
 )
 
-_ANY, _CLOSED = re.compile(r"\S"), re.compile(r"(?i)SSL|SASL|://(?!:|0\.0\.0\.0:)")
+_ANY = re.compile(r"\S")
+_CLOSED = re.compile(r"(?i)SSL|SASL|://(?!:|0\.0\.0\.0:)")
 #: Settings that restrict access, each with a pattern that matches its restrictive values.
 RESTRICTING = {
     "listeners": _CLOSED,
@@ -94,7 +95,7 @@ def asks_for_security(setup: KafkaSetup) -> bool:
     """
     if "authorizer.class.name" in setup.entries or "authorizer" in setup.entries:
         return True
-    return any(map(_ABOUT_LISTENERS.search, setup.entries)) and any(each.is_protected for each in ports_in(setup))
+    return any(map(_ABOUT_LISTENERS.search, setup.entries)) and any(port.is_protected for port in ports_in(setup))
 
 
 def refuse_protection_without_listeners(setup: KafkaSetup) -> None:
@@ -104,9 +105,10 @@ def refuse_protection_without_listeners(setup: KafkaSetup) -> None:
     """
     if setup.has("listeners"):
         return
+
     asks = {
         PROTOCOL_MAP: maps_to_protection(setup.in_force(PROTOCOL_MAP)),
-        "advertised.listeners": any(each.is_protected for each in ports_in(setup, "advertised.listeners")),
+        "advertised.listeners": any(port.is_protected for port in ports_in(setup, "advertised.listeners")),
         BETWEEN_NODES: setup.text(BETWEEN_NODES).upper() != PLAINTEXT and not any(map(setup.has, OWN_PORTS)),
         "inter.broker.listener.name": setup.text("inter.broker.listener.name").upper() in PROTOCOLS[1:],
         "client.users": True,
@@ -115,9 +117,11 @@ def refuse_protection_without_listeners(setup: KafkaSetup) -> None:
     }
     asks |= {name: True for name in setup.entries if re.fullmatch(r"listener\.name\..+\.sasl\.jaas\.config", name)}
     asks |= {name: setup.text(name).lower() == "required" for name in setup.entries if name.endswith(".client.auth")}
+
     # The user has chosen a plaintext port, and ssl.client.auth may be meant as our native setting.
     if setup.has("listen"):
         asks.pop("ssl.client.auth", None)
+
     if asking := [setup.entries[name] for name, does in asks.items() if does and name in setup.entries]:
         raise setup.refusal(asking[0], "asks for TLS or logins, but no listener has them: set listeners")
 
@@ -131,27 +135,32 @@ def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> 
         meant = difflib.get_close_matches(name, missing, n=1, cutoff=MISSPELT_LIKENESS)
         if name.endswith("security.protocol") and meant != [name]:  # this is probably a client's setting
             continue
-        if name.count(".") > CLIENT_AUTH.count("."):  # it may be a per-listener override
+        if not meant and name.count(".") > CLIENT_AUTH.count("."):  # it may be a per-listener override
             ending = ".".join(name.split(".")[-3:])
-            meant = meant or difflib.get_close_matches(ending, [CLIENT_AUTH], cutoff=MISSPELT_LIKENESS)
+            meant = difflib.get_close_matches(ending, [CLIENT_AUTH], cutoff=MISSPELT_LIKENESS)
+
         is_mapped = meant == ["listeners"] and maps_to_protection(setup.in_force(PROTOCOL_MAP))
-        if is_mapped or (meant and RESTRICTING[meant[0]].search(unquoted(entry.text))):
-            advice = "it is read as WALRUS_" + name.upper().replace(".", "_") if name == meant[0] else ""
-            raise setup.refusal(
-                entry, f"would be ignored, and let more clients in: {advice or f'did you mean {meant[0]}?'}"
-            )
+        is_restrictive = meant and RESTRICTING[meant[0]].search(unquoted(entry.text))
+        if not is_mapped and not is_restrictive:
+            continue
+
+        variable = "WALRUS_" + name.upper().replace(".", "_")
+        advice = f"it is read as {variable}" if name == meant[0] else f"did you mean {meant[0]}?"
+        raise setup.refusal(entry, f"would be ignored, and let more clients in: {advice}")
 
 
 def translate_protection(setup: KafkaSetup, *, is_cluster: bool) -> dict[str, str]:
     """Translate TLS and SASL, and return the listed users with their passwords. Raises SettingError."""
-    ports = [each for each in ports_in(setup) if not each.is_for_controllers]
+    ports = [port for port in ports_in(setup) if not port.is_for_controllers]
     is_tls_between_nodes = _translate_between_nodes(setup, is_cluster=is_cluster)
-    users = _translate_logins(setup, [each for each in ports if each.protocol.startswith("SASL")])
-    with_tls = [each for each in ports if each.protocol.endswith("SSL")]
+    users = _translate_logins(setup, [port for port in ports if port.protocol.startswith("SASL")])
+
+    with_tls = [port for port in ports if port.protocol.endswith("SSL")]
     if with_tls or is_tls_between_nodes:
         _translate_tls(setup, with_tls, is_tls_between_nodes=is_tls_between_nodes)
     else:
         setup.drop(*(name for name in list(setup.entries) if re.match(r"ssl\.(?:key|trust)store\.", name)))
+
     _check_overrides(setup)
     return users
 
@@ -163,28 +172,33 @@ def _translate_between_nodes(setup: KafkaSetup, *, is_cluster: bool) -> bool:
     of them does.
     """
     named = setup.text("inter.broker.listener.name").upper()
-    protocols = [each.protocol for each in ports_in(setup) if each.is_for_controllers or each.name == named]
-    needs_tls = any(each.endswith("SSL") for each in (*protocols, setup.text(BETWEEN_NODES).upper()))
+    protocols = [port.protocol for port in ports_in(setup) if port.is_for_controllers or port.name == named]
+    protocols.append(setup.text(BETWEEN_NODES).upper())
+
+    may_have_peers = is_cluster or setup.has("internal.listen")
+    needs_tls = may_have_peers and any(protocol.endswith("SSL") for protocol in protocols)
+
     cause = setup.entries.get(BETWEEN_NODES) or setup.entries.get("listeners")
-    is_cluster = is_cluster or setup.has("internal.listen")  # other nodes may join this one
     setup.drop(BETWEEN_NODES)
-    if is_cluster and needs_tls and cause is not None:
+    if needs_tls and cause is not None:
         setup.imply(BETWEEN_NODES, "SSL", cause)
-    return is_cluster and needs_tls
+    return needs_tls
 
 
 def _translate_tls(setup: KafkaSetup, ports: list[Port], *, is_tls_between_nodes: bool) -> None:
-    if setup.is_bitnamis:
-        _translate_bitnamis_tls(setup, ports)
+    if setup.is_bitnami:
+        _translate_bitnami_tls(setup, ports)
     for store in STORES:
         if entry := setup.consume(f"ssl.{store}.filename"):
             setup.imply(f"ssl.{store}.location", os.path.join(SECRETS_FOLDER, unquoted(entry.text)), entry)
-    prefixes = ["", *(_prefix(each) for each in ports)]
+
+    prefixes = ["", *(_prefix(port) for port in ports)]
     asked = {setup.text(f"{prefix}ssl.client.auth").lower() for prefix in prefixes}
     needs_ca = is_tls_between_nodes or not asked <= {"", "none"} or "ssl.client.auth" in setup.own
     for prefix in prefixes:
         _translate_store(setup, prefix, "keystore", is_needed=True)
         _translate_store(setup, prefix, "truststore", is_needed=needs_ca)
+
     if "ssl.certificate.location" in setup.own:  # the password is for the keystore, which this certificate replaces
         setup.drop("ssl.key.password", "ssl.key.credentials")
     elif entry := setup.consume("ssl.key.credentials"):
@@ -192,9 +206,11 @@ def _translate_tls(setup: KafkaSetup, ports: list[Port], *, is_tls_between_nodes
 
 
 def _translate_store(setup: KafkaSetup, prefix: str, store: str, *, is_needed: bool) -> None:
-    name, (ours, advice) = f"{prefix}ssl.{store}.location", STORES[store]
+    name = f"{prefix}ssl.{store}.location"
+    ours, advice = STORES[store]
     if name not in setup.entries:
         return
+
     kind = setup.text(f"{prefix}ssl.{store}.type") or setup.text(f"ssl.{store}.type")
     # A listener's own truststore decides which clients it admits, so the node-wide CAs can't replace it.
     is_replaced = setup.has(prefix + ours) or (store == "keystore" and ours in setup.own)
@@ -208,29 +224,37 @@ def _translate_store(setup: KafkaSetup, prefix: str, store: str, *, is_needed: b
         raise setup.refusal(setup.entries[name], f"names a Java {store}. {advice}, and set {prefix}{ours}")
 
 
-def _translate_bitnamis_tls(setup: KafkaSetup, ports: list[Port]) -> None:
+def _translate_bitnami_tls(setup: KafkaSetup, ports: list[Port]) -> None:
     """Translate Bitnami's TLS variables. Its files have fixed names, and it requires client certificates by default."""
     cause = _listeners(setup)
     auth = setup.consume("tls.client.auth") or cause._replace(text="required")
-    if any(each.protocol == "SSL" for each in ports):
+    if any(port.protocol == "SSL" for port in ports):
         setup.imply("ssl.client.auth", auth.text, auth)
     for port in ports:
         if entry := setup.consume(f"tls.{dotted(port.name)}.client.auth"):
             setup.imply(f"{_prefix(port)}ssl.client.auth", entry.text, entry)
+
     if entry := setup.consume("certificate.password"):
         setup.imply("ssl.key.password", entry.text, entry)
-    kind = setup.consume("tls.type")
-    ending = "pem" if kind is not None and unquoted(kind.text).upper() == "PEM" else "jks"
+    _find_bitnami_stores(setup, cause)
+
+
+def _find_bitnami_stores(setup: KafkaSetup, cause: Entry) -> None:
+    store_type = setup.consume("tls.type")
+    suffix = "pem" if store_type is not None and unquoted(store_type.text).upper() == "PEM" else "jks"
     truststore = setup.consume("tls.truststore.file")
+
     for store in STORES:
-        path = _bitnamis_file(f"certs/kafka.{store}.{ending}")
+        path = _bitnami_file(f"certs/kafka.{store}.{suffix}")
         if store == "truststore" and truststore is not None:
             path = truststore.text
         if path is not None and not setup.has(f"ssl.{store}.location"):
-            setup.imply(f"ssl.{store}.location", path, kind or cause)
-            setup.imply(f"ssl.{store}.type", ending.upper(), kind or cause)
-    if kind and (key := _bitnamis_file("certs/kafka.keystore.key")) and not setup.has("ssl.certificate.location"):
-        setup.imply("ssl.key.location", key, kind)
+            setup.imply(f"ssl.{store}.location", path, store_type or cause)
+            setup.imply(f"ssl.{store}.type", suffix.upper(), store_type or cause)
+
+    key = _bitnami_file("certs/kafka.keystore.key")
+    if store_type and key and not setup.has("ssl.certificate.location"):
+        setup.imply("ssl.key.location", key, store_type)
 
 
 def _listeners(setup: KafkaSetup) -> Entry:
@@ -238,8 +262,12 @@ def _listeners(setup: KafkaSetup) -> Entry:
     return setup.entries.get("listeners") or Entry("", "listeners", "implied by listeners", Source.KAFKAS_VARIABLE)
 
 
-def _bitnamis_file(name: str) -> str | None:
-    return next((path for folder in BITNAMIS_FOLDERS if os.path.exists(path := os.path.join(folder, name))), None)
+def _bitnami_file(name: str) -> str | None:
+    for folder in BITNAMI_FOLDERS:
+        path = os.path.join(folder, name)
+        if os.path.exists(path):
+            return path
+    return None
 
 
 def _translate_logins(setup: KafkaSetup, ports: list[Port]) -> dict[str, str]:
@@ -252,28 +280,50 @@ def _translate_logins(setup: KafkaSetup, ports: list[Port]) -> dict[str, str]:
         setup.drop("sasl.server.callback.handler.class")
     if not ports:
         return {}
+
+    mechanisms = _common_mechanisms(setup, ports)
+    from_variables = _bitnami_users(setup)
+    all_users = _common_users(setup, ports, from_variables)
+
+    # The users in JAAS settings can log in only with PLAIN.
+    if mechanisms is None or "PLAIN" in mechanisms:
+        return all_users
+    return from_variables
+
+
+def _common_mechanisms(setup: KafkaSetup, ports: list[Port]) -> frozenset[str] | None:
+    """Make the listeners' SASL mechanisms the node's, and return them. None if none are given."""
     for_all = setup.entries.get(MECHANISMS)
-    mechanisms = [setup.consume(_prefix(each) + MECHANISMS) or for_all for each in ports]
-    choices = {frozenset(mechanisms_in(unquoted(each.text)) if each else ()) for each in mechanisms}
-    if first := next(filter(None, mechanisms), None):
-        if len(choices) > 1:
-            raise setup.refusal(first, f"applies to one listener, but here all have the same {MECHANISMS}")
-        setup.entries[MECHANISMS] = first
-    listed = _bitnamis_users(setup)
+    entries = [setup.consume(_prefix(port) + MECHANISMS) or for_all for port in ports]
+    given = [entry for entry in entries if entry is not None]
+    if not given:
+        return None
+
+    choices = {frozenset(mechanisms_in(unquoted(entry.text)) if entry else ()) for entry in entries}
+    if len(choices) > 1:
+        raise setup.refusal(given[0], f"applies to one listener, but here all have the same {MECHANISMS}")
+
+    setup.entries[MECHANISMS] = given[0]
+    return choices.pop()
+
+
+def _common_users(setup: KafkaSetup, ports: list[Port], from_variables: dict[str, str]) -> dict[str, str]:
     sections = _jaas_file(setup)
-    found = [listed | _jaas_users(setup, each, sections) for each in ports]
-    if any(each != found[0] for each in found):
-        names = " and ".join(each.name for each in ports)
+    users, *others = [from_variables | _jaas_users(setup, port, sections) for port in ports]
+
+    if any(other != users for other in others):
+        names = " and ".join(port.name for port in ports)
         raise SettingError(f"the listeners {names} have different users, but here each user can log in at all of them")
-    if re.search(r"[\0\ud800-\udfff\ufffd]", "".join([*found[0], *found[0].values()])):
+    if re.search(r"[\0\ud800-\udfff\ufffd]", "".join([*users, *users.values()])):
         raise SettingError("a user's name or password in Kafka's settings isn't text in UTF-8")
-    if len(found[0]) > MAX_USERS:
+    if len(users) > MAX_USERS:
         raise SettingError(f"Kafka's settings list more than {MAX_USERS} users: add them with `walrusmq users`")
-    return found[0] if not first or "PLAIN" in choices.pop() else listed
+    return users
 
 
-def _bitnamis_users(setup: KafkaSetup) -> dict[str, str]:
-    users, passwords = setup.consume("client.users"), setup.consume("client.passwords")
+def _bitnami_users(setup: KafkaSetup) -> dict[str, str]:
+    users = setup.consume("client.users")
+    passwords = setup.consume("client.passwords")
     cause = users or passwords
     if cause is None:
         return {}
@@ -286,15 +336,17 @@ def _bitnamis_users(setup: KafkaSetup) -> dict[str, str]:
 def _jaas_file(setup: KafkaSetup) -> dict[str, Section]:
     """The sections of the JAAS file that the JVM would be given, by dotted name."""
     paths = re.findall(r"""-Djava\.security\.auth\.login\.config==?["']?([^\s"']+)""", setup.text("opts"))
-    path = paths[-1] if paths else _bitnamis_file("kafka_jaas.conf")  # as in the JVM, the last one wins
+    path = paths[-1] if paths else _bitnami_file("kafka_jaas.conf")  # as in the JVM, the last one wins
     cause = setup.consume("opts") if paths else _listeners(setup)
     if path is None or cause is None:
         return {}
+
     named = f"the JAAS file {shown(path)} ({cause.where})"
     try:
         text = read_text(path)
     except (OSError, UnreadableText) as error:
         raise unreadable(named, error) from None
+
     try:
         return {dotted(name): Section(named, modules) for name, modules in jaas.read_sections(text).items()}
     except UnreadableText as error:
@@ -305,12 +357,16 @@ def _jaas_users(setup: KafkaSetup, port: Port, sections: dict[str, Section]) -> 
     """The options ``user_NAME="PASSWORD"`` that apply to a listener."""
     in_file = sections.get(f"{dotted(port.name)}.kafkaserver") or sections.get("kafkaserver")
     inline = setup.consume(f"{_prefix(port)}plain.sasl.jaas.config")
-    others = [name for each in WITHOUT_USERS if (name := f"{_prefix(port)}{each}.sasl.jaas.config") in setup.entries]
+
+    # The other mechanisms list no users, but may have modules or options that must be refused.
+    names = [f"{_prefix(port)}{mechanism}.sasl.jaas.config" for mechanism in WITHOUT_USERS]
+    others = [name for name in names if name in setup.entries]
     for name in others:
         _plain_users(setup, _inline(setup, setup.entries[name]))
     if in_file is not None and f"{_prefix(port)}oauthbearer.sasl.jaas.config" not in others:
         _refuse_token_checks(setup, in_file)
     setup.drop(*others)
+
     section = in_file if inline is None else _inline(setup, inline)
     return {} if section is None else _plain_users(setup, section)
 
@@ -326,18 +382,20 @@ def _plain_users(setup: KafkaSetup, section: Section) -> dict[str, str]:
     if any(module.name not in LOGIN_MODULES for module in section.modules):
         raise SettingError(f"{section.named} has a login module that can't run here: {OWN_USERS}")
     _refuse_token_checks(setup, section)
+
     listed = [
         (name.removeprefix("user_"), password)
         for module in section.modules
         for name, password in module.options.items()
         if module.name == "PlainLoginModule" and name.startswith("user_")
     ]
-    if not all(map(all, listed)):
+    if not all(name and password for name, password in listed):
         raise SettingError(f"{section.named} {jaas.OPTIONS_ADVICE}")
     if any("${" in password for _, password in listed):
         raise SettingError(f"{section.named} has a placeholder for a password: give the password itself")
+
     try:
-        return jaas.each_once(listed)
+        return jaas.unique_pairs(listed)
     except UnreadableText as error:
         raise SettingError(f"{section.named} {error}") from None
 
@@ -354,22 +412,30 @@ def _refuse_token_checks(setup: KafkaSetup, section: Section) -> None:
 def _check_overrides(setup: KafkaSetup) -> None:
     """Refuse any untranslated ``listener.name.*`` entry that affects the security of a client listener."""
     ports = ports_in(setup)
-    for name in [name for name in setup.entries if name.startswith("listener.name.")]:
-        port, entry = _port_of(setup, name, ports), setup.entries[name]
+    overrides = [name for name in setup.entries if name.startswith("listener.name.")]
+
+    for name in overrides:
+        port = _port_of(setup, name, ports)
         if port is None:
             if name.endswith(".ssl.client.auth") and setup.text(name).lower() == "required" and _has_open_tls(setup):
-                raise setup.refusal(entry, "asks for certificates, but no listener has that name")
+                raise setup.refusal(setup.entries[name], "asks for certificates, but no listener has that name")
         elif not port.is_for_controllers:
-            if OVERRIDE.fullmatch(name):
+            if OVERRIDE.fullmatch(name):  # the node supports it
                 continue
-            rest = name.removeprefix(_prefix(port))
-            is_harmless = (
-                port.protocol == PLAINTEXT or _HARMLESS.fullmatch(rest) or _VALIDATOR.fullmatch(setup.text(name))
-            )
-            if not is_harmless or (rest, setup.text(name)) == ("max.connections", "0"):
-                advice = "remove it, or set it for all listeners, without listener.name.NAME"
-                raise setup.refusal(entry, f"decides who gets in, but can't be set for one listener here: {advice}")
+            _refuse_unless_harmless(setup, name, port)
         setup.drop(name)
+
+
+def _refuse_unless_harmless(setup: KafkaSetup, name: str, port: Port) -> None:
+    setting = name.removeprefix(_prefix(port))
+    is_harmless = port.protocol == PLAINTEXT or _HARMLESS.fullmatch(setting) or _VALIDATOR.fullmatch(setup.text(name))
+    closes_listener = setting == "max.connections" and setup.text(name) == "0"
+
+    if closes_listener or not is_harmless:
+        advice = "remove it, or set it for all listeners, without listener.name.NAME"
+        raise setup.refusal(
+            setup.entries[name], f"decides who gets in, but can't be set for one listener here: {advice}"
+        )
 
 
 def _has_open_tls(setup: KafkaSetup) -> bool:
@@ -377,8 +443,8 @@ def _has_open_tls(setup: KafkaSetup) -> bool:
 
     An override with a misspelt listener name may have been meant for that listener.
     """
-    ports = (each for each in ports_in(setup) if each.protocol.endswith("SSL") and not each.is_for_controllers)
-    return not all(setup.has(f"{_prefix(each)}ssl.client.auth") for each in ports)
+    ports = (port for port in ports_in(setup) if port.protocol.endswith("SSL") and not port.is_for_controllers)
+    return not all(setup.has(f"{_prefix(port)}ssl.client.auth") for port in ports)
 
 
 def _port_of(setup: KafkaSetup, name: str, ports: list[Port]) -> Port | None:
@@ -386,8 +452,8 @@ def _port_of(setup: KafkaSetup, name: str, ports: list[Port]) -> Port | None:
 
     One listener's name may be a prefix of another's: ``a.ssl.client.auth`` belongs to A, even if there is an A_SSL.
     """
-    fitting = [each for each in ports if name.startswith(_prefix(each))]
-    return max(fitting, key=lambda each: (setup.is_known(name[len(_prefix(each)) :]), len(each.name)), default=None)
+    fitting = [port for port in ports if name.startswith(_prefix(port))]
+    return max(fitting, key=lambda port: (setup.is_known(name[len(_prefix(port)) :]), len(port.name)), default=None)
 
 
 def _prefix(port: Port) -> str:

@@ -39,7 +39,8 @@ def translate_quorum(setup: KafkaSetup, *, is_protected: bool) -> bool:
             "makes this node only a controller, but here each node is a broker too: remove the controllers, and let "
             "the brokers join each other. See docs/from-kafka.md",
         )
-    name = next((each for each in (VOTERS, SERVERS) if each in setup.entries), None)
+
+    name = next((setting for setting in (VOTERS, SERVERS) if setting in setup.entries), None)
     if setup.has("join") or setup.has("join.or.found"):
         is_cluster = setup.has("join")
     elif name is not None:
@@ -48,6 +49,7 @@ def translate_quorum(setup: KafkaSetup, *, is_protected: bool) -> bool:
         is_cluster = False
         if ZOOKEEPER in setup.entries:
             _refuse_one_of_several(setup)
+
     setup.drop(VOTERS, SERVERS)
     return is_cluster
 
@@ -67,22 +69,29 @@ def _refuse_one_of_several(setup: KafkaSetup) -> None:
 def _join_quorum(setup: KafkaSetup, name: str, *, is_controller: bool, is_protected: bool) -> bool:
     cause = setup.entries[name]
     members = _members(setup, name)
-    listener = next((each for each in ports_in(setup) if each.is_for_controllers), None)
+    listener = next((port for port in ports_in(setup) if port.is_for_controllers), None)
+
+    # Find this node among the controllers.
     node_id = setup.in_force("node.id") or setup.text("broker.id")
     if name == SERVERS:
-        mine = [key for key, address in members.items() if _is_mine(address, listener, setup)]
+        own_keys = [key for key, address in members.items() if _is_mine(address, listener, setup)]
     else:
-        mine = [key for key in members if key == node_id or (not node_id and len(members) == 1)]
-    if not is_controller or len(mine) != 1:
+        own_keys = [key for key in members if key == node_id or (not node_id and len(members) == 1)]
+    if not is_controller or len(own_keys) != 1:
         raise setup.refusal(cause, f"doesn't list this node as a controller, so it can't tell its cluster. {CHOOSE}")
     if len(members) == 1:
         return False
-    own = members[mine[0]] if listener is None else listener.address
-    setup.imply("internal.listen", str(own), cause)
-    setup.imply("join", ",".join(str(address) for key, address in members.items() if key != mine[0]), cause)
-    if mine[0] == min(members):
+
+    # Each node joins the others, and only the first may create the cluster.
+    own_key = own_keys[0]
+    own_address = members[own_key] if listener is None else listener.address
+    peers = [str(address) for key, address in members.items() if key != own_key]
+    setup.imply("internal.listen", str(own_address), cause)
+    setup.imply("join", ",".join(peers), cause)
+    if own_key == min(members):
         setup.imply("join.or.found", "true", cause)
-    if not setup.has("cluster.secret") and not is_loopback(own.host):
+
+    if not setup.has("cluster.secret") and not is_loopback(own_address.host):
         _imply_secret(setup, cause, sorted(members), is_protected=is_protected)
     return True
 
@@ -102,9 +111,11 @@ def _members(setup: KafkaSetup, name: str) -> dict[str, Address]:
 def _is_mine(address: Address, listener: Port | None, setup: KafkaSetup) -> bool:
     if listener is not None and listener.address.port != address.port:
         return False
-    named = {each.address.host for each in (*ports_in(setup), *ports_in(setup, "advertised.listeners"))}
+
+    named = {port.address.host for port in (*ports_in(setup), *ports_in(setup, "advertised.listeners"))}
     if is_loopback(address.host) or address.host in named:
         return True
+
     try:
         socket.create_server((address.host, 0)).close()
     except (OSError, UnicodeError):  # the name is unknown, or another machine's
@@ -124,6 +135,7 @@ def _imply_secret(setup: KafkaSetup, cause: Entry, members: list[str], *, is_pro
             "makes this node one of a cluster that has logins, TLS or ACLs. Nodes log in to each other with a secret: "
             "set WALRUS_CLUSTER_SECRET, the same on all nodes",
         )
+
     setup.imply("cluster.secret", hashlib.sha256(repr((setup.text("cluster.id"), members)).encode()).hexdigest(), cause)
     setup.warnings.append(
         "anybody who reaches the controller's port can join this cluster, as with Kafka's PLAINTEXT controllers: set "

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, SettingError, Source
-from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted, kafkas_variables
+from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted, kafka_variables
 
 #: Our replacement for ``kafka-server-start`` passes its arguments in this variable, quoted as for a shell.
 VARIABLE = "KAFKA_SERVER_START"
@@ -47,17 +47,35 @@ class StartLine(NamedTuple):
             words = shlex.split(environ[VARIABLE])
         except ValueError as error:
             raise SettingError(f"{VARIABLE} can't be read: {error}") from None
+
         reads_variables = words[:1] == [WITH_VARIABLES]
-        file, *rest = words[reads_variables:] or ["-"]
-        pairs = [part for word in rest for part in (word.split("=", 1) if word.startswith("--override=") else [word])]
-        flags, values = pairs[::2], pairs[1::2]
-        is_paired = len(flags) == len(values) and set(flags) <= {"--override"}
-        if file.startswith("-") or not is_paired or not all("=" in each[1:] for each in values):
+        if reads_variables:
+            del words[0]
+
+        overrides = _overrides_in(words[1:])
+        if not words or words[0].startswith("-") or overrides is None:
             raise SettingError(
                 "kafka-server-start takes a file, and --override NAME=VALUE: remove all else from that line of the "
                 "service's `command:`"
             )
-        return cls(file, [(name, text) for name, _, text in (each.partition("=") for each in values)], reads_variables)
+        return cls(file=words[0], overrides=overrides, reads_variables=reads_variables)
+
+
+def _overrides_in(words: list[str]) -> list[tuple[str, str]] | None:
+    """The name and value of each ``--override``. None if there is any other word."""
+    parts = []
+    for word in words:
+        parts += word.split("=", 1) if word.startswith("--override=") else [word]
+    if len(parts) % 2:
+        return None
+
+    overrides = []
+    for flag, assignment in zip(parts[::2], parts[1::2], strict=True):
+        if flag != "--override" or "=" not in assignment[1:]:
+            return None
+        name, _, text = assignment.partition("=")
+        overrides.append((name, text))
+    return overrides
 
 
 def read_file(setup: KafkaSetup, path: str) -> bool:
@@ -98,6 +116,7 @@ def read_start(
             f"kafka-server-start names {start.file}, which isn't there: mount it, or remove that line of the "
             f"service's `command:` and {USE_VARIABLES}"
         )
+
     has_file = os.path.exists(start.file)
     reads_variables = start.reads_variables or read_file(KafkaSetup(setup.own, setup.is_known), start.file)
     if reads_variables:
@@ -108,10 +127,12 @@ def read_start(
         if ours is not None:
             read_file(setup, ours)
         setup.read_variables({name: text for name, text in environ.items() if name == "KAFKA_OPTS"})
+
     if has_file:
         read_file(setup, start.file)
     for name, text in start.overrides:
         setup.add(dotted(name), Entry(text, name, "flag --override", Source.FILE))
+
     # A file without settings suggests that the script failed to write it.
     if not reads_variables and not any(map(setup.is_known, setup.entries)):
         raise SettingError(f"kafka-server-start names {start.file}, which has no setting of a broker")
@@ -121,13 +142,14 @@ def read_start(
 
 def _refuse_unread_protection(setup: KafkaSetup, start: StartLine, environ: Mapping[str, str]) -> None:
     """Raise SettingError if an ignored variable would enable security that the files don't configure."""
-    for variable, name in kafkas_variables(environ).items():
+    for variable, name in kafka_variables(environ).items():
         if name not in _PROTECTING or not _PROTECTING[name].search(environ[variable]):
             continue
-        if not any(
-            each in (name, KAFKAS_NAMES.get(name)) or (each.startswith("listener.name.") and each.endswith(f".{name}"))
-            for each in (*setup.entries, *setup.own)
-        ):
+
+        given = {*setup.entries, *setup.own}
+        is_set = name in given or KAFKAS_NAMES.get(name) in given
+        is_set_for_listener = any(key.startswith("listener.name.") and key.endswith(f".{name}") for key in given)
+        if not is_set and not is_set_for_listener:
             raise SettingError(
                 f"{variable} would be ignored, and let more clients in: kafka-server-start reads only {start.file}. "
                 f"Put {name} there, or remove the variable"

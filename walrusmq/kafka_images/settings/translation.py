@@ -12,7 +12,7 @@ from walrusmq.broker.settings.sources import KAFKAS_NAMES, SWITCH_VARIABLE, Sett
 from walrusmq.broker.settings.value_types import LOOPBACK
 from walrusmq.broker.settings.without_effect import SETTINGS_WITHOUT_EFFECT
 from walrusmq.kafka_images.settings import image, start_line
-from walrusmq.kafka_images.settings.given import MAX_NAMED, Entry, Fate, KafkaSetup, kafkas_variables
+from walrusmq.kafka_images.settings.given import MAX_NAMED, Entry, KafkaSetup, Outcome, kafka_variables
 from walrusmq.kafka_images.settings.older_images import ListedTopic, imply_advertised_listener, listed_topics
 from walrusmq.kafka_images.settings.ports import imply_controller_listener, imply_listeners, name_advertised_hosts
 from walrusmq.kafka_images.settings.protection import (
@@ -67,34 +67,56 @@ def translate(
     ``wished_folder`` is the value of ``WALRUS_LOG_DIRS``. As with ``log.dirs``, the image may choose another folder.
     """
     setup = _read(file, environ, own, known, is_in_image=is_in_image)
+    _drop_unusable(setup, known)
     topics = listed_topics(setup)
+
     imply_advertised_listener(setup)
     imply_listeners(setup)
     imply_controller_listener(setup)
+
     refuse_protection_without_listeners(setup)
-    protected = asks_for_security(setup)
-    is_cluster = translate_quorum(setup, is_protected=protected)
+    is_protected = asks_for_security(setup)
+    is_cluster = translate_quorum(setup, is_protected=is_protected)
     users = translate_protection(setup, is_cluster=is_cluster)
+
     name_advertised_hosts(setup, "localhost" if is_in_image and not is_cluster else None)
     _choose_among_synonyms(setup)
-    addresses, defaults = {}, {}
+
+    addresses = {}
+    defaults = {}
     if is_in_image:
-        addresses = image.default_addresses(setup, is_cluster=is_cluster, is_protected=protected)
+        addresses = image.default_addresses(setup, is_cluster=is_cluster, is_protected=is_protected)
         defaults = _place_data(setup, wished_folder)
-    # The default HTTP port may belong to another node on this machine, so use a free one.
     elif is_cluster and "listeners" in setup.entries:
+        # The default HTTP port may belong to another node on this machine, so use a free one.
         setup.imply("http.listen", f"{LOOPBACK}:0", setup.entries["listeners"])
-    settings = _settle(setup, known)
+
+    settings = _final_settings(setup, known)
     settings |= {name: image.DEFAULT._replace(text=text) for name, text in defaults.items()}
-    notes = [(logging.WARNING if setup.has_unknown else logging.INFO, line) for line in [setup.report()] if line]
-    notes += [(logging.WARNING, each) for each in setup.warnings]
-    return Translation(settings, users, topics, notes, addresses, setup.blanks)
+    return Translation(
+        settings=settings,
+        users=users,
+        topics=topics,
+        notes=_log_lines(setup),
+        addresses=addresses,
+        blanks=setup.blanks,
+    )
+
+
+def _log_lines(setup: KafkaSetup) -> list[tuple[int, str]]:
+    lines = []
+    if report := setup.report():
+        level = logging.WARNING if setup.has_unknown else logging.INFO
+        lines.append((level, report))
+    return lines + [(logging.WARNING, warning) for warning in setup.warnings]
 
 
 def unread_variables(environ: Mapping[str, str], known: Mapping[str, Setting]) -> list[tuple[int, str]]:
     """A log line about ``KAFKA_*`` variables that look like a broker's settings, but aren't being read."""
     is_setting = _is_kafkas(known)
-    found = [each for each, name in kafkas_variables(environ).items() if is_setting(name) and each != "CLUSTER_ID"]
+    found = [
+        variable for variable, name in kafka_variables(environ).items() if is_setting(name) and variable != "CLUSTER_ID"
+    ]
     line = f"not read, since clients may use them too: {', '.join(found[:MAX_NAMED])}. To read them, set "
     return [(logging.INFO, f"{line}{SWITCH_VARIABLE}=true")] if found else []
 
@@ -112,71 +134,86 @@ def _read(
     is_in_image: bool,
 ) -> KafkaSetup:
     setup = KafkaSetup(own, lambda name: name in known or name in KAFKAS_NAMES or name in SETTINGS_WITHOUT_EFFECT)
-    is_kafkas = _is_kafkas(known)
     start = start_line.StartLine.of(environ or {})
-    path = file or (image.mounted_file(start.file if start else None) if is_in_image and environ is not None else None)
     variables = {name: text for name, text in (environ or {}).items() if name != start_line.VARIABLE}
+
+    path = file or None
+    if path is None and is_in_image and environ is not None:
+        path = image.mounted_file(besides=start.file if start else None)
+
     if start:
-        start_line.read_start(setup, start, variables, path, file)
-    else:
-        if path:
-            start_line.read_file(setup, path)
-        if setup.entries and all(_fate(name, known) is Fate.UNKNOWN for name in setup.entries):
-            first = next(iter(setup.entries.values()))
-            raise SettingError(f"there is no setting of a broker in the {first.where}, which begins with {first.label}")
-        setup.read_variables(variables)
-    unknown = {name: entry for name, entry in setup.entries.items() if _fate(name, known) is Fate.UNKNOWN}
+        start_line.read_start(setup, start, variables, mounted=path, ours=file)
+        return setup
+
+    if path:
+        start_line.read_file(setup, path)
+    if setup.entries and all(_outcome(name, known) is Outcome.UNKNOWN for name in setup.entries):
+        first = next(iter(setup.entries.values()))
+        raise SettingError(f"there is no setting of a broker in the {first.where}, which begins with {first.label}")
+
+    setup.read_variables(variables)
+    return setup
+
+
+def _drop_unusable(setup: KafkaSetup, known: Mapping[str, Setting]) -> None:
+    """Drop the entries that only look like our settings. Raises SettingError for a misspelt security setting."""
+    is_kafkas = _is_kafkas(known)
+    unknown = {name: entry for name, entry in setup.entries.items() if _outcome(name, known) is Outcome.UNKNOWN}
     for name, entry in list(setup.entries.items()):
         if entry.source is Source.KAFKAS_VARIABLE and name in known and not is_kafkas(name):
             unknown[name] = setup.entries.pop(name)
-            setup.settle(entry, Fate.UNKNOWN)  # KAFKA_LOG_LEVEL means nothing to Kafka either
+            setup.record_outcome(entry, Outcome.UNKNOWN)  # KAFKA_LOG_LEVEL means nothing to Kafka either
     refuse_misspelt_protection(setup, unknown)
+
     if setup.text("broker.id") == "-1":  # ZooKeeper would choose one
         setup.drop("broker.id")
     if not re.fullmatch(r"[A-Za-z0-9_-]{22}", setup.text("cluster.id")):  # Kafka accepts any text, but we need a UUID
         setup.drop("cluster.id")
     setup.drop("metadata.log.dir")
-    return setup
 
 
 def _choose_among_synonyms(setup: KafkaSetup) -> None:
     for names in SYNONYMS:
-        for name in [name for name in names if name in setup.entries][1:]:
-            setup.settle(setup.entries.pop(name), Fate.OVERRIDDEN)
+        given = [name for name in names if name in setup.entries]
+        for name in given[1:]:
+            setup.record_outcome(setup.entries.pop(name), Outcome.OVERRIDDEN)
+
     for name in {"log.dirs", "log.dir"} & setup.entries.keys():
-        first, *others = [each.strip() for each in setup.text(name).split(",") if each.strip()] or [""]
-        setup.rewrite(name, first)
-        if others:
+        folders = [folder.strip() for folder in setup.text(name).split(",") if folder.strip()]
+        setup.rewrite(name, folders[0] if folders else "")
+        if len(folders) > 1:
             setup.warnings.append(f"a node keeps its data in one folder, so it uses only the first in {name}")
 
 
 def _place_data(setup: KafkaSetup, wished_folder: str | None) -> dict[str, str]:
     """Choose the data folder in the container. Returns it as ``data.dir``, or {} if the user's choice stands."""
-    name = next((each for each in ("log.dirs", "log.dir") if each in setup.entries), None)
+    name = next((synonym for synonym in ("log.dirs", "log.dir") if synonym in setup.entries), None)
     if "data.dir" in setup.entries or ("data.dir" in setup.own and wished_folder is None):
         return {}
+
     asked = wished_folder or (setup.text(name) if name else None)
     folder = image.data_folder(asked, setup.warnings)
     image.keep_stored_ids(setup, folder)
     if folder == asked:
         return {}
+
     setup.drop("log.dirs", "log.dir")
     return {"data.dir": folder}
 
 
-def _settle(setup: KafkaSetup, known: Mapping[str, Setting]) -> dict[str, Entry]:
+def _final_settings(setup: KafkaSetup, known: Mapping[str, Setting]) -> dict[str, Entry]:
     settings = {}
     for name, entry in list(setup.entries.items()):
-        fate = Fate.OVERRIDDEN if KAFKAS_NAMES.get(name, name) in setup.own else _fate(name, known)
-        if fate is Fate.TAKEN:
+        outcome = Outcome.OVERRIDDEN if KAFKAS_NAMES.get(name, name) in setup.own else _outcome(name, known)
+        if outcome is Outcome.TAKEN:
             setup.consume(name)
-        setup.settle(entry, fate)
-        if fate is Fate.TAKEN or (fate is Fate.NO_EFFECT and name in SETTINGS_WITHOUT_EFFECT):
+        setup.record_outcome(entry, outcome)
+        if outcome is Outcome.TAKEN or (outcome is Outcome.NO_EFFECT and name in SETTINGS_WITHOUT_EFFECT):
             settings[name] = entry
     return settings
 
 
-def _fate(name: str, known: Mapping[str, Setting]) -> Fate:
+def _outcome(name: str, known: Mapping[str, Setting]) -> Outcome:
     if name in known or name in KAFKAS_NAMES or OVERRIDE.fullmatch(name):
-        return Fate.TAKEN
-    return Fate.NO_EFFECT if name in SETTINGS_WITHOUT_EFFECT or _FOREIGN.fullmatch(name) else Fate.UNKNOWN
+        return Outcome.TAKEN
+    return Outcome.NO_EFFECT if name in SETTINGS_WITHOUT_EFFECT or _FOREIGN.fullmatch(name) else Outcome.UNKNOWN
