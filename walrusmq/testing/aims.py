@@ -15,15 +15,32 @@ __tracebackhide__ = True
 GROUP_KEY_TYPE = 0
 #: The request types that each argument can aim at. All requests have a client id.
 WITH_PARTITIONS = (
-    "Produce", "Fetch", "ListOffsets", "OffsetCommit", "OffsetFetch", "AddPartitionsToTxn", "TxnOffsetCommit",
-    "ShareFetch", "ShareAcknowledge",
-)  # fmt: skip
+    "Produce",
+    "Fetch",
+    "ListOffsets",
+    "OffsetCommit",
+    "OffsetFetch",
+    "AddPartitionsToTxn",
+    "TxnOffsetCommit",
+    "ShareFetch",
+    "ShareAcknowledge",
+)
 WITH_TOPICS = (*WITH_PARTITIONS, "Metadata", "CreateTopics", "DeleteTopics")
 WITH_GROUPS = (
-    "OffsetCommit", "OffsetFetch", "FindCoordinator", "JoinGroup", "Heartbeat", "LeaveGroup", "SyncGroup",
-    "AddOffsetsToTxn", "TxnOffsetCommit", "ConsumerGroupHeartbeat", "ShareGroupHeartbeat", "ShareFetch",
+    "OffsetCommit",
+    "OffsetFetch",
+    "FindCoordinator",
+    "JoinGroup",
+    "Heartbeat",
+    "LeaveGroup",
+    "SyncGroup",
+    "AddOffsetsToTxn",
+    "TxnOffsetCommit",
+    "ConsumerGroupHeartbeat",
+    "ShareGroupHeartbeat",
+    "ShareFetch",
     "ShareAcknowledge",
-)  # fmt: skip
+)
 #: The names that requests have for their list of topics, a topic's list of partitions, and a partition's index.
 TOPIC_LISTS = ("topic_data", "topics", "topic_names", "v3_and_below_topics")
 PARTITION_LISTS = ("partition_data", "partitions", "partition_indexes")
@@ -51,15 +68,20 @@ class Aim(NamedTuple):
 
     def check(self, request: str) -> None:
         """Raise TypeError or ValueError if no request of this type could ever match."""
-        for name, value in self._asdict().items():
-            if value is not None and type(value) is not (int if name == "partition" else str):
-                raise TypeError(f"{name} must be {'a number' if name == 'partition' else 'text'}, not {value!r}")
+        given = {name: value for name, value in self._asdict().items() if value is not None}
+        for name, value in given.items():
+            if name == "partition" and type(value) is not int:
+                raise TypeError(f"partition must be a number, not {value!r}")
+            if name != "partition" and type(value) is not str:
+                raise TypeError(f"{name} must be text, not {value!r}")
+
         if self.partition is not None and self.partition < 0:
             raise ValueError(f"partitions are numbered from 0, so there is no partition {self.partition}")
+
         possible = {"topic": WITH_TOPICS, "partition": WITH_PARTITIONS, "group": WITH_GROUPS}
-        usable = [*(name for name, requests in possible.items() if request in requests), "client_id"]
-        for name, value in self._asdict().items():
-            if value is not None and name not in usable:
+        usable = [name for name, requests in possible.items() if request in requests] + ["client_id"]
+        for name in given:
+            if name not in usable:
                 raise ValueError(f"a {request} request names no {name}: aim at it with {'= or '.join(usable)}=")
 
     def chooses(self, topic: str, partition: int | None) -> bool:
@@ -68,11 +90,13 @@ class Aim(NamedTuple):
 
     def hits(self, request: Any, context: Context) -> bool:
         """Whether it is aimed at any part of this request."""
-        return (
-            self.client_id in (None, context.client_id)
-            and (self.group is None or self.group in groups_of(request))
-            and (not self.is_for_parts or any(self.chooses(*each) for each in partitions_of(request, context)))
-        )
+        if self.client_id not in (None, context.client_id):
+            return False
+        if self.group is not None and self.group not in groups_of(request):
+            return False
+        if not self.is_for_parts:
+            return True
+        return any(self.chooses(topic, partition) for topic, partition in partitions_of(request, context))
 
 
 def api_name(request: Any) -> str:
@@ -97,21 +121,38 @@ def partitions_of(request: Any, context: Context) -> Iterator[tuple[str, int | N
             yield from fetch_offsets(request, context)
             return
         case "ShareFetch":
-            session = context.node.shares().sessions.find(request.group_id, request.member_id)
-            yield from ((topic_name(key, context), index) for key, index in (session.partitions if session else ()))
-    for holder in (request, *getattr(request, "groups", ())):
-        for topic in (each for name in TOPIC_LISTS for each in getattr(holder, name, None) or ()):
-            name, field = topic_name(topic, context), _field_among(topic, PARTITION_LISTS)
-            yield from [(name, None)] if field is None else ((name, _index(each)) for each in getattr(topic, field))
+            if session := context.node.shares().sessions.find(request.group_id, request.member_id):
+                for topic_id, index in session.partitions:
+                    yield topic_name(topic_id, context), index
+
+    for topic in _topics_in(request):
+        name = topic_name(topic, context)
+        field = _field_among(topic, PARTITION_LISTS)
+        if field is None:
+            yield name, None
+        else:
+            for partition in getattr(topic, field):
+                yield name, _index(partition)
+
+
+def _topics_in(request: Any) -> Iterator[Any]:
+    """The topics that a request lists. OffsetFetch may have a list for each group."""
+    for struct in (request, *getattr(request, "groups", ())):
+        for field in TOPIC_LISTS:
+            yield from getattr(struct, field, None) or ()
 
 
 def fetch_offsets(request: Any, context: Context) -> dict[tuple[str, int], int]:
     """Where a Fetch request reads each of its partitions. In a session, it names only those that have changed."""
-    session = context.node.fetch_sessions.find(request.session_id) if request.session_epoch > 0 else None
-    kept = session.subscription.partitions.values() if session else ()
-    offsets = {(topic_name(each.topic, context), each.index): each.fetch_offset for each in kept}
+    offsets = {}
+    if request.session_epoch > 0 and (session := context.node.fetch_sessions.find(request.session_id)):
+        for cached in session.subscription.partitions.values():
+            offsets[topic_name(cached.topic, context), cached.index] = cached.fetch_offset
+
     for topic in request.topics:
-        offsets |= {(topic_name(topic, context), each.partition): each.fetch_offset for each in topic.partitions}
+        for partition in topic.partitions:
+            offsets[topic_name(topic, context), partition.partition] = partition.fetch_offset
+
     for topic in request.forgotten_topics_data:
         for index in topic.partitions:
             offsets.pop((topic_name(topic, context), index), None)
@@ -120,19 +161,21 @@ def fetch_offsets(request: Any, context: Context) -> dict[tuple[str, int], int]:
 
 def part_of(request: Any, context: Context, chooses: Chooses) -> Any | None:
     """A copy of a request with only the chosen topics and partitions. None if it has none of them."""
-    part, is_empty = copy(request), True
-    for name in (name for name in TOPIC_LISTS if getattr(request, name, None)):
-        topics = [_part_of_topic(topic, topic_name(topic, context), chooses) for topic in getattr(request, name)]
-        setattr(part, name, [topic for topic in topics if topic is not None])
-        is_empty &= not getattr(part, name)
-    return None if is_empty else part
+    part = copy(request)
+    fields = [field for field in TOPIC_LISTS if getattr(request, field, None)]
+    for field in fields:
+        topics = [_part_of_topic(topic, topic_name(topic, context), chooses) for topic in getattr(request, field)]
+        setattr(part, field, [topic for topic in topics if topic is not None])
+
+    has_topics = any(getattr(part, field) for field in fields)
+    return part if has_topics else None
 
 
 def _part_of_topic(topic: Any, name: str, chooses: Chooses) -> Any | None:
     if (field := _field_among(topic, PARTITION_LISTS)) is None:
         return topic if chooses(name, None) else None
     part = copy(topic)
-    setattr(part, field, [each for each in getattr(topic, field) if chooses(name, _index(each))])
+    setattr(part, field, [partition for partition in getattr(topic, field) if chooses(name, _index(partition))])
     return part if getattr(part, field) else None
 
 
@@ -149,4 +192,4 @@ def groups_of(request: Any) -> list[str]:
     """The groups that a request names. Its type must be in `WITH_GROUPS`."""
     if api_name(request) == "FindCoordinator":
         return (request.coordinator_keys or [request.key]) if request.key_type == GROUP_KEY_TYPE else []
-    return [each.group_id for each in getattr(request, "groups", None) or [request]]
+    return [group.group_id for group in getattr(request, "groups", None) or [request]]

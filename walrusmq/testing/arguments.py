@@ -25,14 +25,16 @@ def arguments_from_text(settings: Mapping[str, str]) -> dict[str, Any]:
     """A broker's arguments from an ini file or a command line, where all values are text. Raises ValueError."""
     arguments: dict[str, Any] = dict(settings)
     if "users" in settings:
-        logins = [each.strip().partition(":") for each in settings["users"].split(",")]
+        logins = [login.strip().partition(":") for login in settings["users"].split(",")]
         if not all(name and password and name[0] != "{" for name, _, password in logins):
             raise ValueError("users lists names with their passwords: users=alice:secret,bob:other")
         arguments["users"] = {name: password for name, _, password in logins}
+
     if "tls" in settings:
         if settings["tls"].lower() not in ("true", "false"):
             raise ValueError(f"tls must be true or false, not {settings['tls']!r}")
         arguments["tls"] = settings["tls"].lower() == "true"
+
     if "acls" in settings:
         raise ValueError("acls can't be given as text: set authorizer=standard and super.users, and add rules later")
     return arguments
@@ -57,7 +59,10 @@ def checked_acls(rules: Iterable[Any] | None) -> list[Acl] | None:
         return None
     from walrusmq.protocol.acls import Acl
 
-    flat = [rule for each in rules for rule in (each if isinstance(each, list) else [each])]
+    flat = []
+    for item in rules:
+        flat += item if isinstance(item, list) else [item]
+
     if not all(isinstance(rule, Acl) for rule in flat):
         raise TypeError('acls is a list of rules: acls=[Acl.allow("alice", "read", topic="orders")]')
     return flat
@@ -70,6 +75,7 @@ def portable(value: Any) -> Any:
         return value
     if kind.__module__.startswith("walrusmq."):
         return kind(*map(portable, value)) if isinstance(value, tuple) else value
+
     match value:
         case str():
             return str.__str__(value)
@@ -80,11 +86,12 @@ def portable(value: Any) -> Any:
         case timedelta():
             return timedelta(value.days, value.seconds, value.microseconds)
         case Mapping():
-            return {portable(key): portable(each) for key, each in value.items()}
+            return {portable(key): portable(item) for key, item in value.items()}
         case list():
-            return [portable(each) for each in value]
+            return [portable(item) for item in value]
         case tuple():
             return tuple(map(portable, value))
+
     if hasattr(kind, "__index__"):
         return operator.index(value)
     return value.__fspath__() if hasattr(kind, "__fspath__") else Unusable(kind.__name__, repr(value))

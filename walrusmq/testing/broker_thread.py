@@ -43,6 +43,7 @@ class CuttableLoop(RealTimeLoop):
             if connected:
                 connected.close()
             raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
+
         transport, protocol = await super().create_connection(protocol_factory, host, port, **options)
         self._dialed[transport] = address
         self.drop_unreachable()

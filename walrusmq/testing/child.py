@@ -55,7 +55,9 @@ main()
 """The child's program. It imports the same WalrusMQ as the parent. The parent's ``sys.path`` entries come last, so that
 a test's files can't shadow a library. Its first line is for those who look up who has a port.
 """
-_PYTHON, _ENVIRONMENT = sys.executable, dict(os.environ)  # a test may have patched them by the time a child starts
+# A test may have patched these by the time a child starts.
+_PYTHON = sys.executable
+_ENVIRONMENT = dict(os.environ)
 _IS_FROZEN = getattr(sys, "frozen", False)
 _PACKAGE_FOLDER = os.path.dirname(walrusmq.__path__[0])
 
@@ -72,7 +74,8 @@ class Log:
 
     def add_record(self, record: LogRecord, text: str, *, is_quiet: bool = False) -> None:
         """Keep a record's text. Unless its broker is quiet, also pass it to this process's log handlers."""
-        is_wanted, is_handled = record.levelno >= WARNING, False
+        is_wanted = record.levelno >= WARNING
+        is_handled = False
         try:
             logger = getLogger(record.name)
             if logger.isEnabledFor(record.levelno):
@@ -82,6 +85,7 @@ class Log:
                     is_handled = True
         except Exception as error:  # the test's handler must not end the thread that reads the child's messages
             text += f"a log handler raised {error!r}\n"
+
         if is_wanted:
             self.add(text, is_handled=is_handled)
 
@@ -99,9 +103,14 @@ class Log:
 
     def unreported(self) -> str:
         """The text since the last call that no log handler has received. pytest reports the rest by itself."""
-        start, self._reported = self._reported, self.position
-        entries = self._entries.copy() if start < self._reported else ()
-        return "".join(text for at, text, is_handled in entries if start <= at < self._reported and not is_handled)
+        start = self._reported
+        end = self.position
+        self._reported = end
+        if start == end:
+            return ""
+
+        entries = self._entries.copy()
+        return "".join(text for position, text, is_handled in entries if start <= position < end and not is_handled)
 
 
 LOG = Log()
@@ -112,18 +121,20 @@ class Child:
 
     def __init__(self, *, is_quiet: bool = False) -> None:
         self._is_quiet = is_quiet
-        self.fate: str | None = None
+        self.exit_reason: str | None = None
         """How the process has ended, once it has."""
         self.is_foreign = False
         """Whether this is a copy in a forked process."""
         self.is_dismissed = False
         """Whether the parent has told it to exit."""
+
         self._outgoing: SimpleQueue[bytes | None] = SimpleQueue()
         self._calls: dict[int, SimpleQueue[bytes | None]] = {}
         self._call_numbers = itertools.count()
         self._messages_heard = 0
         self._folder_patterns: set[str] = set()
         self._ended: SimpleQueue[None] = SimpleQueue()
+
         paths = [path for path in sys.path if isinstance(path, str) and path]
         self._process = PipedProcess([_PYTHON, "-P", "-c", PROGRAM, _PACKAGE_FOLDER, *paths], _ENVIRONMENT)
         start_thread(self._write)
@@ -133,17 +144,19 @@ class Child:
         """Return a method's result, or raise its error. Also raises Forked, ProcessDied and TimeoutError."""
         if self.is_foreign:
             raise Forked
+
         number = next(self._call_numbers)
         answers = self._calls[number] = SimpleQueue()
         try:
             answer = None
-            if self.fate is None:
+            if self.exit_reason is None:
                 self._outgoing.put(encode(Kind.CALL, number, dumps((method, arguments))))
                 answer = self._wait(answers)
         finally:
             del self._calls[number]
+
         if answer is None:
-            raise ProcessDied(f"the process that ran this broker {self.fate}")
+            raise ProcessDied(f"the process that ran this broker {self.exit_reason}")
         result, error = loads(answer)
         if error is not None:
             try:
@@ -154,7 +167,7 @@ class Child:
 
     def release(self, number: int) -> None:
         """Let the child drop an object. The garbage collector may call this."""
-        if self.fate is None and not self.is_foreign:
+        if self.exit_reason is None and not self.is_foreign:
             self._outgoing.put(encode(Kind.RELEASE, number))
 
     def dismiss(self) -> None:
@@ -180,14 +193,14 @@ class Child:
         raise TimeoutError(f"the broker's process didn't answer within {timeout_s:g} s, and was killed")
 
     def _kill(self) -> None:
-        if self.fate is None:
+        if self.exit_reason is None:
             self._process.kill()
             self._wait_for_end()
 
     def _wait_for_end(self) -> bool:
         with suppress(Empty):
             self._ended.put(receive(self._ended, EXIT_S))
-        return self.fate is not None
+        return self.exit_reason is not None
 
     def _write(self) -> None:
         with suppress(OSError), self._process.input as pipe:  # the reading thread reports the child's death
@@ -220,13 +233,13 @@ class Child:
             self._folder_patterns.add(loads(body))
 
     def _end(self, details: str) -> None:
-        fate = self._process.wait() + details
+        exit_reason = self._process.wait() + details
         try:
             if not self.is_dismissed:
-                LOG.add(f"the process that ran the test brokers {fate}\n")
+                LOG.add(f"the process that ran the test brokers {exit_reason}\n")
             remove_folders(self._folder_patterns)
         finally:
-            self.fate = fate
+            self.exit_reason = exit_reason
             for answers in self._calls.copy().values():
                 answers.put(None)
             self._ended.put(None)
@@ -235,7 +248,7 @@ class Child:
 class NoChild:
     """Replaces `Child` in a frozen executable, which has no interpreter to start. The brokers run in this process."""
 
-    fate = None
+    exit_reason = None
     is_foreign = is_dismissed = False
 
     def __init__(self) -> None:
@@ -275,7 +288,7 @@ def current_child(*, is_quiet: bool = False) -> Child | NoChild:
     Quiet brokers, whose log the test's handlers don't get, have a second child: a log record doesn't name its broker.
     """
     with _lock:
-        if is_quiet not in _children or _children[is_quiet].fate is not None:
+        if is_quiet not in _children or _children[is_quiet].exit_reason is not None:
             _children[is_quiet] = NoChild() if _IS_FROZEN or not _PYTHON else Child(is_quiet=is_quiet)
         return _children[is_quiet]
 

@@ -53,13 +53,17 @@ def main() -> NoReturn:
     gc.enable()
     system.raise_file_limit()
     skip_slow_imports()
+
     incoming, outgoing = claim_pipes()
     parent = Parent(outgoing)
     sys.stdout = sys.stderr = parent
     logging.basicConfig(format=LOG_FORMAT, handlers=[LogForwarder(parent)], force=True)
+
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Jupyter and some editors interrupt all children of a process
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    server, status = Server(parent), 128 + signal.SIGTERM
+
+    server = Server(parent)
+    status = 128 + signal.SIGTERM
     try:
         server.serve(incoming)
         status = 0
@@ -153,7 +157,7 @@ class Server:
     def clean_up(self) -> None:
         """Stop all brokers, and remove their folders, even those of a broker that is stuck."""
         wait(self._starts.copy().values(), STOP_S)
-        wait([_in_thread(each.stop) for each in self._hosted.running()], STOP_S)
+        wait([_in_thread(broker.stop) for broker in self._hosted.running()], STOP_S)
         remove_folders(self._folder_patterns)
 
     def _read(self, incoming: io.FileIO) -> None:
@@ -172,6 +176,7 @@ class Server:
         except Exception as error:
             self._parent.send(Kind.RESULT, number, _pickled_error(error))
             return
+
         work = partial(getattr(self._hosted, method), *arguments)
         match method, *arguments:
             case "call", target, "start", *_:
@@ -194,10 +199,12 @@ class Server:
     def _start(self, start: Callable[[], None]) -> None:
         with self._surroundings_lock, suppress(OSError):  # if the folder is gone, a relative path fails later
             os.chdir(self._working_folder or os.sep)
+
         try:
             start()
         except OSError as error:
-            taken, is_own, _ = (error.strerror or "").partition(holder := f" by process {os.getpid()} ")
+            holder = f" by process {os.getpid()} "
+            taken, is_own, _ = (error.strerror or "").partition(holder)
             if not is_own:
                 raise
             advice = "(another test broker of this program): call its stop(), or drop each variable that refers to it"
@@ -208,7 +215,7 @@ class Server:
             wait([start])
         stop()
         with self._surroundings_lock:
-            if all(each.done() for each in self._starts.copy().values()) and not self._hosted.running():
+            if all(other.done() for other in self._starts.copy().values()) and not self._hosted.running():
                 os.chdir(os.sep)  # Windows can't remove a test's folder while a process is in it
 
     def _adopt(self, surroundings: Surroundings) -> None:
@@ -217,8 +224,10 @@ class Server:
             for name in os.environ.keys() - environment.keys() - {"SYSTEMROOT"}:  # Windows' sockets need that one
                 del os.environ[name]
             os.environ.update({name: str(text) for name, text in environment.items() if os.environ.get(name) != text})
+
             # The test may turn INFO on after startup, so the parent always gets those records, and filters them.
             logging.getLogger("walrusmq").setLevel(min(log_level or logging.DEBUG, logging.INFO))
+
             tempfile.tempdir = temporary if isinstance(temporary, str) and os.path.isdir(temporary) else None
             pattern = glob.escape(os.path.join(tempfile.gettempdir(), FOLDER_PREFIX)) + "*"
             if pattern not in self._folder_patterns:

@@ -95,7 +95,10 @@ class Cluster(Controls):
 
     def _call_with_nodes(self, method: str, *brokers: Broker) -> Any:
         """Call a method that takes nodes. The child process raises for any that isn't a node of this cluster."""
-        nodes = [each._handle.reference if each in self.brokers else Unusable("Broker", repr(each)) for each in brokers]
+        nodes = [
+            broker._handle.reference if broker in self.brokers else Unusable("Broker", repr(broker))
+            for broker in brokers
+        ]
         return self._handle.call(method, *nodes)
 
     def _broker_of(self, handle: Handle) -> Broker:

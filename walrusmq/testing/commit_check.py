@@ -216,7 +216,7 @@ class CommitCheck:
             time.sleep(POLL_S)
 
     def _current_ends(self) -> dict[TopicPartition, int]:
-        return {where: span.end for where, span in self._controls._spans().items()}
+        return {partition: span.end for partition, span in self._controls._spans().items()}
 
     def _new_records(self, topic: str) -> list[Record]:
         records = self._controls.records(topic)
@@ -321,7 +321,7 @@ class CommitCheck:
             what = f"committed {_shown(committed[0])}, but {missing}. If it writes later, it can lose that record"
         elif self._is_disconnected():
             what = f"is dead: it has disconnected, and {missing}"
-        elif self._group.is_share_group or any(self._readers.has_fetched(self._group, each) for each in records):
+        elif self._group.is_share_group or any(self._readers.has_fetched(self._group, record) for record in records):
             what = f"{missing} within {self._timeout_s:g} s for {_shown(records[0])}"
         else:
             what = f"didn't get {_shown(records[0])}, or is stuck on it: it {missing} within {self._timeout_s:g} s"
@@ -333,7 +333,7 @@ class CommitCheck:
 
     def _why_no_commit(self, records: list[Record], waited_s: float) -> str:
         committed = self._committed(records)
-        record = _shown(next((each for each in records if each not in committed), records[-1]))
+        record = _shown(next((sent for sent in records if sent not in committed), records[-1]))
         if self._is_disconnected():
             return self._unchecked(f"is dead: it has disconnected, and never committed {record}")
         return self._unchecked(

@@ -64,6 +64,7 @@ class Contents(Waits):
         records = self._records(topic, isolation_level)
         if not decode:
             return records
+
         url = decode if isinstance(decode, str) else getattr(self, "schema_registry_url", None)
         if url is None:
             raise ValueError("this broker has no schema registry of its own: pass a registry's URL as decode")
@@ -131,21 +132,30 @@ class Contents(Waits):
         return self._backlog(found) if found.is_share_group else self._unread(found)
 
     def _why_behind(self, group: str | None) -> str:
-        before, groups = self._spans(), self.groups
-        if group is not None and group not in groups:
+        before = self._spans()
+        groups = self.groups
+        if group is None:
+            chosen = [found for found in groups.values() if found.members or found.topics]
+        elif group in groups:
+            chosen = [groups[group]]
+        else:
             return str(no_group(group, groups))
-        chosen = [groups[group]] if group is not None else [it for it in groups.values() if it.members or it.topics]
+
         if not chosen:
             return "no group reads yet"
-        if joining := [each.name for each in chosen if not each.topics]:
+        if joining := [found.name for found in chosen if not found.topics]:
             return f"the group {joining[0]!r} doesn't read any topic yet"
-        lags = {each.name: self._backlog(each) if each.is_share_group else self._unread(each) for each in chosen}
+
+        lags = {found.name: self._backlog(found) if found.is_share_group else self._unread(found) for found in chosen}
         if any(lags.values()):
             return ", ".join(f"{name!r} has a lag of {lag}" for name, lag in lags.items() if lag)
+
         # One service may have written a record for another, after that one's lag was counted.
-        read = {topic for each in chosen for topic in each.topics}
-        grown = [where for where, span in self._spans().items() if where.topic in read and before.get(where) != span]
-        return f"{grown[0].topic!r} still gets records" if grown else ""
+        topics = {topic for found in chosen for topic in found.topics}
+        for partition, span in self._spans().items():
+            if partition.topic in topics and before.get(partition) != span:
+                return f"{partition.topic!r} still gets records"
+        return ""
 
     @abstractmethod
     def _backlog(self, group: Group) -> int:
@@ -153,15 +163,17 @@ class Contents(Waits):
 
     def _unread(self, group: Group) -> int:
         topics = group.topics
-        spans = {where: span for where, span in self._spans().items() if where.topic in topics}
+        spans = {partition: span for partition, span in self._spans().items() if partition.topic in topics}
         return sum(
-            count_between(group.offsets.get(where, span.start), span.end, span.gaps) for where, span in spans.items()
+            count_between(group.offsets.get(partition, span.start), span.end, span.gaps)
+            for partition, span in spans.items()
         )
 
     def summary(self) -> str:
         sizes: dict[str, int] = {}
-        for where, span in self._spans().items():
-            sizes[where.topic] = sizes.get(where.topic, 0) + count_between(*span)
+        for partition, span in self._spans().items():
+            sizes[partition.topic] = sizes.get(partition.topic, 0) + count_between(*span)
+
         topics = ", ".join(f"{topic} ({size})" for topic, size in sorted(sizes.items()))
         groups = ", ".join(f"{group.name} ({group.state})" for group in self.groups.values())
         opened = ", ".join(name for name, state in self.transactions.items() if state in OPEN_STATES)
@@ -189,6 +201,8 @@ async def _decoded(records: list[Record], url: str) -> list[Record[Any, Any]]:
             return data
 
     return [
-        each._replace(key=await part(each.key, each, is_key=True), value=await part(each.value, each, is_key=False))
-        for each in records
+        record._replace(
+            key=await part(record.key, record, is_key=True), value=await part(record.value, record, is_key=False)
+        )
+        for record in records
     ]

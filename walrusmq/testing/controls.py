@@ -298,7 +298,7 @@ class Controls(Waits):
         if topics is not None:
             topics = [topics] if isinstance(topics, str) else list(topics)
         check = AtLeastOnce(self._handle.call("at_least_once", group, topics, hold_for=hold_for, timeout=timeout))
-        self._checks = [*(each for each in self._checks if not each.was_entered), check]
+        self._checks = [*(earlier for earlier in self._checks if not earlier.was_entered), check]
         return check
 
     def summary(self) -> str:

@@ -68,6 +68,7 @@ class ExistingBroker(OverTheWire):
         """Delete the test's topics and groups. A failure is logged, and retried after the next test."""
         topics, groups = await _names(admin)
         left = _leftovers.setdefault(self._bootstrap_servers, set())
+
         # Delete topics first. That also deletes their offsets, even if an open consumer keeps its group alive.
         for kind, names, earlier, delete in (
             ("topic", topics, self._topics, admin.delete_topic),
@@ -87,7 +88,7 @@ async def _delete_group(admin: Admin, name: str) -> None:
     """Remove a group's members, and delete the group. An unclosed consumer would otherwise delay the next test."""
     group = await admin.describe_group(name)
     if group.members and group.protocol != "share":  # Kafka can't remove the members of a share group
-        members = [MemberIdentity(member_id=each.member_id) for each in group.members]
+        members = [MemberIdentity(member_id=member.member_id) for member in group.members]
         request = LeaveGroupRequest(group_id=name, members=members)
         await admin._cluster.ask_coordinator(name, request, lambda answer: [answer.error_code])
     await admin.delete_group(name)

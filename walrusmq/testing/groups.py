@@ -29,26 +29,29 @@ AnyGroup = ClassicGroup | ConsumerGroup | ShareGroup
 
 async def groups_in(node: Services, partition: Partition) -> list[Group]:
     """The groups in a partition of the offsets topic."""
-    found = []
-    for group in _stored_in(node, partition):
-        committed = node.groups().committed.of(group.group_id)
-        described = Group(
-            name=group.group_id,
-            state=group.state.value,
-            members=tuple(
-                Member(group.group_id, each.member_id, each.client_id, _partitions(node, each))
-                for each in group.members.values()
-            ),
-            offsets={
-                TopicPartition(topic, index): each.offset
-                for topic, partitions in committed.items()
-                for index, each in partitions.items()
-            }
-            | {where: state.start_offset for where, state in stored_states(node, group).items()},
-            is_share_group=isinstance(group, ShareGroup),
-        )
-        found.append(described)
-    return found
+    return [_described(node, group) for group in _stored_in(node, partition)]
+
+
+def _described(node: Services, group: AnyGroup) -> Group:
+    members = [
+        Member(group.group_id, member.member_id, member.client_id, _partitions(node, member))
+        for member in group.members.values()
+    ]
+
+    offsets = {}
+    for topic, commits in node.groups().committed.of(group.group_id).items():
+        for index, commit in commits.items():
+            offsets[TopicPartition(topic, index)] = commit.offset
+    for partition, state in stored_states(node, group).items():
+        offsets[partition] = state.start_offset
+
+    return Group(
+        name=group.group_id,
+        state=group.state.value,
+        members=tuple(members),
+        offsets=offsets,
+        is_share_group=isinstance(group, ShareGroup),
+    )
 
 
 async def expire_session(node: Services, member: Member) -> None:
@@ -62,7 +65,7 @@ async def _remove_members(node: Services, group: AnyGroup, member_ids: list[str]
     if isinstance(group, ShareGroup):
         removed = await node.groups().shares.run(group, share_requests.remove_members(group, member_ids))
         return len(removed) == len(member_ids)
-    return not any(await node.groups().remove_members(group.group_id, [(each, None) for each in member_ids]))
+    return not any(await node.groups().remove_members(group.group_id, [(member_id, None) for member_id in member_ids]))
 
 
 async def rebalance(node: Services, name: str) -> None:
@@ -101,8 +104,8 @@ async def delete_group_configs(node: Services) -> None:
 
 def _stored_in(node: Services, partition: Partition) -> list[AnyGroup]:
     count = len(node.image.topics[partition.topic_id].partitions)
-    groups = [each for each in node.groups().groups() if isinstance(each, AnyGroup)]
-    return [each for each in groups if partition_for(each.group_id, count) == partition.index]
+    groups = [group for group in node.groups().groups() if isinstance(group, AnyGroup)]
+    return [group for group in groups if partition_for(group.group_id, count) == partition.index]
 
 
 def _coordinated(node: Services, name: str) -> AnyGroup:

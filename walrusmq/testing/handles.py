@@ -51,7 +51,7 @@ class Handle:
     @property
     def is_reachable(self) -> bool:
         """Whether the object exists, and this process can call it."""
-        return self._child is not None and not self._child.is_foreign and self._child.fate is None
+        return self._child is not None and not self._child.is_foreign and self._child.exit_reason is None
 
     def call(self, method: str, /, *arguments: object, **named: object) -> Any:
         """Call a method of the object. A result that must stay in the child comes back as a handle."""
@@ -65,12 +65,16 @@ class Handle:
         """Send the test's environment to the child. If that child has died, re-create the object in a new child."""
         temporary = getattr(sys.modules.get("tempfile"), "tempdir", None)
         surroundings = Surroundings(dict(os.environ), working_folder(), temporary, _logger.getEffectiveLevel())
-        for is_last_try in (False, True):  # the child may have died so recently that nobody has noticed
+
+        def send() -> None:
             if self._recipe is not None and not self.is_reachable:
                 self.reference = None
-            with suppress(*(() if is_last_try else (ProcessDied,))):
-                self._ask("prepare_start", portable(surroundings))
-                return
+            self._ask("prepare_start", portable(surroundings))
+
+        try:
+            send()
+        except ProcessDied:  # it has died so recently that nobody had noticed
+            send()
 
     def clean_up(self, method: str) -> None:
         """Call a cleanup method such as ``stop``, unless the child is already known to have ended."""
@@ -98,14 +102,16 @@ class Handle:
             raise
 
     def _bind(self, child: Child | NoChild, reference: Reference) -> None:
-        self._child, self.reference, self._has_reported_death = child, reference, False
+        self._child = child
+        self.reference = reference
+        self._has_reported_death = False
         _handles[reference] = self
         weakref.finalize(self, child.release, reference.number).atexit = False
 
 
 def _with_handles(child: Child | NoChild, result: object) -> object:
     if type(result) is tuple:
-        return tuple(_with_handles(child, each) for each in result)
+        return tuple(_with_handles(child, item) for item in result)
     if not isinstance(result, Reference):
         return result
     if (handle := _handles.get(result)) is None:

@@ -66,11 +66,13 @@ class Host:
         self.settings = {**_defaults_besides(self._environment), **settings}
         if "schema.registry" in settings:
             self.settings.setdefault("schema.registry.listen", ANY_PORT)
+
         self.clock = clock
         self.plan = FaultPlan()
         self.offset_lookups = OffsetLookups()
         self.plan.watchers.append(self.offset_lookups)
         self.security = security
+
         self.thread: BrokerThread | None = None
         self.folder: TemporaryFolder | None = None
         self.node: Node | None = None
@@ -81,6 +83,7 @@ class Host:
         """The ids of all nodes that have run here."""
         self.addresses: dict[str, str] = {}
         """The addresses of its listeners. A restart reuses them."""
+
         self._ending: Node | None = None
         """The node that is stopping. If `_end` is interrupted, its next call finishes stopping this node."""
         self._starting: asyncio.Task[None] | None = None
@@ -88,7 +91,7 @@ class Host:
         """The outcome of starting the node. It is kept until a caller has waited for it."""
         self.registry_address: Address | None = None
         """Set once a test has asked for the schema registry. A restart reuses it."""
-        self._fate = "killed"
+        self._exit_reason = "killed"
         self._disk = TemporaryDisk()
         self._reserved = ReservedPorts()
 
@@ -116,9 +119,9 @@ class Host:
     def own_address(self) -> str:
         """The address for the test kit's own clients, which need no login and have all rights."""
         node = self.last_node
-        return (
-            "{}:{}".format(*node.addresses[OWN_LISTENER]) if node and self.security.is_on else self.addresses["listen"]
-        )
+        if node and self.security.is_on:
+            return "{}:{}".format(*node.addresses[OWN_LISTENER])
+        return self.addresses["listen"]
 
     def own_thread(self) -> BrokerThread:
         """Return the host's thread. Raises RuntimeError if the host isn't open, or belongs to another process."""
@@ -133,7 +136,7 @@ class Host:
         if self.own_thread().is_paused:
             raise RuntimeError("this broker is paused: call resume() first")
         if not self.is_on:
-            raise RuntimeError(f"this broker was {self._fate}: call restart() first")
+            raise RuntimeError(f"this broker was {self._exit_reason}: call restart() first")
 
     def ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine in the node's thread, and return its result. Raises RuntimeError if it can't answer."""
@@ -147,23 +150,31 @@ class Host:
         """Create the thread and the data folder, and reserve ports. This doesn't start a node."""
         if self.thread is not None:
             raise RuntimeError("this broker is already running")
-        folder, thread = TemporaryFolder(), BrokerThread("walrusmq-broker")
+
+        folder = TemporaryFolder()
+        thread = BrokerThread("walrusmq-broker")
         thread.start()
-        self.folder, self.thread, self.last_node = folder, thread, None
+        self.folder = folder
+        self.thread = thread
+        self.last_node = None
+
         self.security.open()
         self._reserve_addresses()
 
     def close(self) -> None:
         """Kill the node, and free the thread, folder and ports. Does nothing if the host is closed, or after a fork."""
-        thread, folder = self.thread, self.folder
+        thread = self.thread
+        folder = self.folder
         if thread is None or folder is None or thread.is_forked:
             return
+
         self.thread = self.folder = self._started = None
         try:
             thread.resume()
             thread.run(self._end(Node.kill))
         finally:
-            self.addresses, self.registry_address = {}, None
+            self.addresses = {}
+            self.registry_address = None
             self._reserved.release()
             thread.stop()
             folder.remove()
@@ -200,7 +211,8 @@ class Host:
         """Replace the folder with an empty one. The node must have ended."""
         assert self.folder is not None, "an open host has a folder"
         self.folder.remove()
-        self.folder, self.last_node = TemporaryFolder(), None
+        self.folder = TemporaryFolder()
+        self.last_node = None
 
     def registry_url(self) -> str:
         """Turn the schema registry on for this run and later ones, and return its URL.
@@ -210,15 +222,19 @@ class Host:
         from walrusmq.schemas.formats import require
 
         require()
-        thread, node = self.own_thread(), self.node
+        thread = self.own_thread()
+        node = self.node
+
         if node is not None and node.registry.port is not None:
             self.registry_address = node.registry.port.address
         elif self.registry_address is None:
             self.registry_address = self._reserved.reserve()
+
         if node is not None and node.registry.port is None:
             opening = thread.submit(node.registry.open(self.registry_address))
             if not thread.is_paused:
                 thread.result(opening)
+
         has_tls = self.last_node is not None and self.last_node.encryption.http is not None
         return f"{'https' if has_tls else 'http'}://{self.registry_address}"
 
@@ -227,9 +243,10 @@ class Host:
         self.plan.faults.clear()
         self.own_thread().loop.call_soon_threadsafe(self.plan.end_delays)
 
-    def _end_by(self, end: Callable[[], Coroutine[Any, Any, None]], fate: str) -> None:
+    def _end_by(self, end: Callable[[], Coroutine[Any, Any, None]], exit_reason: str) -> None:
         thread = self.own_thread()
-        self._started, self._fate = None, fate
+        self._started = None
+        self._exit_reason = exit_reason
         ended = thread.submit(end())
         thread.resume()
         thread.result(ended)
@@ -237,14 +254,12 @@ class Host:
     async def _begin(self, folder: str) -> None:
         self._starting = asyncio.current_task()
         self._disk = TemporaryDisk()
-        given = self.security.settings({**self.settings, **self.addresses, "data.dir": folder})
-        settings = Settings.load(given, self._environment)
-        settings.hosts_listener, settings.allows_tiny_segments = OWN_LISTENER, True
-        if self.registry_address is not None:
-            settings.schema_registry, settings.schema_registry_listen = True, self.registry_address
+        settings = self._load_settings(folder)
+
         is_founder = self.last_node is None and not settings.join
         if is_founder:
             self._found(settings)
+
         node = Node(
             settings,
             files=self._disk,
@@ -255,9 +270,11 @@ class Host:
         if self.last_node is not None:
             node.registry.ids_before_reset |= self.last_node.registry.ids_before_reset
         await node.start()
+
         self._ending = node  # so that `_end` stops the node if `set_up` fails
         await self.security.set_up(node, is_founder=is_founder)
         self._ending = None
+
         assert node.internal_address is not None, "a running node has an internal listener"
         self.addresses = {
             "listen": "{}:{}".format(*node.listen_address),
@@ -265,6 +282,17 @@ class Host:
         }
         self.used_ids.add(node.node_id)
         self.node = self.last_node = node
+
+    def _load_settings(self, folder: str) -> Settings:
+        given = self.security.settings({**self.settings, **self.addresses, "data.dir": folder})
+        settings = Settings.load(given, self._environment)
+        settings.hosts_listener = OWN_LISTENER
+        settings.allows_tiny_segments = True
+
+        if self.registry_address is not None:
+            settings.schema_registry = True
+            settings.schema_registry_listen = self.registry_address
+        return settings
 
     def _found(self, settings: Settings) -> None:
         """Initialize an empty data folder for the first node of a new cluster.
@@ -289,6 +317,7 @@ class Host:
             if not self._starting.cancelling():
                 self._starting.cancel()
             await asyncio.wait([self._starting])
+
         node = self._ending = self.node or self._ending
         self.node = None
         if node is not None:

@@ -58,7 +58,9 @@ class Hosted:
 
     def call(self, target: Reference, method: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> object:
         """Call a method of an object. A dotted name, such as ``clock.advance``, calls a method of an attribute."""
-        resolved = [self._objects[each.number] if isinstance(each, Reference) else each for each in arguments]
+        resolved = [
+            self._objects[argument.number] if isinstance(argument, Reference) else argument for argument in arguments
+        ]
         return self._with_references(attrgetter(method)(self._objects[target.number])(*resolved, **named))
 
     def get(self, target: Reference, attribute: str) -> object:
@@ -73,14 +75,15 @@ class Hosted:
 
     def running(self) -> list[LocalControls]:
         """The brokers and clusters that haven't been stopped."""
-        return [each for each in self._created.copy().values() if each.is_open]
+        return [broker for broker in self._created.copy().values() if broker.is_open]
 
     def _with_references(self, result: object) -> object:
         if type(result) is tuple:
             return tuple(map(self._with_references, result))
         if not isinstance(result, LocalControls | Fault | Undo | CommitCheck | Supervisor):
             return result
-        known = (number for number, each in self._objects.copy().items() if each is result)
-        number = next(itertools.chain(known, self._numbers))
+
+        known = [number for number, hosted in self._objects.copy().items() if hosted is result]
+        number = known[0] if known else next(self._numbers)
         self._objects[number] = result
         return Reference(number)

@@ -21,7 +21,7 @@ from walrusmq.testing.host import ANY_PORT, Host
 from walrusmq.testing.local_broker import LocalBroker
 from walrusmq.testing.local_controls import FAILOVER_TIMEOUT_S, LocalControls, Undo, Wanted, named, of_group, of_topic
 from walrusmq.testing.logs import without_logs
-from walrusmq.testing.network import Link, Network, at_once
+from walrusmq.testing.network import Link, Network, in_parallel
 from walrusmq.testing.replicas import shortages
 from walrusmq.testing.results import Group
 from walrusmq.testing.security import Security
@@ -72,29 +72,42 @@ class LocalCluster(LocalControls):
     def start(self) -> None:
         if self.brokers:
             raise RuntimeError("this cluster is already running")
-        security = Security(self._settings.get("users"), bool(self._settings.get("tls")), self._settings.get("acls"))
-        brokers = self._last_brokers = tuple(
-            LocalBroker(self.clock, security, port=port, **self._settings) for port in self._ports
-        )
-        for broker in brokers[1:] if "schema_registry_listen" in self._settings else ():
-            broker._host.settings["schema.registry.listen"] = ANY_PORT  # only one node can have a fixed port
+
+        brokers = self._new_brokers()
+        self._last_brokers = brokers
         network = Network([broker._host for broker in brokers])
+
         with ExitStack() as stack:
             stack.callback(_close_all, network.hosts)
             for broker in brokers:
                 broker._join_network(network)
                 broker._host.open()
+
             # While the nodes join one by one, they would warn that a cluster of two is too small.
             with _without_warnings(network.hosts if len(brokers) > 2 else ()):
                 network.start(network.hosts)
+
             self._thread = BrokerThread("walrusmq-client")
             self._thread.start()
             stack.callback(self._thread.stop)
-            self.brokers, self._hosts, self._network = brokers, network.hosts, network
+
+            self.brokers = brokers
+            self._hosts = network.hosts
+            self._network = network
             stack.callback(self._forget)
-            if not network.guests():
+
+            if not network.external_nodes():
                 self.wait_for_copies()
             self._stack = stack.pop_all()
+
+    def _new_brokers(self) -> tuple[LocalBroker, ...]:
+        security = Security(self._settings.get("users"), bool(self._settings.get("tls")), self._settings.get("acls"))
+        brokers = tuple(LocalBroker(self.clock, security, port=port, **self._settings) for port in self._ports)
+
+        if "schema_registry_listen" in self._settings:  # only one node can have a fixed port
+            for broker in brokers[1:]:
+                broker._host.settings["schema.registry.listen"] = ANY_PORT
+        return brokers
 
     def stop(self) -> None:
         self._stack.close()
@@ -132,10 +145,10 @@ class LocalCluster(LocalControls):
 
     def _wire(self) -> OverTheWire | None:
         """A client to inspect the cluster with, if a node has joined from outside and can't be read directly."""
-        return OverTheWire(self._own_addresses(), self._thread) if self._network.guests() else None
+        return OverTheWire(self._own_addresses(), self._thread) if self._network.external_nodes() else None
 
     def leader(self, topic: str, partition: int = 0) -> LocalBroker:
-        found = self._wait_for_leaders(lambda each, index: (each.name, index) == (topic, partition))
+        found = self._wait_for_leaders(lambda image, index: (image.name, index) == (topic, partition))
         if not found:
             raise LookupError(f"there is no partition {partition!r} of {topic!r}; {self.summary()}")
         return self._broker_with_id(*found.values())
@@ -221,7 +234,10 @@ class LocalCluster(LocalControls):
         return self._thread
 
     def _forget(self) -> None:
-        self.brokers, self._hosts, self._network, self._thread = (), (), Network(()), None
+        self.brokers = ()
+        self._hosts = ()
+        self._network = Network(())
+        self._thread = None
 
     def _open_hosts(self) -> Sequence[Host]:
         self._check_is_running()
@@ -242,8 +258,10 @@ class LocalCluster(LocalControls):
         return serving
 
     def _controller(self) -> Host:
-        if guests := self._network.guests():
-            raise RuntimeError(f"this call needs all nodes in brokers, but node {min(guests)} has joined from outside")
+        if external := self._network.external_nodes():
+            raise RuntimeError(
+                f"this call needs all nodes in brokers, but node {min(external)} has joined from outside"
+            )
         ends_s = perf_counter() + FAILOVER_TIMEOUT_S
         while perf_counter() < ends_s:
             for host in self._serving():
@@ -259,7 +277,7 @@ class LocalCluster(LocalControls):
         return self._check_is_running().run(work())
 
     def _servers_for(self, topic: str) -> str:
-        if not self._network.guests():
+        if not self._network.external_nodes():
             self._wait_for_leaders(of_topic(topic))
         return self._own_addresses()
 
@@ -273,10 +291,12 @@ class LocalCluster(LocalControls):
             leaders = {}
             for topic, index, partition in node.image.partitions():
                 if wanted(topic, index):
-                    where = TopicPartition(topic.name, index)
+                    topic_partition = TopicPartition(topic.name, index)
                     if serving.keys().isdisjoint(partition.open.members):
-                        raise RuntimeError("; ".join([f"no node that works has {named(where)}", *self._faults()]))
-                    leaders[where] = serving.get(partition.open.leader)
+                        raise RuntimeError(
+                            "; ".join([f"no node that works has {named(topic_partition)}", *self._faults()])
+                        )
+                    leaders[topic_partition] = serving.get(partition.open.leader)
             return leaders
 
         return self._ask(find)
@@ -288,7 +308,7 @@ def _addresses(hosts: Sequence[Host]) -> str:
 
 def _close_all(hosts: Sequence[Host]) -> None:
     with _without_warnings(hosts):
-        at_once(Host.close, hosts)
+        in_parallel(Host.close, hosts)
 
 
 def _without_warnings(hosts: Sequence[Host]) -> AbstractContextManager[None]:

@@ -35,7 +35,7 @@ from walrusmq.testing.crashes.status import Command
 from walrusmq.testing.crashes.supervisor import Supervisor
 from walrusmq.testing.groups import delete_group_configs, delete_groups, expire_session, groups_in, rebalance
 from walrusmq.testing.host import Host
-from walrusmq.testing.network import Network, at_once
+from walrusmq.testing.network import Network, in_parallel
 from walrusmq.testing.offset_lookups import Lookup
 from walrusmq.testing.planned_fault import Fault, Request
 from walrusmq.testing.readers import Readers, Watchable
@@ -125,12 +125,14 @@ class LocalControls(Watchable):
 
     def _records(self, topic: str, view: View) -> list[Record]:
         found = self._ask_leaders(lambda _, partition: records_in(partition, view), of_topic(topic))
-        return [record for where in sorted(found) for record in found[where]]
+        return [record for topic_partition in sorted(found) for record in found[topic_partition]]
 
     @property
     def transactions(self) -> dict[str, str]:
-        found = self._ask_leaders(transactions_in, of_topic(TRANSACTIONS_TOPIC))
-        return dict(sorted(each for states in found.values() for each in states.items()))
+        states: dict[str, str] = {}
+        for in_partition in self._ask_leaders(transactions_in, of_topic(TRANSACTIONS_TOPIC)).values():
+            states |= in_partition
+        return dict(sorted(states.items()))
 
     @property
     def groups(self) -> dict[str, Group]:
@@ -169,19 +171,19 @@ class LocalControls(Watchable):
 
     def restart(self) -> None:
         hosts = self._open_hosts()
-        at_once(Host.shut_down, hosts)
+        in_parallel(Host.shut_down, hosts)
         self._network.start(hosts)
 
     def kill(self) -> None:
         self._network.kill(self._hosts_that_are_on())
 
     def shut_down(self) -> None:
-        at_once(Host.shut_down, self._hosts_that_are_on())
+        in_parallel(Host.shut_down, self._hosts_that_are_on())
 
     def lose_disk(self) -> None:
         hosts = self._open_hosts()
         self._network.kill(hosts)
-        at_once(Host.wipe, hosts)
+        in_parallel(Host.wipe, hosts)
         self._network.start(hosts)
 
     def pause(self) -> AbstractContextManager[None]:
@@ -199,9 +201,11 @@ class LocalControls(Watchable):
         for host in self._open_hosts():
             host.forget_faults()
         self._ask_leaders(abort_transactions, of_topic(TRANSACTIONS_TOPIC))
+
         # Delete the configs before the groups, because a share consumer sets them again when it rejoins.
         self._ask(lambda node: delete_group_configs(node.services))
         self._ask_leaders(delete_groups, of_topic(OFFSETS_TOPIC))
+
         self._ask(lambda node: delete_quotas(node.services))
         self._keep_schema_ids()
         self._ask(lambda node: delete_topics(node.services))
@@ -210,7 +214,7 @@ class LocalControls(Watchable):
         async def highest(node: Node) -> dict[str, int]:
             if node.registry.started is not None:
                 await node.registry.started.shards.wait_for_load(SCHEMAS_TOPIC)
-            return {context: number for each in node.registry.shards for context, number in each.highest_ids.items()}
+            return {context: number for shard in node.registry.shards for context, number in shard.highest_ids.items()}
 
         async def keep(node: Node) -> None:
             node.registry.ids_before_reset |= ids
@@ -254,8 +258,10 @@ class LocalControls(Watchable):
         hosts = self._open_hosts()
         if len(hosts) < len(self._network.hosts):
             raise RuntimeError("a group's clients use all nodes: call this on the cluster, not on one of its nodes")
-        if guests := self._network.guests():
-            raise RuntimeError(f"this call needs all nodes in brokers, but node {min(guests)} has joined from outside")
+        if external := self._network.external_nodes():
+            raise RuntimeError(
+                f"this call needs all nodes in brokers, but node {min(external)} has joined from outside"
+            )
         for host in hosts:
             host.plan.watchers.append(watcher)
         try:
@@ -287,26 +293,36 @@ class LocalControls(Watchable):
             raise ValueError(f"count must be at least 1, or None for all records, not {count!r}")
         if (found := self.groups.get(group)) is not None and found.is_share_group:
             raise LookupError(f"{group!r} is a share group: use expire_locks to deliver a record again")
+
         self.wait_until_caught_up(group, timeout=timeout)
-        found = self.groups[group]
-        read: dict[TopicPartition, list[Record]] = defaultdict(list)
-        for record in (each for topic in sorted(found.topics) for each in self.records(topic)):
-            if record.offset < found.offsets.get(where := TopicPartition(record.topic, record.partition), 0):
-                read[where].append(record)
-        if not read:
+        chosen = self._committed_records(self.groups[group])
+        if not chosen:
             raise LookupError(f"the group {group!r} hasn't read any record yet")
-        last = {where: records[-(count or 0) :] for where, records in read.items()}
+        if count is not None:
+            chosen = {partition: records[-count:] for partition, records in chosen.items()}
+
         servers = self._servers_for(OFFSETS_TOPIC)
+        offsets = {partition: records[0].offset for partition, records in chosen.items()}
 
         async def reset() -> None:
             async with Admin(servers, client_id=OWN_CLIENT_ID) as admin:
-                await admin.reset_group(group, {where: each[0].offset for where, each in last.items()}, live=True)
+                await admin.reset_group(group, offsets, live=True)
 
         self._run(reset)
-        return [record for records in last.values() for record in records]
+        return [record for records in chosen.values() for record in records]
+
+    def _committed_records(self, group: Group) -> dict[TopicPartition, list[Record]]:
+        committed: dict[TopicPartition, list[Record]] = defaultdict(list)
+        for topic in sorted(group.topics):
+            for record in self.records(topic):
+                partition = TopicPartition(record.topic, record.partition)
+                if record.offset < group.offsets.get(partition, 0):
+                    committed[partition].append(record)
+        return committed
 
     def expire_locks(self, group: str, record: Record | None = None) -> int:
         self._check_is_share_group(group)
+
         wanted = any_partition if record is None else of_partition(record.topic, record.partition)
         question = partial(shares.expire_locks, group, None if record is None else record.offset)
         if not (count := sum(self._ask_leaders(question, wanted).values())):
@@ -316,19 +332,19 @@ class LocalControls(Watchable):
 
     def delivery_counts(self, group: str, topic: str, partition: int = 0) -> dict[int, int]:
         self._check_is_share_group(group)
-        where = TopicPartition(topic, partition)
-        found = self._ask_leaders(partial(shares.live_counts, group), of_partition(*where))
-        if where not in found:
-            raise LookupError(f"there is no partition {where}")
-        counts = found[where]
-        return shares.stored_counts(self._share_states(group).get(where)) if counts is None else counts
+        topic_partition = TopicPartition(topic, partition)
+        found = self._ask_leaders(partial(shares.live_counts, group), of_partition(*topic_partition))
+        if topic_partition not in found:
+            raise LookupError(f"there is no partition {topic_partition}")
+        counts = found[topic_partition]
+        return shares.stored_counts(self._share_states(group).get(topic_partition)) if counts is None else counts
 
     def _backlog(self, group: Group) -> int:
         states = self._share_states(group.name)
         return sum(
-            states[where].lag(*span) if where in states else count_between(*span)
-            for where, span in self._spans().items()
-            if where.topic in group.topics
+            states[partition].lag(*span) if partition in states else count_between(*span)
+            for partition, span in self._spans().items()
+            if partition.topic in group.topics
         )
 
     def _share_states(self, group: str) -> dict[TopicPartition, ShareState]:
@@ -357,8 +373,8 @@ class LocalControls(Watchable):
         self._ask(lambda node: maintenance.roll_over(node.services, topic))
 
     def compact(self) -> None:
-        self._ask_leaders(maintenance.seal_keyed, any_partition)
-        self._ask_leaders(maintenance.check_is_gathered, any_partition)
+        self._ask_leaders(maintenance.seal_compacted, any_partition)
+        self._ask_leaders(maintenance.check_segments_are_local, any_partition)
         self._ask_each(lambda node: node.partitions.cleaner.compact_all())
 
     def apply_retention(self) -> None:
@@ -403,12 +419,14 @@ class LocalControls(Watchable):
         while True:
             leaders = self._leaders(wanted)
             by_host: dict[Host, list[TopicPartition]] = defaultdict(list)
-            for where, host in leaders.items():
-                if host is not None and where not in answers:
-                    by_host[host].append(where)
+            for partition, host in leaders.items():
+                if host is not None and partition not in answers:
+                    by_host[host].append(partition)
+
             for host, partitions in by_host.items():
                 answers |= host.ask(partial(_answers, question, partitions))
-            missing = [where for where in leaders if where not in answers]
+
+            missing = [partition for partition in leaders if partition not in answers]
             if not missing:
                 return answers
             if perf_counter() > ends_s:
@@ -455,18 +473,18 @@ def of_key(state_topic: str, key: str) -> Wanted:
     return lambda topic, index: topic.name == state_topic and index == partition_for(key, len(topic.partitions))
 
 
-def named(where: TopicPartition) -> str:
+def named(topic_partition: TopicPartition) -> str:
     """A partition's name in messages."""
-    return f"{where.topic}/{where.partition}"
+    return f"{topic_partition.topic}/{topic_partition.partition}"
 
 
 async def _answers(question: Question[T], partitions: Sequence[TopicPartition], node: Node) -> dict[TopicPartition, T]:
     """The answers for those of the partitions that this node leads, and is ready to serve."""
     answers = {}
-    for where in partitions:
-        if (partition := node.led.get(*where)) is not None:
+    for topic_partition in partitions:
+        if (partition := node.led.get(*topic_partition)) is not None:
             try:
-                answers[where] = await question(node.services, partition)
+                answers[topic_partition] = await question(node.services, partition)
             except (NotLeaderOrFollower, NotCoordinator, CoordinatorLoadInProgress):
                 continue  # the caller asks again
     return answers

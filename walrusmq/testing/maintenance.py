@@ -23,16 +23,16 @@ async def roll_over(node: Services, topic: str) -> None:
     await node.proposer.others_have_applied()
 
 
-async def seal_keyed(node: Services, partition: Partition) -> None:
+async def seal_compacted(node: Services, partition: Partition) -> None:
     """Seal the records of a compacted partition, because only sealed segments are compacted."""
     if partition.config.needs_keys:
         await _seal_records(node, partition)
 
 
-async def check_is_gathered(node: Services, partition: Partition) -> None:
+async def check_segments_are_local(node: Services, partition: Partition) -> None:
     """Raise NotLeaderOrFollower while the leader of a compacted partition still fetches segments from other nodes."""
     if partition.config.needs_keys and any(
-        each.size_bytes and not node.store.holds(each) for each in partition.chain.sealed
+        segment.size_bytes and not node.store.holds(segment) for segment in partition.chain.sealed
     ):
         raise NotLeaderOrFollower(f"some segments of {partition} aren't here yet")
 

@@ -41,7 +41,7 @@ class Network:
         self.set_cut_links(self.cut_links | links)
         try:
             with without_logs(lambda record: KILLED in record.getMessage()):
-                at_once(Host.kill, hosts)
+                in_parallel(Host.kill, hosts)
         finally:
             self.set_cut_links(self.cut_links - links)
 
@@ -49,19 +49,21 @@ class Network:
         """Whether the host reaches a majority of the voters, directly or through others."""
         if len(self.hosts) == 1 or (members := self._members()) is None:
             return True
+
         reached = [host]
         for near in reached:
-            others = (each for each in self.hosts if each.is_awake and each not in reached)
-            reached += [each for each in others if {near, each} not in self.cut_links]
-        present = {each.node_id for each in reached} | self.guests()
+            others = (other for other in self.hosts if other.is_awake and other not in reached)
+            reached += [other for other in others if {near, other} not in self.cut_links]
+
+        present = {other.node_id for other in reached} | self.external_nodes()
         return 2 * len(members.voters & present) > len(members.voters)
 
-    def guests(self) -> set[int]:
+    def external_nodes(self) -> set[int]:
         """The ids of the nodes that joined the cluster but don't run on these hosts. They are assumed to work."""
         if (members := self._members()) is None:
             return set()
         ours = {host.addresses.get("internal.listen") for host in self.hosts}
-        elsewhere = {each.node_id for each in members.members if f"{each.host}:{each.port}" not in ours}
+        elsewhere = {member.node_id for member in members.members if f"{member.host}:{member.port}" not in ours}
         return elsewhere.difference(*(host.used_ids for host in self.hosts))
 
     def _members(self) -> Configuration | None:
@@ -83,19 +85,22 @@ class Network:
         """
         if self.cut_links:  # a host that has been closed has a new thread and new ports
             self.set_cut_links(self.cut_links)
+
         for host in hosts:
-            members = [each for each in self.hosts if each.node_id is not None and each.addresses]
+            members = [other for other in self.hosts if other.node_id is not None and other.addresses]
             if host.node_id is None and len(self.hosts) > 1:
                 host.settings.pop("join", None)
                 if members:
-                    host.settings["join"] = ",".join(each.addresses["internal.listen"] for each in members)
+                    host.settings["join"] = ",".join(member.addresses["internal.listen"] for member in members)
+
             host.launch()
             if not members:
                 host.wait_until_started()
+
         self.serving()
 
 
-def at_once(do: Callable[[Host], None], hosts: Sequence[Host]) -> None:
+def in_parallel(do: Callable[[Host], None], hosts: Sequence[Host]) -> None:
     """Call a function on several hosts in parallel. Waits for all of them, then raises the first error."""
     if len(hosts) == 1:
         do(hosts[0])

@@ -9,11 +9,29 @@ from typing import Any, Literal
 __tracebackhide__ = True
 
 Request = Literal[
-    "Produce", "Fetch", "ListOffsets", "Metadata", "OffsetCommit", "OffsetFetch", "FindCoordinator", "JoinGroup",
-    "Heartbeat", "LeaveGroup", "SyncGroup", "CreateTopics", "DeleteTopics", "InitProducerId", "AddPartitionsToTxn",
-    "AddOffsetsToTxn", "TxnOffsetCommit", "EndTxn", "ConsumerGroupHeartbeat", "ShareGroupHeartbeat", "ShareFetch",
+    "Produce",
+    "Fetch",
+    "ListOffsets",
+    "Metadata",
+    "OffsetCommit",
+    "OffsetFetch",
+    "FindCoordinator",
+    "JoinGroup",
+    "Heartbeat",
+    "LeaveGroup",
+    "SyncGroup",
+    "CreateTopics",
+    "DeleteTopics",
+    "InitProducerId",
+    "AddPartitionsToTxn",
+    "AddOffsetsToTxn",
+    "TxnOffsetCommit",
+    "EndTxn",
+    "ConsumerGroupHeartbeat",
+    "ShareGroupHeartbeat",
+    "ShareFetch",
     "ShareAcknowledge",
-]  # fmt: skip
+]
 """The request types that a fault can affect, under Kafka's names."""
 
 

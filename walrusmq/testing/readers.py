@@ -146,12 +146,16 @@ class Readers:
         return {
             connection: reader
             for connection, reader in self._readers.copy().items()
-            if any(_fetches(reader, group, member, where) for member in group.members for where in member.partitions)
+            if any(
+                _fetches(reader, group, member, partition)
+                for member in group.members
+                for partition in member.partitions
+            )
         }
 
     def has_fetched(self, group: Group, record: Record) -> bool:
         """Whether a consumer of the group has gone on to the offsets after this record."""
-        return any(each.offsets.get(record[:2], 0) > record.offset for each in self.of(group).values())
+        return any(reader.offsets.get(record[:2], 0) > record.offset for reader in self.of(group).values())
 
     def _why_unassigned(self, groups: Mapping[str, Group]) -> str:
         group = groups.get(self._name)
@@ -192,6 +196,6 @@ class Readers:
                     yield f"its member {member.client_id!r} doesn't fetch {partition}, so it is dead, busy or paused"
 
 
-def _fetches(reader: Reader, group: Group, member: Member, where: tuple[str, int]) -> bool:
+def _fetches(reader: Reader, group: Group, member: Member, partition: tuple[str, int]) -> bool:
     is_same_kind = reader.share_group == (group.name if group.is_share_group else None)
-    return is_same_kind and reader.client_id == member.client_id and where in reader.offsets
+    return is_same_kind and reader.client_id == member.client_id and partition in reader.offsets

@@ -39,9 +39,10 @@ async def span_of(node: Services, partition: Partition) -> Span:
 
 async def records_in(partition: Partition, view: View) -> list[Record]:
     """A partition's records. Raises NotLeaderOrFollower if the partition moves meanwhile."""
-    topic, index, offset = partition.topic, partition.index, partition.log_start_offset
+    offset = partition.log_start_offset
     end = partition.high_watermark if view == "read_uncommitted" else partition.last_stable_offset
     found = []
+
     while (offset := max(offset, partition.log_start_offset)) < end:
         _check_is_here(partition)
         if view == "read_uncommitted":
@@ -51,11 +52,22 @@ async def records_in(partition: Partition, view: View) -> list[Record]:
         if read.records is None:
             await _pause(partition)
             continue
+
         for batch in decode_batches(_bytes_of(read.records)):
-            is_shown = not batch.header.is_control and is_aborted(batch.header, read.aborts) == (view == "aborted")
-            for each in batch.records if is_shown else ():
-                if offset <= each.offset < end:
-                    found.append(Record(topic, index, each.offset, each.timestamp, each.key, each.value, each.headers))
+            if not batch.header.is_control and is_aborted(batch.header, read.aborts) == (view == "aborted"):
+                found += [
+                    Record(
+                        partition.topic,
+                        partition.index,
+                        record.offset,
+                        record.timestamp,
+                        record.key,
+                        record.value,
+                        record.headers,
+                    )
+                    for record in batch.records
+                    if offset <= record.offset < end
+                ]
             offset = batch.header.last_offset + 1
     return found
 

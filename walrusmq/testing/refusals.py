@@ -70,11 +70,11 @@ def refuse_part(
 ) -> Any:
     """Refuse the chosen topics and partitions of a request, and serve the others."""
     if api.name == "Fetch":
-        failing = [where for where in fetch_offsets(request, context) if chooses(*where)]
+        failing = [partition for partition in fetch_offsets(request, context) if chooses(*partition)]
         request.max_wait_ms = 0
         return when_ready(handle(request, context), partial(_fail_partitions, failing, context, code))
 
-    rest = None if api.name in ALL_OR_NOTHING else part_of(request, context, lambda *where: not chooses(*where))
+    rest = None if api.name in ALL_OR_NOTHING else part_of(request, context, lambda *part: not chooses(*part))
     if rest is None and api.name == "Metadata":
         return _metadata(handle, request, context, code, ErrorCode.NONE)
     if rest is None:
@@ -132,9 +132,9 @@ def _fail_partitions(failing: list[tuple[str, int]], context: Context, code: Err
             response.responses.append(topics[name])
 
         answers = topics[name].partitions
-        release(each.records for each in answers if _index_of(each) == index)
+        release(answer.records for answer in answers if _index_of(answer) == index)
         error = PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b"")
-        topics[name].partitions = [*(each for each in answers if _index_of(each) != index), error]
+        topics[name].partitions = [*(answer for answer in answers if _index_of(answer) != index), error]
     return response
 
 

@@ -22,16 +22,24 @@ def shortages(controller: Services, serving: Mapping[int, int], known: Set[int |
     """
     image = controller.image
     working = {node_id for node_id, incarnation in serving.items() if image.is_current(node_id, incarnation)}
+
     for topic, index, partition in image.partitions():
         wanted = possible_replicas(image, partition.copies)
-        segments = [(each.id, each.holders) for each in partition.sealed if each.size_bytes and not each.stored_key]
-        for segment_id, members in (*segments, (partition.open.id, image.current_members(partition))):
-            if (count := len(working.intersection(members))) < wanted:
+        local = [segment for segment in partition.sealed if segment.size_bytes and not segment.stored_key]
+        sealed = [(segment.id, segment.holders) for segment in local]
+        for segment_id, replicas in (*sealed, (partition.open.id, image.current_members(partition))):
+            if (count := len(working.intersection(replicas))) < wanted:
                 yield f"segment {segment_id} of {topic.name}/{index} has {count} of {wanted} copies"
-    yield from (f"node {each} hasn't registered yet" for each in sorted(serving.keys() - working))
+
+    for node_id in sorted(serving.keys() - working):
+        yield f"node {node_id} hasn't registered yet"
+
     core = controller.proposer.log.core
-    voters, listed = core.configuration.voters, {member.node_id for member in core.configuration.members}
-    replaced = [each for each in sorted(listed | image.nodes.keys()) if each not in known]
-    yield from (f"node {each} is still being replaced" for each in replaced)
-    if core.configuration_index > core.commit or len(voters) < FEWEST_SAFE_VOTERS <= len(working):
+    listed = {member.node_id for member in core.configuration.members}
+    for node_id in sorted(listed | image.nodes.keys()):
+        if node_id not in known:
+            yield f"node {node_id} is still being replaced"
+
+    needs_voters = len(core.configuration.voters) < FEWEST_SAFE_VOTERS <= len(working)
+    if core.configuration_index > core.commit or needs_voters:
         yield "the voters are still being chosen"

@@ -50,8 +50,8 @@ class Group:
     @property
     def topics(self) -> set[str]:
         """The topics that it reads, or has read."""
-        read = {each.topic for member in self.members for each in member.partitions}
-        return read | {each.topic for each in self.offsets}
+        read = {partition.topic for member in self.members for partition in member.partitions}
+        return read | {partition.topic for partition in self.offsets}
 
 
 class TlsFiles(NamedTuple):

@@ -38,9 +38,13 @@ class Security:
         self.passwords = checked_users(users) or {}
         self._first_users = dict(self.passwords)
         self._acls = checked_acls(acls)
-        self._has_logins, self._has_tls = users is not None, tls
+        self._has_logins = users is not None
+        self._has_tls = tls
+
         self.is_on = self._has_logins or tls or acls is not None
-        self.protocol = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")[2 * self._has_logins + bool(tls)]
+        transport = "SSL" if tls else "PLAINTEXT"
+        self.protocol = f"SASL_{transport}" if self._has_logins else transport
+
         self._folder: TemporaryFolder | None = None
         self._open_hosts = 0
         self._lock = threading.Lock()
@@ -73,16 +77,19 @@ class Security:
         settings = dict(given)
         if not self.is_on:
             return settings
+
         listeners = (f"{self.protocol}://{settings.pop('listen')}", f"{OWN_LISTENER}://127.0.0.1:0")
         settings["listeners"] = _joined(",", *listeners, given.get("listeners"))
         protocols = given.get("listener.security.protocol.map")
         settings["listener.security.protocol.map"] = _joined(",", f"{OWN_LISTENER}:PLAINTEXT", protocols)
+
         if self._first_users:
             settings["first.user"], settings["first.password"] = next(iter(self._first_users.items()))
         if self._acls is not None:
             settings["authorizer"] = "standard"
         if any(name.startswith("authorizer") for name in settings):
             settings["super.users"] = _joined(";", OWN_PRINCIPAL, given.get("super.users"))
+
         if self._has_tls and str(given["http.listen"]).endswith(":0"):
             # The schema registry uses TLS too, unless the test has configured the HTTP port itself.
             settings.setdefault("http.security.protocol", "SSL")
@@ -95,12 +102,16 @@ class Security:
         """
         if not self.is_on:
             return
-        next(port for port in node.listener.ports if port.name == OWN_LISTENER).anonymous = OWN_PRINCIPAL
+
+        own_port = next(port for port in node.listener.ports if port.name == OWN_LISTENER)
+        own_port.anonymous = OWN_PRINCIPAL
         if not is_founder:
             return
+
         self.passwords = {}
         for name, password in self._first_users.items():
             await self.set_user(node, name, password)
+
         if self._acls:
             from walrusmq.broker.security.acl_changes import add_acls
 
@@ -108,7 +119,9 @@ class Security:
 
     async def set_user(self, node: Node, name: str, password: str) -> None:
         """Add a user, or change its password, on all nodes."""
-        credentials = [Credential.of_password(each, checked_password(name, password)) for each in ScramMechanism]
+        credentials = [
+            Credential.of_password(mechanism, checked_password(name, password)) for mechanism in ScramMechanism
+        ]
         await node.proposer.propose(setting(name, credentials))
         await node.proposer.others_have_applied()
         self.passwords[name] = password
@@ -129,10 +142,17 @@ class Security:
         name = ALIASES.get(name, name)
         if name not in LIBRARIES:
             raise ValueError(f"the library must be one of {', '.join(LIBRARIES)}, not {library!r}")
+
         login = self._login(user, password, mechanism)
-        holders = [user] if user is not None and login is None else []
-        made = self.certificates(*holders) if self._has_tls else None
-        ca, pair = (None, None) if made is None else (str(made.ca), made.clients.get(user or ""))
+        ca = None
+        pair = None
+        if self._has_tls:
+            # A user without a login is identified by a client certificate.
+            clients = [user] if user is not None and login is None else []
+            certificates = self.certificates(*clients)
+            ca = str(certificates.ca)
+            pair = certificates.clients.get(user or "")
+
         if name == "confluent-kafka":
             config = _for_librdkafka(servers, self.protocol, login, ca, pair)
         elif name == "java":
@@ -146,10 +166,12 @@ class Security:
             if password is not None or mechanism is not None or (user is not None and not self._has_tls):
                 raise ValueError("this broker has no logins: give it users={...}")
             return None
+
         user = next(iter(self.passwords), None) if user is None else user
         password = self.passwords.get(user or "") if password is None else password
         if user is None or password is None:
             raise LookupError(f"there is no user {user!r}, only {sorted(self.passwords)}: to try it, give a password")
+
         if mechanism not in (None, *MECHANISMS):
             raise ValueError(f"the mechanism must be one of {', '.join(MECHANISMS)}, not {mechanism!r}")
         return mechanism or MECHANISMS[0], user, password
@@ -158,14 +180,17 @@ class Security:
 def _for_librdkafka(
     servers: str, protocol: str, login: tuple[str, str, str] | None, ca: str | None, pair: KeyPair | None
 ) -> dict[str, Any]:
-    return {
-        "bootstrap.servers": servers,
-        "security.protocol": protocol,
-        **dict(zip(("sasl.mechanism", "sasl.username", "sasl.password"), login or (), strict=False)),
-        "ssl.ca.location": ca,
-        "ssl.certificate.location": pair and str(pair.certificate),
-        "ssl.key.location": pair and str(pair.key),
-    }
+    config = {"bootstrap.servers": servers, "security.protocol": protocol}
+    if login is not None:
+        mechanism, user, password = login
+        config |= {"sasl.mechanism": mechanism, "sasl.username": user, "sasl.password": password}
+
+    if ca is not None:
+        config["ssl.ca.location"] = ca
+    if pair is not None:
+        config["ssl.certificate.location"] = str(pair.certificate)
+        config["ssl.key.location"] = str(pair.key)
+    return config
 
 
 def _for_java(
@@ -173,15 +198,16 @@ def _for_java(
 ) -> dict[str, Any]:
     config = {"bootstrap.servers": servers, "security.protocol": protocol}
     if login is not None:
-        mechanism, user, password = (re.sub(r'["\\]', r"\\\g<0>", each) for each in login)
+        mechanism, user, password = (re.sub(r'["\\]', r"\\\g<0>", text) for text in login)
         module = "plain.PlainLoginModule" if mechanism == "PLAIN" else "scram.ScramLoginModule"
         jaas = f'org.apache.kafka.common.security.{module} required username="{user}" password="{password}";'
         config |= {"sasl.mechanism": mechanism, "sasl.jaas.config": jaas}
+
     if ca is not None:
         config |= {"ssl.truststore.type": "PEM", "ssl.truststore.location": ca}
     if pair is not None:
-        texts = (" ".join(path.read_text().split("\n")) for path in (pair.certificate, pair.key))
-        config |= dict(zip(("ssl.keystore.certificate.chain", "ssl.keystore.key"), texts, strict=True))
+        config["ssl.keystore.certificate.chain"] = pair.certificate.read_text().replace("\n", " ")
+        config["ssl.keystore.key"] = pair.key.read_text().replace("\n", " ")
         config["ssl.keystore.type"] = "PEM"
     return config
 
@@ -189,14 +215,25 @@ def _for_java(
 def _for_python(
     library: str, servers: str, protocol: str, login: tuple[str, str, str] | None, ca: str | None, pair: KeyPair | None
 ) -> dict[str, Any]:
-    return {
-        "bootstrap_servers": servers,
-        "security_protocol": None if library == "walrusmq" else protocol,
-        **dict(zip(("sasl_mechanism", "sasl_plain_username", "sasl_plain_password"), login or (), strict=False)),
-        "ssl_context": ca and TlsFiles(ca, (str(pair.certificate), str(pair.key)) if pair else None),
-    }
+    config: dict[str, Any] = {"bootstrap_servers": servers}
+    if library != "walrusmq":
+        config["security_protocol"] = protocol
+
+    if login is not None:
+        mechanism, user, password = login
+        config |= {"sasl_mechanism": mechanism, "sasl_plain_username": user, "sasl_plain_password": password}
+
+    if ca is not None:
+        certificate_and_key = (str(pair.certificate), str(pair.key)) if pair else None
+        config["ssl_context"] = TlsFiles(ca, certificate_and_key)
+    return config
 
 
 def _joined(separator: str, *parts: object) -> str:
-    items = [item for part in parts if part for item in (part if isinstance(part, list | tuple) else [part])]
+    items: list[object] = []
+    for part in parts:
+        if isinstance(part, list | tuple):
+            items.extend(part)
+        elif part:
+            items.append(part)
     return separator.join(map(str, items))

@@ -17,10 +17,13 @@ __tracebackhide__ = True
 
 def stored_states(node: Services, group: object) -> dict[TopicPartition, ShareState]:
     """A share group's progress in the partitions in which it has begun."""
+    if not isinstance(group, ShareGroup):
+        return {}
+
     topics = node.image.topics
     return {
         TopicPartition(topics[topic_id].name, index): state
-        for topic_id, states in (group.states.by_topic if isinstance(group, ShareGroup) else {}).items()
+        for topic_id, states in group.states.by_topic.items()
         for index, state in states.items()
         if topic_id in topics and state.start_offset != NO_OFFSET
     }
@@ -28,7 +31,10 @@ def stored_states(node: Services, group: object) -> dict[TopicPartition, ShareSt
 
 def stored_counts(state: ShareState | None) -> dict[int, int]:
     """The delivery counts of the records that wait for another delivery."""
-    runs = [run for run in (state.runs if state else ()) if run.state == RecordState.AVAILABLE and run.delivery_count]
+    if state is None:
+        return {}
+
+    runs = [run for run in state.runs if run.state == RecordState.AVAILABLE and run.delivery_count]
     return {offset: run.delivery_count for run in runs for offset in range(run.first_offset, run.last_offset + 1)}
 
 

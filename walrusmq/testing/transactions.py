@@ -23,7 +23,7 @@ async def transactions_in(node: Services, partition: Partition) -> dict[str, str
     """The state of each transactional id that this partition of ``__transaction_state`` stores."""
     count = len(node.image.topics[partition.topic_id].partitions)
     found = await node.slicer.run(node.transactions().transactions())
-    return {key: each.state.value for key, each in found if partition_for(key, count) == partition.index}
+    return {key: transaction.state.value for key, transaction in found if partition_for(key, count) == partition.index}
 
 
 async def time_out(node: Services, transactional_id: str) -> None:

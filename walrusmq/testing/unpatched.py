@@ -95,6 +95,7 @@ class InThread(Generic[T]):
         else:
             self._is_done = library.locks.Event()
             self._call_soon = library._get_running_loop().call_soon_threadsafe
+
         self._result: T
         self._error: BaseException | None = None
         self._has_ended = False

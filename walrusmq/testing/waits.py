@@ -144,6 +144,7 @@ async def _awaited(awaitable: Awaitable[T], ends_s: float) -> tuple[T | None, Ex
     """The result of an awaitable, or its error. It is cancelled at ``ends_s``."""
     library = running_library()
     assert library is not None, "a coroutine runs in an event loop"
+
     if library.__name__ == "trio":
         with library.move_on_after(max(POLL_S, ends_s - perf_counter())):
             try:
@@ -153,6 +154,7 @@ async def _awaited(awaitable: Awaitable[T], ends_s: float) -> tuple[T | None, Ex
             except Exception as error:
                 return None, error
         return None, TimeoutError("it hasn't returned")
+
     task = library.ensure_future(awaitable)
     try:
         while not task.done():

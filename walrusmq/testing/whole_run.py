@@ -30,16 +30,24 @@ def apply_options(config: pytest.Config, options: Mapping[str, object], *, only_
     if _IS_APPLIED in config.stash:
         return
     config.stash[_IS_APPLIED] = True
+
     cleanup = ExitStack()
     # The user's threads and exit handlers may outlast pytest. But a program that has called pytest goes on without it.
-    (atexit.register if _is_the_program(config) else config.add_cleanup)(cleanup.close)
-    port, registry_port = _port(options, "walrus_port"), _port(options, "walrus_schema_registry_port")
+    if _is_the_program(config):
+        atexit.register(cleanup.close)
+    else:
+        config.add_cleanup(cleanup.close)
+
+    port = _port(options, "walrus_port")
+    registry_port = _port(options, "walrus_schema_registry_port")
     if registry_port is None and options["walrus_schema_registry"]:
         registry_port = REGISTRY_PORT
     if registry_port is not None and port is None:
         raise pytest.UsageError("a schema registry on a fixed port needs --walrus-port, such as --walrus-port 9092")
+
     if options["walrus_containers"]:
         _replace_docker(config, cleanup)
+
     if port is not None:
         config.stash[_PORTS] = port, registry_port
         if os.environ.get(SERVED_PORT_VARIABLE) != str(port):
@@ -91,8 +99,9 @@ def _replace_docker(config: pytest.Config, cleanup: ExitStack) -> None:
 def _serve(port: int, registry_port: int | None, settings: dict[str, Any], cleanup: ExitStack) -> Broker:
     if registry_port is not None:
         settings = {**settings, "schema_registry_listen": f"127.0.0.1:{registry_port}"}
-    for each in filter(None, (port, registry_port)):
-        _check_is_free_in_ipv6(each)
+    for number in filter(None, (port, registry_port)):
+        _check_is_free_in_ipv6(number)
+
     broker = cleanup.enter_context(stand_in(port=port, **settings))
     cleanup.enter_context(pytest.MonkeyPatch.context()).setenv(SERVED_PORT_VARIABLE, str(port))
     return broker

@@ -58,10 +58,16 @@ class OverTheWire(Contents):
             await _wait_for_markers(admin)
             if view != "aborted":
                 return await read(view)
+
+            # Below the last stable offset, each record that isn't committed is aborted.
             ends = await admin.find_offsets(topic, isolation_level="read_committed")
-            committed = {record[:3] for record in await read("read_committed")}
-            stable = (it for it in await read("read_uncommitted") if it.offset < ends.get(TopicPartition(*it[:2]), 0))
-            return [record for record in stable if record[:3] not in committed]
+            committed = {(record.partition, record.offset) for record in await read("read_committed")}
+            return [
+                record
+                for record in await read("read_uncommitted")
+                if record.offset < ends.get(TopicPartition(topic, record.partition), 0)
+                and (record.partition, record.offset) not in committed
+            ]
 
         return sorted(self._ask(find), key=lambda record: (record.partition, record.offset))
 
@@ -89,21 +95,26 @@ class OverTheWire(Contents):
                     admin.find_offsets(topic, "latest"),
                     find_gaps(admin, [topic]),
                 )
-                spans |= {where: Span(start, ends[where], gaps.get(where, ())) for where, start in starts.items()}
+                spans |= {
+                    partition: Span(start, ends[partition], gaps.get(partition, ()))
+                    for partition, start in starts.items()
+                }
             return spans
 
         return self._ask(find)
 
     def _unread(self, group: Group) -> int:
-        spans = {where: span for where, span in self._spans().items() if where.topic in group.topics}
-        ranges = {where: (group.offsets.get(where, span.start), span.end) for where, span in spans.items()}
+        spans = {partition: span for partition, span in self._spans().items() if partition.topic in group.topics}
+        ranges = {partition: (group.offsets.get(partition, span.start), span.end) for partition, span in spans.items()}
         return sum(self._ask(lambda admin: admin.count_records(ranges)).values())
 
     def _backlog(self, group: Group) -> int:
         positions = self._ask(lambda admin: admin.share_group_offsets(group.name))
-        known = {where: each.backlog for where, each in positions.items() if each.backlog is not None}
-        spans = {where: span for where, span in self._spans().items() if where.topic in group.topics}
-        return sum(known.get(where, span.end - span.start) for where, span in spans.items())
+        known = {
+            partition: position.backlog for partition, position in positions.items() if position.backlog is not None
+        }
+        spans = {partition: span for partition, span in self._spans().items() if partition.topic in group.topics}
+        return sum(known.get(partition, span.end - span.start) for partition, span in spans.items())
 
     def _ask(self, question: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
         async def ask() -> T:
@@ -137,9 +148,13 @@ async def _wait_for_markers(admin: Admin) -> None:
 
 async def _described(admin: Admin, name: str) -> Group:
     group = await admin.describe_group(name)
-    members = (Member(name, each.member_id, each.client_id, each.partitions) for each in group.members)
+    members = (Member(name, member.member_id, member.client_id, member.partitions) for member in group.members)
     if group.protocol != "share":
         return Group(name, group.state, tuple(members), await admin.group_offsets(name))
     positions = await admin.share_group_offsets(name)
-    starts = {where: each.start_offset for where, each in positions.items() if each.start_offset is not None}
+    starts = {
+        partition: position.start_offset
+        for partition, position in positions.items()
+        if position.start_offset is not None
+    }
     return Group(name, group.state, tuple(members), starts, is_share_group=True)

@@ -82,7 +82,8 @@ def _send(client: APIClient, request: Any, **options: Any) -> Any:
         if question in ANSWERS:
             _without_engine.add(client)
             response = Response()
-            response.status_code, response.raw = 200, io.BytesIO(ANSWERS[question].encode())
+            response.status_code = 200
+            response.raw = io.BytesIO(ANSWERS[question].encode())
             return response
         if has_engine(client):
             raise

@@ -50,21 +50,24 @@ class Files:
         although the test may rely on it, for example to keep the data.
         """
         moved = {name: text for name, text in variables.items() if not _DATA_VARIABLE.fullmatch(name)}
+
         if {"KAFKA_SSL_KEYSTORE_KEY", "KAFKA_SSL_KEY_PASSWORD"} <= moved.keys():  # the password moves with its key
             moved["WALRUS_SSL_KEY_PASSWORD"] = moved.pop("KAFKA_SSL_KEY_PASSWORD")
         for name in PEM_VARIABLES.keys() & moved.keys():
             self.add(f"/{name}.pem", moved.pop(name).replace("\\n", "\n").encode() + b"\n")
             moved[PEM_VARIABLES[name]] = f"/{name}.pem"
+
         unused = set(self._sources)
 
         def move(found: re.Match[str]) -> str:
-            known = max((each for each in self._sources if f"{found[0]}/".startswith(f"{each}/")), key=len, default="")
+            known = max((path for path in self._sources if f"{found[0]}/".startswith(f"{path}/")), key=len, default="")
             unused.discard(known)
             return self._sources.get(known, "") + found[0].removeprefix(known)
 
         for name, text in moved.items():
             whole = posixpath.join(SECRETS_FOLDER, text) if _SECRET_FILE_VARIABLE.fullmatch(name) else text
             moved[name] = re.sub(r"""(?<![^\s='"])/[^\s,'"]+""", move, whole)
+
         if unused:
             raise needs_docker(f"use {min(unused)}", "it keeps no data, and reads only the files that a variable names")
         return moved

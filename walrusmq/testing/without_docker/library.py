@@ -40,6 +40,7 @@ def replacing_docker() -> Iterator[None]:
         undo.enter_context(passing_checks())
         undo.enter_context(patch("testcontainers.core.container.DockerClient", _docker_client))
         undo.enter_context(patch.object(DockerContainer, "start", _starting_brokers(DockerContainer.start)))
+
         for name in ("KafkaContainer", "RedpandaContainer"):
             if (container_class := getattr(kafka, name, None)) is not None:
                 undo.callback(setattr, container_class, "__bases__", container_class.__bases__)
@@ -84,15 +85,18 @@ def _starting_brokers(start_in_docker: Callable[[Any], Any]) -> Callable[[Any], 
     def start(container: Any) -> Any:
         if _server_in(container.image) is None:
             return start_in_docker(container)
+
         original: type = type(container)
         container.__class__ = _without_docker(original)
         try:
             return WithoutDocker.start(container)
         except (NeedsDocker, ValueError):  # ValueError is for a setting that the broker doesn't support
             WithoutDocker.stop(container)
-            container.__class__, container._container = original, None
+            container.__class__ = original
+            container._container = None
             if not has_engine(container.get_docker_client().client.api):
                 raise
+
         COUNTS["left"] += 1
         return start_in_docker(container)
 
@@ -137,18 +141,21 @@ class WithoutDocker(DockerContainer):
         """Create the container. As in Docker, its broker starts when ``tc_start`` has sent the start script."""
         if hasattr(self, "_configure"):  # the library's hook for subclasses, which older releases lack
             self._configure()
+
         if getattr(self, "_network", None) is not None:
             self.with_network(self._network)
         is_host_network = self._kwargs.get("network_mode") == "host"
         for name in REFUSED_ARGUMENTS:
             if self._kwargs.get(name) and not (name == "network_mode" and is_host_network):
                 raise needs_docker(f"use Docker's argument {name}")
+
         script = getattr(self, "TC_START_SCRIPT", "")
         parts = self._kwargs.get("entrypoint"), self._command
-        command = " ".join(each if isinstance(each, str) else shlex.join(each) for each in parts if each)
+        command = " ".join(part if isinstance(part, str) else shlex.join(part) for part in parts if part)
         is_redpanda = hasattr(self, "redpanda_port") or _server_in(self.image) == "redpanda"
         if is_redpanda:  # the image's entry point is rpk
             command = re.sub(r"\A\s*(?:start\b|\Z)", "redpanda start", command)
+
         self._container = LocalContainer(
             name=self._name,
             image=self.image,
@@ -158,6 +165,7 @@ class WithoutDocker(DockerContainer):
             script_path=script,
             is_redpanda=is_redpanda,
         )
+
         for transfer in getattr(self, "_transferable_specs", ()):
             self._transfer_into_container(*transfer)
         if not script or script not in command:  # no script will come

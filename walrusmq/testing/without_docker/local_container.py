@@ -67,6 +67,7 @@ class LocalContainer:
         self.short_id = self.id[:12]
         self.name = name or f"walrusmq-{self.short_id}"
         self.status = "running"
+
         self._image = image
         self._variables = variables
         self._ports = Ports(ports)
@@ -92,12 +93,15 @@ class LocalContainer:
                 variables.setdefault("WALRUS_SCHEMA_REGISTRY_LISTEN", str(REGISTRY_PORT))
             elif self._is_redpanda:  # a command may give the registry an address that no test uses
                 self._unserved_registry = variables.pop("WALRUS_SCHEMA_REGISTRY_LISTEN", str(REGISTRY_PORT))
-            variables = self._ports.move_listeners(self._files.move_paths(with_listeners(variables, self._image)))
+
+            variables = self._files.move_paths(with_listeners(variables, self._image))
+            variables = self._ports.move_listeners(variables)
             self._broker = stand_in(listen=variables.pop("WALRUS_LISTEN", f"{LOOPBACK}:0"), environment=variables)
             self._broker.start()
         except BaseException:
             self.remove()
             raise
+
         COUNTS["served"] += 1
         self._report_ready()
 
@@ -120,6 +124,7 @@ class LocalContainer:
             }
         if self._broker is not None:
             raise needs_docker(f"receive {', '.join(contents)} after its start")
+
         script = contents.pop(self._script_path, None)
         for name, content in contents.items():
             self._files.add(name, content)
@@ -134,10 +139,12 @@ class LocalContainer:
             words = shlex.split(words[2])
         if not words or posixpath.basename(words[0]).removesuffix(".sh") not in TOOLS:
             raise needs_docker(f"run {cmd!r}", f"it has only {', '.join(TOOLS)}")
+
         moved = [self._ports.move_addresses(word) for word in words]
         # Without this flag, the tool's default address might reach an unrelated broker.
         if not re.search(r"--bootstrap-server[= ]\S*:[0-9]", " ".join(words)):
             raise needs_docker(f"run {cmd!r}", "add --bootstrap-server with a host and a port")
+
         command = [sys.executable, "-m", "walrusmq.kafka_images.commands.kafka_tools", *moved]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=TOOL_TIMEOUT_S)
         return ExecResult(done.returncode, done.stdout)
@@ -186,7 +193,9 @@ class LocalContainer:
 
     def remove(self, **_: object) -> None:
         """End the broker, and delete all that it has."""
-        broker, self._broker, self.status = self._broker, None, "exited"
+        broker = self._broker
+        self._broker = None
+        self.status = "exited"
         UNREMOVED.discard(self)
         try:
             if broker is not None:

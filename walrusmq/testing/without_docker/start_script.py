@@ -49,6 +49,7 @@ def variables_of(script: str) -> dict[str, str]:
 def _variables_of_command(command: str) -> dict[str, str]:
     if _INNER_SHELL.match(command):
         return variables_of(shlex.split(command)[-1])
+
     if assignment := _ASSIGNMENT.fullmatch(command):
         is_exported, name, value = assignment.groups()
         # The broker advertises its local ports, and needs no ZooKeeper.
@@ -58,25 +59,31 @@ def _variables_of_command(command: str) -> dict[str, str]:
         if len(words) > 1 or (re.search(r"[$`]", value) and not value.startswith("'")):
             raise needs_docker(f"work out {name} in a shell", "give the value to with_env")
         return {name: "".join(words)}
+
     if not _CHANGES_SERVER.search(_REDPANDA_SETTING.sub("", command)):
         if "redpanda start" in command:
             return _variables_of_redpanda(command)
         if not command or _STARTS_SERVER.search(command):
             return {}
+
     advice = "give its settings to with_env, and remove that command"
     raise needs_docker(f"run {' '.join(command.split())!r} from the start script", advice)
 
 
 def _variables_of_redpanda(command: str) -> dict[str, str]:
     """Translate ``redpanda start``. Beside its ports, node id and settings, the flags only tune Redpanda itself."""
+    variables = {}
+    for setting, value in _REDPANDA_SETTING.findall(command):
+        if name := REDPANDA_SETTINGS[setting]:
+            variables[name] = value
+
     flags = dict(re.findall(r"(?<!\S)--([\w-]++)[= ]++([^\s-]\S*)", command))
-    ports = re.findall(r":([0-9]+)", flags.get("kafka-addr", f":{REDPANDA_PORT}"))
-    registry_ports = re.findall(r":([0-9]+)", flags.get("schema-registry-addr", ""))
-    return {
-        **{name: value for key, value in _REDPANDA_SETTING.findall(command) if (name := REDPANDA_SETTINGS[key])},
+    if registry_ports := re.findall(r":([0-9]+)", flags.get("schema-registry-addr", "")):
         # The address for clients outside the container is listed last.
-        **({"WALRUS_SCHEMA_REGISTRY_LISTEN": registry_ports[-1]} if registry_ports else {}),
-        "KAFKA_NODE_ID": flags.get("node-id", "0"),
-        "KAFKA_LISTENERS": ",".join(f"PORT{port}://:{port}" for port in ports),
-        "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": ",".join(f"PORT{port}:PLAINTEXT" for port in ports),
-    }
+        variables["WALRUS_SCHEMA_REGISTRY_LISTEN"] = registry_ports[-1]
+    variables["KAFKA_NODE_ID"] = flags.get("node-id", "0")
+
+    ports = re.findall(r":([0-9]+)", flags.get("kafka-addr", f":{REDPANDA_PORT}"))
+    variables["KAFKA_LISTENERS"] = ",".join(f"PORT{port}://:{port}" for port in ports)
+    variables["KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"] = ",".join(f"PORT{port}:PLAINTEXT" for port in ports)
+    return variables

@@ -37,7 +37,8 @@ class Summary:
         if config.option.collectonly:
             return
         counts = COUNTS - self._before + self._of_workers
-        served, skipped = counts["served"], len(terminalreporter.stats.get("skipped", ()))
+        served = counts["served"]
+        skipped = len(terminalreporter.stats.get("skipped", ()))
         line = f"--walrus-containers served {_counted(served, 'broker')}"
         if counts["left"]:
             line += f", and left {_counted(counts['left'], 'container')} with another set-up to Docker"
