@@ -99,7 +99,8 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
         what = f"node {node.node_id} has stepped aside: {node.disk_problem}"
         if is_awaited:
             what += ". Clients wait for it"
-        return problem(what, "check the disk. The node comes back by itself once that works")
+        part = "disk" if node.disk_problem.startswith("the disk") else "network"
+        return problem(what, f"check the {part}. The node comes back by itself once that works")
 
     if node.is_abstaining:
         what = f"node {node.node_id} runs on a copied data folder, and doesn't serve yet"
