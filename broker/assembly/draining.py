@@ -18,11 +18,11 @@ from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.members import DRAINING, is_draining, possible_replicas
+from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.partitions.controlled_shutdown import ROLLOVERS_AT_ONCE, redirect_clients
-from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.disk_space import FULL_BYTES
 from walrusmq.runtime.time_slicer import Steps, batches
@@ -152,14 +152,13 @@ class Drain:
 
     async def _mark_draining(self) -> None:
         mark = NamedValue(name=DRAINING, value="true")
-        while not is_draining(self._image, self._node_id):
-            try:
-                await self._parts.proposer.propose(
-                    SetConfigs(resource_type=ResourceType.BROKER, name=str(self._node_id), configs=[mark])
-                )
-            except KafkaError as error:
-                logger.debug("the drain isn't recorded yet, retrying: %s", error)
-                await asyncio.sleep(CHECK_EVERY_S)
+        command = SetConfigs(resource_type=ResourceType.BROKER, name=str(self._node_id), configs=[mark])
+        await propose_with_retries(
+            self._parts.proposer.propose,
+            lambda: None if is_draining(self._image, self._node_id) else command,
+            pause_s=CHECK_EVERY_S,
+            on_retry=lambda error: logger.debug("the drain isn't recorded yet, retrying: %s", error),
+        )
 
     async def _move_partitions(self) -> None:
         """Each attempt seals a segment. So while none moves its partition, only one is tried, at growing pauses."""

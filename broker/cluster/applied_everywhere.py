@@ -15,6 +15,7 @@ from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest, AwaitAppliedResponse
 from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.waits import wake
 
 TIMEOUT_MS = 500
 """How long a client waits for a lagging node, which may be slow, or down but not yet declared dead."""
@@ -35,8 +36,7 @@ class AppliedHere:
         self._applied_index = applied_index
         while self._waiting and self._waiting[0][0] <= applied_index:
             _, _, reached = heapq.heappop(self._waiting)
-            if not reached.done():
-                reached.set_result(None)
+            wake(reached)
 
     async def answer(self, request: AwaitAppliedRequest) -> AwaitAppliedResponse:
         """Wait for the entry or the request's timeout, then report this node's applied index."""
@@ -91,7 +91,7 @@ class AppliedElsewhere:
                 self._known[node_id] = response.applied_index
                 for each in [each for each in requested if each[0] <= response.applied_index]:
                     requested.remove(each)
-                    _end(each[1])
+                    wake(each[1])
                 if response.applied_index < index:
                     return
         except TransportError:
@@ -99,9 +99,4 @@ class AppliedElsewhere:
         finally:
             del self._requested[node_id]
             for _, wait in requested:
-                _end(wait)
-
-
-def _end(wait: asyncio.Future[None]) -> None:
-    if not wait.done():
-        wait.set_result(None)
+                wake(wait)

@@ -9,6 +9,7 @@ from itertools import count
 from walrusmq.broker.cluster.errors import NEEDS_MAJORITY, RemovedFromCluster
 from walrusmq.broker.cluster.replacement import namesakes, predecessor
 from walrusmq.broker.data_folder import FORMAT_VERSION
+from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.placement.voters import next_change, voting_layout
 from walrusmq.consensus.raft.configuration import AddLearner, Change, MoveMember
@@ -182,14 +183,13 @@ class Joins:
 
     async def _change(self, change: Change) -> None:
         """Change the membership, with retries. Raises the errors of `MetadataLog.change_members`."""
-        for _ in range(CHANGE_TRIES):
-            try:
-                await self._proposer.log.change_members(change)
-                return
-            except ChangeRefused as error:
-                refusal = error
-            await asyncio.sleep(CHANGE_RETRY_S)
-        raise refusal
+        await propose_with_retries(
+            self._proposer.log.change_members,
+            lambda: change,
+            retry_on=ChangeRefused,
+            pause_s=CHANGE_RETRY_S,
+            max_tries=CHANGE_TRIES,
+        )
 
     def _answer_join(self, code: ErrorCode, message: str | None, node_id: int = -1) -> JoinClusterResponse:
         """Build a response. A refusal never redirects to this node, whose address in the log may be outdated."""

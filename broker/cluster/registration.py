@@ -39,6 +39,7 @@ from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUnc
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.address import HostPort, is_loopback
+from walrusmq.runtime.waits import wake
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -137,8 +138,7 @@ class Registration:
         if not self._reports:
             self._run.loss, self._run.lost_segments = Loss.NONE, []
         for report in covered:
-            if not report.done():
-                report.set_result(None)
+            wake(report)
 
     async def store_run(self) -> None:
         """Store the id of this run as soon as it is registered, because the node isn't alone any more."""

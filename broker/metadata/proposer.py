@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from typing import Any
+from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
 from walrusmq.broker.metadata.command_encoding import encode_command, encode_command_in_steps
@@ -18,6 +19,8 @@ from walrusmq.protocol.errors import KafkaError, RequestTimedOut
 from walrusmq.runtime.batcher import Batcher
 from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
+
+Proposal = TypeVar("Proposal")
 
 #: How many commands are proposed in one iteration of the event loop, since checking and writing one takes about 50 µs.
 COMMANDS_PER_ITERATION = 50
@@ -84,6 +87,37 @@ class Proposer:
         if lock is None:
             lock = self._config_locks[key] = asyncio.Lock()
         return lock
+
+
+async def propose_with_retries(
+    propose: Callable[[Proposal], Awaitable[object]],
+    build: Callable[[], Proposal | None],
+    *,
+    pause_s: float,
+    retry_on: type[Exception] = KafkaError,
+    max_tries: float = math.inf,
+    until_s: float = math.inf,
+    on_retry: Callable[[Exception], None] | None = None,
+) -> None:
+    """Propose what ``build`` returns, until that succeeds or ``build`` returns None.
+
+    ``build`` is called for each try, because a proposal that seemed to fail may have taken effect. Raises the last
+    error after ``max_tries``, or if the next try would begin after ``until_s`` on the event loop's clock.
+    """
+    tries = 0
+    while (proposal := build()) is not None:
+        tries += 1
+        try:
+            await propose(proposal)
+            return
+        except retry_on as error:
+            next_try_s = asyncio.get_running_loop().time() + pause_s
+            if tries >= max_tries or next_try_s > until_s:
+                raise
+            if on_retry is not None:
+                on_retry(error)
+
+        await asyncio.sleep(pause_s)
 
 
 async def propose_each(

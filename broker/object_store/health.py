@@ -6,6 +6,7 @@ import logging
 
 from walrusmq.metrics import Metrics
 from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.log_budget import LogInterval
 
 logger = logging.getLogger("walrusmq.store")
 
@@ -26,7 +27,7 @@ class Health:
         self._metrics = metrics
         self._failures: dict[str, tuple[str, float]] = {}
         self._failing_since_s: dict[str, float] = {}
-        self._logged_s: dict[str, float] = {}
+        self._repeats = LogInterval(REPEAT_S)
         self._announced: set[str] = set()
 
     def failed(self, what: str, error: Exception, next_try_s: float = 0.0, *, where: str = "") -> None:
@@ -36,8 +37,7 @@ class Health:
         if not self.failing_for_s(what):
             self._failing_since_s[what] = now_s
         self._failures[what] = str(error), now_s + next_try_s
-        if now_s - self._logged_s.get(what, now_s - REPEAT_S) >= REPEAT_S:
-            self._logged_s[what] = now_s
+        if self._repeats.admit(now_s, what):
             self._announced.add(what)
             logger.error("the object store can't %s: %s%s", what, error, f" ({where})" if where else "")
 

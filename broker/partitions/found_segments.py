@@ -19,6 +19,7 @@ from walrusmq.broker.metadata.commands import AllocateProducerIds, Command
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
 from walrusmq.broker.metadata.image_parts import TopicImage
+from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.metadata.tails import end_of, extended, stored_of
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.metadata.transaction_facts import compaction_command
@@ -285,20 +286,8 @@ class StartupRepair:
         await self._propose(command)
 
     async def _propose(self, requested: Callable[[], Command | None]) -> None:
-        """Retry a command until it succeeds, or ``requested`` returns None. Raises KafkaError.
-
-        The command is rebuilt for each try, because a proposal that seemed to fail may have taken effect.
-        """
-        failures = 0
-        while (command := requested()) is not None:
-            try:
-                await self._parts.proposer.propose(command)
-                return
-            except KafkaError:
-                failures += 1
-                if failures == MAX_FAILURES:
-                    raise
-                await asyncio.sleep(RETRY_S)
+        """Retry a command until it succeeds, or ``requested`` returns None. Raises KafkaError."""
+        await propose_with_retries(self._parts.proposer.propose, requested, pause_s=RETRY_S, max_tries=MAX_FAILURES)
 
 
 def _warn_of_gaps(verdict: FolderVerdict, count: int) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Never, TypeVar
 
 from walrusmq.broker.object_store.bucket import Bucket, Listed, ObjectMissing, Refused, StoreError, Throttled
 from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.log_budget import LogInterval
 
 if TYPE_CHECKING:
     from walrusmq.runtime.files import Buffer
@@ -32,7 +33,7 @@ class PatientBucket:
     def __init__(self, bucket: Bucket) -> None:
         self._bucket = bucket
         self._has_answered = False
-        self._reported_s: float | None = None
+        self._warnings = LogInterval(REPORT_S)
 
     async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
         async def get() -> Buffer | StoreError:
@@ -81,8 +82,7 @@ class PatientBucket:
                 patience_s = THROTTLED_S if isinstance(error, Throttled) else FAILING_S
                 if not self._has_answered or loop.time() - began_s >= patience_s:
                     raise
-                if self._reported_s is None or loop.time() - self._reported_s >= REPORT_S:
-                    self._reported_s = loop.time()
+                if self._warnings.admit(loop.time()):
                     logger.warning("waiting for the object store: %s", error)
                 await backoff.sleep()
             else:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.server.ports import Port
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.broker.settings.listeners import client_ports, refuse_incomplete_tls, tls_setting
+from walrusmq.runtime.log_budget import LogInterval
 from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ class Encryption:
         self._user_of: Callable[[str], str] = str
         self._all: dict[TlsOptions, Credentials] = {}
         self._problems: dict[TlsOptions, str] = {}
-        self._warned_at_s: dict[str, float] = {}
+        self._expiry_warnings = LogInterval(DAY_S)
         self._tasks = Tasks(logger)
 
     def start(self) -> None:
@@ -202,8 +203,7 @@ class Encryption:
 
         now_s = time.time()
         for path, at_s in self.expiries_s.items():
-            if at_s - now_s < EXPIRY_WARNING_S and now_s - self._warned_at_s.get(path, 0) >= DAY_S:
-                self._warned_at_s[path] = now_s
+            if at_s - now_s < EXPIRY_WARNING_S and self._expiry_warnings.admit(now_s, path):
                 logger.warning("the certificate in %s is only valid until %s: renew it", path, day_of(at_s))
 
 

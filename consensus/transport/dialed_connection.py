@@ -43,6 +43,7 @@ from walrusmq.protocol.messages.internal.ping import PingRequest
 from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.tls import channel_binding
 from walrusmq.runtime.tls.handshakes import in_words
+from walrusmq.runtime.waits import wake
 
 NO_HELLO = "the connection was closed before the hello was answered (is this a node's internal.listen?)"
 logger = logging.getLogger("walrusmq.transport")
@@ -184,8 +185,7 @@ class DialedConnection(FramedConnection):
         self._drop_queued()
         if self._peer is not None:
             self._counters.connections_lost[self.loss] += 1
-        if not self.lost.done():
-            self.lost.set_result(None)
+        wake(self.lost)
         for call in self._exchange.end():
             if call.answered is not None:
                 call.answered(ConnectionLost(f"the connection to {self.peer_address} was {self.loss}"))
@@ -200,8 +200,8 @@ class DialedConnection(FramedConnection):
             self.greeted.exception()  # or asyncio would report an exception that was never retrieved
         self.greeted.cancel()
         self.abort()
-        if not self.is_connected and not self.lost.done():
-            self.lost.set_result(None)
+        if not self.is_connected:
+            wake(self.lost)
 
     def call(self, request: Any) -> asyncio.Future[Any]:
         """Send a request. Returns a future of the response, which may fail with ConnectionLost. Raises NotSent.

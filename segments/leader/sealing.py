@@ -16,6 +16,7 @@ from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.tasks import all_of
+from walrusmq.runtime.waits import wake
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.index_files import IndexBlocks
 from walrusmq.segments.log.open_log import OpenLog
@@ -137,8 +138,7 @@ async def _wait_for_sync(partition: Partition) -> None:
     ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def synced(_: KafkaError | None) -> None:
-        if not ended.done():
-            ended.set_result(None)
+        wake(ended)
 
     partition.sync_soon()
     partition.when_synced(log.end_offset, synced)

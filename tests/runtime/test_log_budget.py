@@ -7,7 +7,7 @@ import logging
 from support.waiting import until
 
 from walrusmq.runtime import log_budget
-from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.log_budget import LogBudget, LogInterval
 
 
 def test_lines_beyond_the_limit_are_suppressed_and_counted() -> None:
@@ -35,3 +35,12 @@ async def test_a_storm_is_summed_up_without_waiting_for_another_line(caplog, mon
     assert budget.admits("busy")
     budget.flush()
     assert caplog.messages == ["1001 more events in the last 0 s: busy (998); late (1); others (2)"]
+
+
+def test_each_lasting_problem_is_logged_once_in_its_own_interval():
+    repeats = LogInterval(60)
+    events = [(0, "disk"), (30, "store"), (59, "disk"), (60, "disk"), (60, "store"), (90, "store")]
+
+    logged = [(now_s, key) for now_s, key in events if repeats.admit(now_s, key)]
+
+    assert logged == [(0, "disk"), (30, "store"), (60, "disk"), (90, "store")]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
+from collections.abc import Hashable
 
 #: The period of a budget that sums up.
 SUMMED_S = 10.0
@@ -18,6 +19,31 @@ MAX_TEXT_LENGTH = 255
 def shortened(text: str) -> str:
     """Cut a text that a client has chosen."""
     return text if len(text) <= MAX_TEXT_LENGTH else f"{text[: MAX_TEXT_LENGTH - 1]}…"
+
+
+class LogInterval:
+    """Lets the line about a lasting problem repeat only once in ``interval_s``. Each key has its own interval.
+
+    It remembers `MAX_SOURCES` keys, and then starts over. For a flood of different events, use a `LogBudget`.
+    """
+
+    def __init__(self, interval_s: float) -> None:
+        self._interval_s = interval_s
+        self._due_s: dict[Hashable, float] = {}
+
+    def is_due(self, now_s: float, key: Hashable = None) -> bool:
+        """Whether the line may be logged now."""
+        return now_s >= self._due_s.get(key, now_s)
+
+    def admit(self, now_s: float, key: Hashable = None) -> bool:
+        """Like `is_due`, but also count the line as logged."""
+        if not self.is_due(now_s, key):
+            return False
+
+        if len(self._due_s) >= MAX_SOURCES:
+            self._due_s.clear()
+        self._due_s[key] = now_s + self._interval_s
+        return True
 
 
 class LogBudget:

@@ -17,6 +17,12 @@ ALARM_GRAIN_MS = 50
 MIN_TO_CLEAR = 64
 
 
+def wake(waiter: asyncio.Future[None] | None) -> None:
+    """Wake the task that awaits this future. Does nothing if there is none, or it was woken or cancelled before."""
+    if waiter is not None and not waiter.done():
+        waiter.set_result(None)
+
+
 class Deferred:
     """A response that isn't ready yet. A handler returns it, and other code resolves it later. It is a cheap future."""
 
