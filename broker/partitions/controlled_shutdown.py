@@ -31,15 +31,23 @@ async def move_active_partitions(
     now_ms: int,
 ) -> None:
     """Move the active partitions to other nodes, where possible."""
-    in_use = [each async for each in slicer.each(led) if _may_move(each) and _is_in_use(each, store, now_ms)]
+    in_use = [
+        partition
+        async for partition in slicer.each(led)
+        if _may_move(partition) and _is_in_use(partition, store, now_ms)
+    ]
     if not in_use:
         return
+
     until_s = asyncio.get_running_loop().time() + ROLLOVERS_S
     for partitions in batches(in_use, ROLLOVERS_AT_ONCE):
         left_s = until_s - asyncio.get_running_loop().time()
         if left_s <= 0:
             break
-        await asyncio.wait([rollovers.begin(each, RolloverReason.DRAIN) for each in partitions], timeout=left_s)
+        await asyncio.wait(
+            [rollovers.begin(partition, RolloverReason.DRAIN) for partition in partitions], timeout=left_s
+        )
+
     await redirect_clients(led)
 
 

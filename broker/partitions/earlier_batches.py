@@ -103,6 +103,7 @@ class EarlierBatches:
         header = parse_header(batch)
         key = partition.topic_id, partition.index, header.producer_id, header.producer_epoch
         self._remember(key, header.base_sequence)
+
         question = partition, key, header.base_sequence
         if question not in self._questions and len(self._questions) < MAX_QUESTIONS:
             self._questions.add(question)
@@ -111,7 +112,9 @@ class EarlierBatches:
     async def _admit_if_first(
         self, partition: Partition, key: Key, base_sequence: int, retry: Callable[[], None]
     ) -> None:
-        early = EarlyBatch(producer_id=key[2], producer_epoch=key[3], base_sequence=base_sequence)
+        _, _, producer_id, producer_epoch = key
+        early = EarlyBatch(producer_id=producer_id, producer_epoch=producer_epoch, base_sequence=base_sequence)
+
         try:
             await asyncio.sleep(ASK_AFTER_S)
             request = HandOverBatchesRequest(
@@ -124,6 +127,7 @@ class EarlierBatches:
             responses = await asyncio.gather(*(self._has_none(node_id, request) for node_id in others))
         finally:
             self._questions.remove((partition, key, base_sequence))
+
         if all(responses) and self.has_none_before(partition.topic_id, partition.index, early):
             partition.producers.admit(early.producer_id, early.producer_epoch, base_sequence)
             retry()
@@ -147,11 +151,14 @@ class EarlierBatches:
         Apart from pauses, an entry expires no later than an idle producer's state. Otherwise a producer whose state has
         expired would be blocked by the entry for a batch that was stored long ago.
         """
-        now_s, noted = self._awake.monotonic(), self._noted
+        now_s = self._awake.monotonic()
+        noted = self._noted
         known = noted.get(key)
         if known is not None and now_s < known.until_s and comes_after(base_sequence, known.base_sequence):
             return
+
         noted[key] = _Noted(base_sequence, now_s + min(HAND_OVER_MS, self._settings.producer_id_expiration_ms) / 1000)
         noted.move_to_end(key)
         if len(noted) > MAX_NOTED:
-            self._incomplete_until_s = max(self._incomplete_until_s, noted.popitem(last=False)[1].until_s)
+            _, evicted = noted.popitem(last=False)
+            self._incomplete_until_s = max(self._incomplete_until_s, evicted.until_s)

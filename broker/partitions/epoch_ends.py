@@ -28,14 +28,17 @@ async def end_of_epoch(partition: Partition, chain: PartitionImage, epoch: int) 
     found = end_offset_for_epoch(partition, epoch)
     if found is None:
         return None
+
     sealed = chain.sealed
     place = bisect_right(sealed, epoch, key=attrgetter("id"))
     if place < len(sealed) and sealed[place].epochs:  # segments with renumbered epochs are never merged
         return found
+
     first = sealed[place] if place < len(sealed) else chain.open
     renumbered = end_offset_for_epoch(partition, first.leader_epoch)
     if first.id <= epoch or renumbered is None or renumbered[1] <= found[1]:
         return found
+
     following = await _epoch_at(partition, found[1])
     return found if following is not None and following > epoch else (epoch, renumbered[1])
 
@@ -44,6 +47,7 @@ async def _epoch_at(partition: Partition, offset: int) -> int | None:
     """The epoch of the first batch at or after this offset, or None if that can't be read now."""
     if offset >= partition.high_watermark:
         return None
+
     try:
         async with asyncio.timeout(READ_TIMEOUT_S):
             found = await read_when_ready(partition, offset, max_bytes=1)

@@ -83,6 +83,7 @@ class StartupRepair:
         for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
             checks = [check(topic, index) for topic, index in some if is_restored or self._is_suspect(topic, index)]
             await all_of(*checks)
+
         if len(self._image.nodes) > 1:
             await self._set_aside_later_logs()
 
@@ -100,19 +101,24 @@ class StartupRepair:
 
     async def _set_aside_later_logs(self) -> None:
         """Set aside the logs of segments that the metadata hasn't opened here, before their numbers are used again."""
-        store, me, firsts = self._store, self._me.node_id, []
+        store = self._store
+        me = self._me.node_id
+        firsts = []
         for topic, index, partition in self._image.partitions():
             opened = partition.open
             if store.opener.has_files((topic.id, index)) and (opened.is_replicated or opened.leader != me):
                 # Keep the open segment's own log (generation 0) if this node is one of its replicas, or may have copied
                 # it during a failover.
-                first = opened.id, int(me in opened.members or (opened.is_replicated and not store.is_restored))
+                keeps_open_log = me in opened.members or (opened.is_replicated and not store.is_restored)
+                first_generation = 1 if keeps_open_log else 0
+                first = (opened.id, first_generation)
                 try:
                     firsts.append((store.folders.own_folder(topic.name, topic.id, index), first))
                 except OSError as error:
                     if store.is_restored:
                         raise
                     logger.error("%s-%d can't be read: the node continues without it: %s", topic.name, index, error)
+
         await store.background.run(partial(set_aside_later_logs, firsts))
 
     async def raise_floors_later(self, led: LedPartitions, rollovers: Rollovers) -> None:
@@ -120,7 +126,7 @@ class StartupRepair:
         await self._parts.proposer.log.wait_until(lambda: self._image.supports(Feature.EXPLICIT_EPOCHS), None)
         await self._raise_floors()
         for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
-            partitions = [each for topic, index in some if (each := led.get(topic.id, index)) is not None]
+            partitions = [partition for topic, index in some if (partition := led.get(topic.id, index)) is not None]
             if partitions:
                 await asyncio.wait([rollovers.begin(partition, RolloverReason.RECOVERY) for partition in partitions])
 
@@ -132,6 +138,7 @@ class StartupRepair:
             command = AllocateProducerIds(node_id=me.node_id, incarnation=me.incarnation, count=count)
             await self._propose(lambda: command)
             return
+
         now_ms = self._clock.now_ms()
         # A restored node becomes the controller only if most voters were restored. Otherwise the original cluster is
         # still running, and keeps its folder in the object store.
@@ -141,7 +148,9 @@ class StartupRepair:
 
     def _is_suspect(self, topic: TopicImage, index: int) -> bool:
         """Whether the files may differ from the metadata. After a clean stop, only compaction causes that."""
-        opener, key, partition = self._store.opener, (topic.id, index), topic.partitions[index]
+        opener = self._store.opener
+        key = (topic.id, index)
+        partition = topic.partitions[index]
         is_compacted_here = is_compacted(topic, self._parts.settings) and opener.has_files(key)
         may_have_lost = opener.may_have_lost(key, partition.sealed, partition.open)
         return is_compacted_here or may_have_lost or self._ends_before_tails(topic, index)
@@ -151,6 +160,7 @@ class StartupRepair:
         partition = self._image.partition(topic.id, index)
         if not (tails := stored_of(partition.tails, partition.open.id)):
             return False
+
         path = self._store.folder_of(topic.name, topic.id, index).file(partition.open.id, LOG)
         try:
             return (self._store.files.size_of(path) or 0) < tails[-1].end_position
@@ -177,23 +187,31 @@ class StartupRepair:
 
     async def _has_lost_end(self, topic: TopicImage, index: int) -> bool:
         """Whether the open log is missing or short, so that nobody knows its last offset. Raises OSError."""
-        store, key, partition = self._store, (topic.id, index), self._image.partition(topic.id, index)
+        store = self._store
+        key = (topic.id, index)
+        partition = self._image.partition(topic.id, index)
         if self._ends_before_tails(topic, index):
             logger.error(
                 "%s-%d has lost the end of its open segment. What the object store has is brought back, and the "
                 "partition continues after a gap in its offsets",
-                topic.name, index,
-            )  # fmt: skip
+                topic.name,
+                index,
+            )
             return True
+
         if not store.opener.may_have_lost(key, partition.sealed, partition.open):
             return False
+
         verdict = await store.background.run(store.opener.check_size(topic.name, key, partition.sealed, partition.open))
         if verdict.is_loss:
             logger.error(
                 "%s-%d has lost records from offset %d or later on: %s %s. It continues after a gap in its offsets",
-                topic.name, index, partition.open.first_offset,
-                store.folder_of(topic.name, *key).file(partition.open.id, LOG), verdict.value,
-            )  # fmt: skip
+                topic.name,
+                index,
+                partition.open.first_offset,
+                store.folder_of(topic.name, *key).file(partition.open.id, LOG),
+                verdict.value,
+            )
         return verdict.is_loss
 
     async def _continue_after_gap(self, topic: TopicImage, index: int) -> None:
@@ -203,8 +221,10 @@ class StartupRepair:
             if not is_compacted(topic, self._parts.settings):
                 chain = list(partition.sealed), partition.open, partition.log_start_offset
                 await self._store.background.run(partial(found.set_aside_given_up, *chain))
+
             if found.has_log(partition.open.id) or stored_of(partition.tails, partition.open.id):
                 await self._seal(topic, index, found, leader_epoch=partition.open.leader_epoch)
+
             first_offset = self._image.partition(topic.id, index).open.first_offset
             await self._seal(topic, index, found, min_end_offset=offset_beyond(first_offset, self._clock.now_ms()))
             await self._drop_gaps(topic, index)
@@ -214,17 +234,21 @@ class StartupRepair:
 
     async def _record_found(self, topic: TopicImage, index: int) -> FoundSegments:
         """Record what the metadata lacks. Raises KafkaError, OSError."""
-        found, run = self._store.opener.found_segments(topic.name, (topic.id, index)), self._store.background.run
+        found = self._store.opener.found_segments(topic.name, (topic.id, index))
+        run = self._store.background.run
         partition = self._image.partition(topic.id, index)
+
         gathered = await run(partial(found.gather_sealed, list(partition.sealed), partition.open))
         for segment in gathered:
             await self._replace(topic, index, segment)
+
         await run(partial(found.split_later, partition.open))
         sealed = list(partition.sealed)
         compacted = await run(partial(found.list_logs, sealed, partition.open))
         for segment in compacted:
             await self._replace(topic, index, await run(partial(found.other_generation, sealed, segment)))
         count = len(gathered) + len(compacted)
+
         while found.was_sealed(opened := self._image.partition(topic.id, index).open):
             # Keep the offsets and the epoch that are in the batches, because consumers may have committed them.
             following = found.first_batch_after(opened.id)
@@ -232,29 +256,42 @@ class StartupRepair:
             end_offset = 0 if following is None or found.has_log(opened.id) else following.base_offset
             await self._seal(topic, index, found, min_end_offset=end_offset, leader_epoch=epoch)
             count += 1
+
         if count:
             await self._drop_gaps(topic, index)
             logger.warning(
                 "the metadata was older than the files of %s-%d: recorded the segments found on disk (%d), up to "
                 "offset %d",
-                topic.name, index, count, opened.first_offset,
-            )  # fmt: skip
+                topic.name,
+                index,
+                count,
+                opened.first_offset,
+            )
         return found
 
     async def _seal(
-        self, topic: TopicImage, index: int, found: FoundSegments, *, min_end_offset: int = 0,
+        self,
+        topic: TopicImage,
+        index: int,
+        found: FoundSegments,
+        *,
+        min_end_offset: int = 0,
         leader_epoch: int | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Seal the open segment. The next one has ``leader_epoch``, or else a new epoch."""
         partition = self._image.partition(topic.id, index)
-        opened, min_end_offset = partition.open, max(min_end_offset, partition.log_start_offset)
+        opened = partition.open
+        min_end_offset = max(min_end_offset, partition.log_start_offset)
         tails = stored_of(partition.tails, opened.id)
-        min_end_offset = max([min_end_offset, *(each.end_offset for each in tails)])
+        min_end_offset = max([min_end_offset, *(tail.end_offset for tail in tails)])
+
         sealing = partial(found.seal, list(partition.sealed), opened, min_end_offset)
         segment, still_open = await self._store.background.run(sealing)
         if tails and segment.size_bytes < tails[-1].end_position and segment.end_offset == tails[-1].end_offset:
             # The file is then too short for its segment, and is repaired from the tails.
-            segment, still_open = extended(segment, tails), tails[-1].transactions
+            segment = extended(segment, tails)
+            still_open = tails[-1].transactions
+
         keeps_epoch = leader_epoch is not None and leader_epoch <= opened.leader_epoch
         reason = RolloverReason.MANUAL if keeps_epoch else RolloverReason.RECOVERY
 
@@ -292,9 +329,10 @@ class StartupRepair:
 
 def _warn_of_gaps(verdict: FolderVerdict, count: int) -> None:
     what = f"the data folder was restored or copied ({' and '.join(verdict.copied_parts)})"
-    what = "the journal has lost entries" if Finding.LOST_JOURNAL in verdict else what
+    if Finding.LOST_JOURNAL in verdict:
+        what = "the journal has lost entries"
+
     gaps = f"each partition that only this node writes ({count}) continues after a gap in its offsets"
     effect = f"{gaps}, in a new leader epoch" if count else "no partition depends on this node alone"
-    logger.warning(
-        "%s: %s%s", what, effect, "" if verdict & {Finding.LOST_JOURNAL, Finding.LOST_TOPICS} else MOVE_ADVICE
-    )
+    advice = "" if verdict & {Finding.LOST_JOURNAL, Finding.LOST_TOPICS} else MOVE_ADVICE
+    logger.warning("%s: %s%s", what, effect, advice)

@@ -207,6 +207,7 @@ class BatchForwarder:
 
         Its batches then wait here, because an error would make clients back off for longer than the failover takes.
         """
+
         self.forwarded: dict[int, Forwarded] = {}
         """The unfinished batches of each sender."""
         self.held_bytes = 0
@@ -214,6 +215,7 @@ class BatchForwarder:
         self.failures: Counter[int] = Counter()
         """By node: the requests that were sent to it, and the times that it couldn't be reached."""
         self.retries = 0
+
         self._image = image
         self._send_request = send_request
         self._tasks = Tasks(logger)
@@ -233,20 +235,22 @@ class BatchForwarder:
         """Forward the batches that were queued when this node stopped leading the partition."""
         key = partition.topic_id, partition.index
         self.earlier.remember_refusals(partition)
-        for each in waiting:
-            self.forward(key, QueuedBatch(each.batch, each.done, each.sender, each.origin))
+        for queued in waiting:
+            self.forward(key, QueuedBatch(queued.batch, queued.done, queued.sender, queued.origin))
 
     def forward(self, key: Key, batch: QueuedBatch) -> None:
         """Send a batch to the partition's leader, after the earlier ones. Its bytes must stay as they are."""
         lane = self._lanes.get(key)
         if lane is None:
             lane = self._lanes[key] = _Lane(key)
+
         if batch.sender not in self.forwarded:
             self.forwarded[batch.sender] = Forwarded()
         counts = self.forwarded[batch.sender].counts
         counts[key] = counts.get(key, 0) + 1
         self.held_bytes += batch.size + BATCH_OVERHEAD_BYTES
         self.earlier.remember(*key, batch.batch)
+
         lane.waiting.append(batch)
         if lane.timer is None:  # more may follow in this loop iteration
             lane.timer = asyncio.get_running_loop().call_soon(self._resume, lane)
@@ -284,9 +288,11 @@ class BatchForwarder:
             if load.is_full:
                 load.lanes[lane] = None
                 return
+
             flight = self._next_flight(lane)
             if flight.batches:
                 self._add_to_request(flight, load)
+
         if not (lane.waiting or lane.flights or lane.refused) and self._lanes.get(lane.key) is lane:
             del self._lanes[lane.key]
 
@@ -298,15 +304,20 @@ class BatchForwarder:
         topic = self._image.topics.get(lane.key[0])
         partition = None if topic is None or self._is_finished else topic.partitions[lane.key[1]]
         is_led = partition is not None and self._image.has_leader(partition)
+
         if partition is not None and is_led:
             leadership = partition.open.leader, partition.open.leader_epoch
             if leadership == (lane.leader, lane.leader_epoch):
                 return lane.is_confirmed or not lane.flights
             if not lane.flights:
                 lane.leader, lane.leader_epoch = leadership
-                lane.applied_index, lane.is_confirmed, lane.tries = self._image.applied_index, False, 0
+                lane.applied_index = self._image.applied_index
+                lane.is_confirmed = False
+                lane.tries = 0
+
         if lane.flights or is_led:
             return not lane.flights
+
         if topic is None:
             self._refuse_waiting(lane, UnknownTopicOrPartition("the topic was deleted"))
         elif partition is not None and self._is_failing_over(partition):
@@ -336,13 +347,15 @@ class BatchForwarder:
         Requests are sent in the order in which they were made. So if the lane's previous flight is unsent, the new
         flight needs a new request. In an older request, it could overtake the previous flight.
         """
-        lane, senders = flight.lane, frozenset([each.sender for each in flight.batches])
+        lane = flight.lane
+        senders = frozenset([batch.sender for batch in flight.batches])
         may_join = self._image.supports(Feature.BATCHED_FORWARDING) and (not lane.flights or lane.flights[-1].is_sent)
         request = load.unsent.get(senders)
         if request is None or not may_join or not request.has_room_for(flight):
             request = load.unsent[senders] = _Request()
             load.requests += 1
             self._tasks.run(self._fly(lane.leader, senders, request), "forwarding batches")
+
         lane.flights.append(flight)
         request.flights.append(flight)
         request.batches += len(flight.batches)
@@ -353,14 +366,18 @@ class BatchForwarder:
         load = self._loads[leader]
         if load.unsent.get(senders) is request:
             del load.unsent[senders]
+
         outcomes = await self._outcomes(leader, request.flights)
         load.requests -= 1
         load.size_bytes -= request.size_bytes
-        for flight, each in zip(request.flights, outcomes, strict=True):
-            flight.outcomes = each
+
+        for flight, flight_outcomes in zip(request.flights, outcomes, strict=True):
+            flight.outcomes = flight_outcomes
             self._judge_answered(flight.lane)
+
         while load.lanes and not load.is_full:
-            del load.lanes[waiting := next(iter(load.lanes))]
+            waiting = next(iter(load.lanes))
+            del load.lanes[waiting]
             self._advance(waiting)
         for flight in request.flights:
             self._advance(flight.lane)
@@ -368,7 +385,9 @@ class BatchForwarder:
     async def _outcomes(self, leader: int, flights: list[_Flight]) -> list[Sequence[Outcome]]:
         """Send one request, and return the outcomes of each flight's batches."""
         for flight in flights:
-            flight.is_sent = flight.lane.is_connected = True
+            flight.is_sent = True
+            flight.lane.is_connected = True
+
         self.requests[leader] += 1
         try:
             response: HandOverBatchesResponse = await self._send_request(leader, _request_for(flights), TIMEOUT_MS)
@@ -392,6 +411,7 @@ class BatchForwarder:
             lane.is_confirmed = True
             for batch, outcome in zip(lane.flights.popleft().batches, outcomes, strict=True):
                 self._judge(lane, batch, outcome)
+
         if not lane.refused:
             lane.tries = 0
         elif not lane.flights:
@@ -405,15 +425,18 @@ class BatchForwarder:
             if outcome.code in MOVED:
                 lane.refused.setdefault(batch.sender, []).append((batch, outcome))
                 return
+
         if lane.refused:
             for earlier, error in lane.refused.pop(batch.sender, ()):
                 self._settle(lane, earlier, error)
         self._settle(lane, batch, outcome)
 
     def _retry_later(self, lane: _Lane) -> None:
-        refused = [each for batches in lane.refused.values() for each in batches]
-        lane.refused, lane.is_confirmed = {}, False
+        refused = [refusal for batches in lane.refused.values() for refusal in batches]
+        lane.refused = {}
+        lane.is_confirmed = False
         lane.waiting.extendleft(batch for batch, _ in reversed(refused))
+
         topic = self._image.topics.get(lane.key[0])
         partition = None if topic is None else topic.partitions[lane.key[1]]
         if partition is None or partition.open.leader_epoch != lane.leader_epoch:
@@ -426,12 +449,13 @@ class BatchForwarder:
             lane.tries += 1
         else:  # the retries are used up
             # Fail all waiting batches. Retrying each in turn would delay the other responses on their connections.
-            self.failures[lane.leader] += not lane.is_connected
+            self.failures[lane.leader] += 0 if lane.is_connected else 1
             self._refuse_waiting(lane, NotLeaderOrFollower(str(refused[0][1])))
             lane.tries = 0
 
     def _refuse_waiting(self, lane: _Lane, error: KafkaError) -> None:
-        waiting, lane.waiting = lane.waiting, deque()
+        waiting = lane.waiting
+        lane.waiting = deque()
         for batch in waiting:
             self._settle(lane, batch, error)
 
@@ -439,6 +463,7 @@ class BatchForwarder:
         if isinstance(outcome, KafkaError) and (outcome.code in MOVED or outcome.code in UNKNOWN_OUTCOMES):
             lane.is_confirmed = False
             self._leave_gap(lane, batch)
+
         self.held_bytes -= batch.size + BATCH_OVERHEAD_BYTES
         counts = self.forwarded[batch.sender].counts
         counts[lane.key] -= 1
@@ -446,16 +471,21 @@ class BatchForwarder:
             del counts[lane.key]
         if not counts:
             self.forwarded.pop(batch.sender).settled.set()
+
         batch.done(outcome)
 
     def _leave_gap(self, lane: _Lane, batch: QueuedBatch) -> None:
         if (place := _place_in_sequence(batch)) is None:
             return
+
         self._gaps_made += 1
         if self._gaps_made > MAX_GAPS:
-            self._gaps, self._gaps_made = {}, 0
-        gap = _Gap(place[1], self._awake.monotonic() + REFUSAL_MS / 1000)
-        self._gaps.setdefault(lane.key, {}).setdefault(place[0], gap)
+            self._gaps = {}
+            self._gaps_made = 0
+
+        producer, sequence = place
+        gap = _Gap(sequence, self._awake.monotonic() + REFUSAL_MS / 1000)
+        self._gaps.setdefault(lane.key, {}).setdefault(producer, gap)
 
     def _is_behind_gap(self, lane: _Lane, batch: QueuedBatch) -> bool:
         """Whether the batch would overtake a failed batch of its producer. If not, that failure is forgotten.
@@ -464,11 +494,17 @@ class BatchForwarder:
         reach the leader once it is back, ahead of the retry.
         """
         gaps = self._gaps.get(lane.key)
-        if gaps is None or (place := _place_in_sequence(batch)) is None or (gap := gaps.get(place[0])) is None:
+        if gaps is None or (place := _place_in_sequence(batch)) is None:
             return False
-        if comes_after(place[1], gap.sequence) and self._awake.monotonic() < gap.until_s:
+
+        producer, sequence = place
+        gap = gaps.get(producer)
+        if gap is None:
+            return False
+        if comes_after(sequence, gap.sequence) and self._awake.monotonic() < gap.until_s:
             return True
-        del gaps[place[0]]
+
+        del gaps[producer]
         if not gaps:
             del self._gaps[lane.key]
         return False
@@ -499,7 +535,7 @@ def _part(kind: type[Part], flight: _Flight) -> Part:
         partition=lane.key[1],
         applied_index=lane.applied_index,
         leader_epoch=lane.leader_epoch,
-        batches=[_message(each) for each in flight.batches],
+        batches=[_message(batch) for batch in flight.batches],
     )
 
 
@@ -526,7 +562,7 @@ def origin_of(message: HandedOverBatch) -> Origin | None:
 
 def _outcomes_in(answer: _Answer, flight: _Flight) -> Sequence[Outcome]:
     if not answer.error_code:
-        return [_outcome(each) for each in answer.outcomes]
+        return [_outcome(outcome) for outcome in answer.outcomes]
     error = error_for(answer.error_code, answer.error_message or "")
     if error.code == ErrorCode.INVALID_REQUEST:  # it is starting, or doesn't know this node yet
         error = NotLeaderOrFollower(f"node {flight.lane.leader} leads the partition: nothing was written ({error})")
@@ -539,4 +575,4 @@ def _outcome(reported: BatchOutcome) -> Outcome:
     if not reported.record_faults:
         return error_for(reported.error_code, reported.error_message or "")
     kind = RecordsOutOfTime if reported.error_code == InvalidTimestamp.code else RecordsWithoutKey
-    return kind(reported.error_message or "", {each.place: each.text or "" for each in reported.record_faults})
+    return kind(reported.error_message or "", {fault.place: fault.text or "" for fault in reported.record_faults})

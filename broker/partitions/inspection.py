@@ -65,7 +65,8 @@ def logs_behind_journal(path: Path) -> list[Path]:
 
     The node's next start writes those records to the logs.
     """
-    files, path = _ReadOnlyFiles(), path.absolute()
+    files = _ReadOnlyFiles()
+    path = path.absolute()
     behind = []
     for topics in (path / TOPICS_FOLDER, path, *path.parents[:2]):
         if any((topics / name).is_file() for name in JOURNAL_FILES):
@@ -87,16 +88,20 @@ class Inspection:
         self.topic = _contents(path.with_name(TOPIC_NAME_FILE)).decode(errors="replace") or None
         named = parse_folder_name(path.absolute().parent.name)
         self.partition = named[1] if named else None
+
         self.batches = self.records = 0
         self.first_offset: int | None = None
         self.last_offset: int | None = None
         self.problems: list[str] = []
+
         indexes = SegmentIndexes(0)
-        offsets, times = indexes.offsets, indexes.times
+        offsets = indexes.offsets
+        times = indexes.times
         self._load_index(INDEX, (offsets.relative_offsets, offsets.positions))
         self._load_index(TIMES, (times.timestamps, times.relative_offsets))
         self._indexed = dict(zip(offsets.positions, offsets.relative_offsets, strict=True))
         self._times = dict(zip(times.relative_offsets, times.timestamps, strict=True))
+
         self.aborts, self._aborts_end = self._load_aborts()
         """The aborted transactions in the `.aborts` file.
 
@@ -107,8 +112,10 @@ class Inspection:
 
     def scan(self) -> Iterator[Batch | Damage]:
         """Go through the log, and compare the indexes with it."""
-        max_timestamp, matching = NO_TIMESTAMP, 0
+        max_timestamp = NO_TIMESTAMP
+        matching = 0
         finder = AbortFinder(self.aborts)
+
         for found in self._walk():
             if isinstance(found, Damage):
                 where = "at the end" if found.position + found.size_bytes == self.size_bytes else "before good batches"
@@ -117,15 +124,20 @@ class Inspection:
                 )
             else:
                 header = found.header
-                matching += self._is_indexed(found, max_timestamp)
+                if self._is_indexed(found, max_timestamp):
+                    matching += 1
                 max_timestamp = max(max_timestamp, header.max_timestamp)
-                self.batches += 1
-                self.records += header.record_count if found.marker is None else 0
                 if found.position < self._aborts_end:
                     finder.observe(header, found.marker)
-                self.first_offset = header.base_offset if self.first_offset is None else self.first_offset
+
+                self.batches += 1
+                if found.marker is None:
+                    self.records += header.record_count
+                if self.first_offset is None:
+                    self.first_offset = header.base_offset
                 self.last_offset = header.last_offset
             yield found
+
         if wrong := len(self._indexed) - matching:
             self.problems.append(f"{wrong:,} of {len(self._indexed):,} index entries don't match a good batch")
         if wrong := len(set(self.aborts) ^ set(finder.aborts)):
@@ -149,6 +161,7 @@ class Inspection:
         position = next_offset = 0
         end = self.size_bytes
         header = parse_header(self.read(HEADER_BYTES, 0).ljust(HEADER_BYTES, b"\0"))
+
         while position < end:
             try:
                 for at, header in scan_log(self.read, position, end, next_offset, LogPlace(0, None)):

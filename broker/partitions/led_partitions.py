@@ -115,7 +115,7 @@ class LedPartitions:
         "moves",
         "traffic",
         "unopened",
-    )  # fmt: skip
+    )
 
     def __init__(
         self,
@@ -136,6 +136,7 @@ class LedPartitions:
         self.hand_overs = hand_overs
         self.moves = Moves()
         self._slicer = slicer
+
         self._tasks = Tasks(logger)
         self._openings = WorkQueue(
             self._try_opening, PARTITIONS_AT_ONCE, logger, "opening a partition", OPEN_RETRY_POLICY
@@ -144,6 +145,7 @@ class LedPartitions:
         self._has_registry = False
         self._configs: dict[tuple[bool, frozenset[tuple[str, str]]], LogConfig] = {}
         """Keyed by a topic's overrides, so that topics with the same overrides share one object."""
+
         self.by_id: dict[bytes, Topic] = {}
         self.by_name: dict[str, Topic] = {}
         self.traffic = TopicTraffic()
@@ -172,6 +174,7 @@ class LedPartitions:
         known = self._image.topic(topic)
         if known is None or not 0 <= index < len(known.partitions):
             return None
+
         partition = self.by_id.get(known.id, {}).get(index)
         if partition is None and self.leads(known.partitions[index]) and not self.is_starting:
             return None if (known.id, index) in self.unopened else self._open(known, index)
@@ -195,6 +198,7 @@ class LedPartitions:
         forwarded = self.hand_overs.forwarded.get(sender)
         if forwarded is None:
             return False
+
         if forwarded.checked_index != self._image.applied_index:  # only the metadata log brings a partition back
             if any(self.get(*key) is not None for key in forwarded.counts):
                 return True
@@ -211,6 +215,7 @@ class LedPartitions:
             raise self.why_not_led(topic, index)
         if partition.may_be_deposed:
             raise NotLeaderOrFollower(f"no controller answers, so another node may lead {partition} by now")
+
         if current_leader_epoch < NO_EPOCH:
             # Check this here, because `check_leader_epoch` treats any negative epoch as unset, as Kafka's Fetch does.
             raise FencedLeaderEpoch(f"{current_leader_epoch} isn't a valid leader epoch")
@@ -224,6 +229,7 @@ class LedPartitions:
             if isinstance(topic, bytes):
                 return UnknownTopicId(f"there is no topic with id {topic.hex()}")
             return UnknownTopicOrPartition(f"there is no topic {topic}")
+
         if not 0 <= index < len(known.partitions):
             return UnknownTopicOrPartition(
                 f"topic {known.name} has {len(known.partitions)} partitions, and no partition {index}"
@@ -241,6 +247,7 @@ class LedPartitions:
         self.is_starting = False
         self._open_with_files()
         self._settle_losses()
+
         known = {(topic.id, index) for topic, index, _ in self._image.partitions()}
         self._store.folders.clear_strays(known, self._image.deleted_topics)
         for partition in self:
@@ -263,10 +270,12 @@ class LedPartitions:
     def _catch_up(self) -> None:
         """Bring all partitions in line with the image, as if any skipped commands had been applied."""
         self.moves.image_replaced(set(self._image.topics))
+
         held = [key for key in self._store.found_of(self._image.deleted_topics) if self._store.get(*key) is None]
         self._for_each(held, lambda key: self._store.remove(*key), "removing the segments of deleted topics")
         for topic_id in self.by_id.keys() - self._image.topics.keys():
             self._close_topic(topic_id)
+
         self._set_configs(self._image.topics.values())
         for topic in self._image.topics.values():
             for index, partition in list(self.by_id.get(topic.id, {}).items()):
@@ -282,13 +291,17 @@ class LedPartitions:
         if image.open.leader != self._me.node_id and not last.is_replicated:
             self._hand_over(partition)
             return
+
         is_next = image.open.id == last.id + 1 and not last.is_replicated and self.leads(image)
         if image.open.id != last.id and not is_next:
             self._leave(partition)  # and reopen it with the previous leader's producer state
             self._turn_away(partition, f"{partition} has had other segments meanwhile")
             return
         if is_next:
-            self._opened_next(partition, image.open, next((each for each in image.sealed if each.id == last.id), None))
+            self._opened_next(
+                partition, image.open, next((segment for segment in image.sealed if segment.id == last.id), None)
+            )
+
         move_log_start(partition, image.log_start_offset)
         known = {segment.id: segment for segment in image.sealed}
         for segment in partition.chain.sealed[::-1]:  # a merged segment comes before its other pieces
@@ -351,6 +364,7 @@ class LedPartitions:
         folder = self._store.folder_of(topic.name, topic.id, index).path
         why = self.unopened[topic.id, index] = f"{topic.name}-{index} can't be opened from {folder}: {error}"
         logger.error("%s. The node continues without it, and keeps trying", why)
+
         lacks_space = isinstance(error, OSError) and error.errno == errno.ENOSPC
         self._open_again(_Opening((topic.id, index), lacks_space, prepare))
 
@@ -366,6 +380,7 @@ class LedPartitions:
         if self.is_starting:
             self._open_again(opening)
             return
+
         topic_id, index = opening.key
         try:
             if opening.prepare is not None and self._led_topic(topic_id, index):
@@ -384,7 +399,8 @@ class LedPartitions:
     async def _scan_ahead(self, topic_id: bytes, index: int) -> OpenedLog | None:
         if (topic := self._led_topic(topic_id, index)) is None:
             return None
-        key, image = (topic_id, index), topic.partitions[index]
+        key = (topic_id, index)
+        image = topic.partitions[index]
         return await self._store.opener.scan_ahead(topic.name, key, image.sealed, image.open, image.log_start_offset)
 
     def _settle_losses(self) -> None:
@@ -398,14 +414,23 @@ class LedPartitions:
     def _open(self, topic: TopicImage, index: int, scanned: OpenedLog | None = None) -> Partition:
         image = topic.partitions[index]
         partition = self._store.open_partition(
-            topic.name, topic.id, index, self.log_config(topic), image.sealed, image.open, image.log_start_offset,
-            on_full=self._rollovers.begin, scanned=scanned,
-        )  # fmt: skip
+            topic=topic.name,
+            topic_id=topic.id,
+            index=index,
+            config=self.log_config(topic),
+            sealed=image.sealed,
+            open_segment=image.open,
+            log_start_offset=image.log_start_offset,
+            on_full=self._rollovers.begin,
+            scanned=scanned,
+        )
         self.traffic.opened(partition, self._settings.metrics_partitions)
+
         partitions = self.by_id.get(topic.id)
         if partitions is None:
             partitions = self.by_id[topic.id] = self.by_name[topic.name] = {}
         partitions[index] = partition
+
         if image.open.is_replicated:
             self._replicate(partition)
         if image.copies != 1 and len(image.open.members) < min_insync(self._image, image, partition.config):
@@ -418,6 +443,7 @@ class LedPartitions:
         self._close_topic(topic.id)
         self.traffic.forget(topic.name)
         self.moves.forget(topic.id)
+
         # This node may also hold segments of the partitions that aren't open here.
         self._for_each(elsewhere, lambda index: self._store.remove(topic.id, index), "removing a topic's segments")
 
@@ -425,6 +451,7 @@ class LedPartitions:
         partitions = list(self.by_id.pop(topic_id, {}).values())
         if partitions:
             self.by_name.pop(partitions[0].topic, None)
+
         store = self._store
         # Delete files only if the metadata records a deletion. A topic may also be missing because the metadata was
         # restored from an older backup.
@@ -455,16 +482,19 @@ class LedPartitions:
     def _rolled_over(self, command: RolloverSegment, rolled: RolledOver) -> None:
         self.moves.rolled_over(command.topic_id, command.partition, command.reason, rolled)
         self.hand_overs.moved((command.topic_id, command.partition))
+
         partition = self._named_by(command)
         if partition is not None and command.is_discard:  # its unacknowledged batches are dropped, so it starts afresh
             self._turn_away(partition, f"{partition} has discarded its deleted records")
             self._leave(partition)
             partition = None
+
         leader = rolled.open.leader
         if partition is None:
             if leader == self._me.node_id and self._image.partition(command.topic_id, command.partition).sealed:
                 self.get(command.topic_id, command.partition)  # for retention and compaction, even if no client uses it
             return
+
         partition.was_sealed(rolled.sealed)
         if leader == self._me.node_id:
             is_in_chain = self._image.partition(command.topic_id, command.partition).sealed[-1:] == [rolled.sealed]
@@ -477,10 +507,11 @@ class LedPartitions:
         self.moves.handed_over(partition.topic_id, partition.index)
         self._leave(partition)
         waiting = self._store.appends.hand_over(partition)
+
         # Batches of internal topics aren't forwarded: the new coordinator loads the log once, and would miss them.
         if partition.config.is_reserved:
-            for each in waiting:
-                each.done(partition.gone())
+            for queued in waiting:
+                queued.done(partition.gone())
         else:
             self.hand_overs.begin(partition, waiting)
 
@@ -533,9 +564,13 @@ class LedPartitions:
         """Update the segment before a removed segment. It may have inherited the removed one's aborted transactions."""
         sealed = self._image.partition(partition.topic_id, partition.index).sealed
         place = bisect_left(sealed, segment_id, key=attrgetter("id"))
-        known = place_of(partition.chain.sealed, sealed[place - 1].id) if place else None
-        if known is not None and partition.chain.sealed[known].crossing_aborts != sealed[place - 1].crossing_aborts:
-            self._replace_sealed(partition, partition.chain.sealed[known], sealed[place - 1])
+        if not place:
+            return
+
+        previous = sealed[place - 1]
+        known = place_of(partition.chain.sealed, previous.id)
+        if known is not None and partition.chain.sealed[known].crossing_aborts != previous.crossing_aborts:
+            self._replace_sealed(partition, partition.chain.sealed[known], previous)
 
     def _configure(self, command: SetConfigs) -> None:
         topics = self._image.topics_by_name
@@ -575,10 +610,12 @@ class LedPartitions:
                 # Seal segments by age, so that new schemas reach the object store. The controller, which stores the
                 # metadata snapshots, doesn't request that seal unless it runs the registry too.
                 configs = {"segment.ms": str(self._settings.store_within_ms), **configs}
-        own = self.is_reserved(topic.name), frozenset(configs.items())
-        config = self._configs.get(own)
+
+        is_reserved = self.is_reserved(topic.name)
+        key = (is_reserved, frozenset(configs.items()))
+        config = self._configs.get(key)
         if config is None:
             if len(self._configs) >= MAX_SHARED_CONFIGS:
                 self._configs.clear()
-            config = self._configs[own] = log_config(configs, self._settings, is_reserved=own[0])
+            config = self._configs[key] = log_config(configs, self._settings, is_reserved=is_reserved)
         return config

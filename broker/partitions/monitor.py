@@ -44,6 +44,7 @@ class Monitor:
         self._retention = retention
         self._store = store
         self._disk = parts.disk
+
         self._is_urgent = False
         self._urgent_until_s = -math.inf
         self._tasks = Tasks(logger)
@@ -75,6 +76,7 @@ class Monitor:
         await self._check_rollovers()
         if self._proposer.log.is_disk_failing:
             await self._try_metadata_log()
+
         image = self._image
         if (
             not self._has_checked_replicas
@@ -91,9 +93,11 @@ class Monitor:
         """
         names = []
         for count, topic in enumerate(list(self._image.topics.values()), 1):
-            names += [topic.name] if topic.partitions[0].copies == 1 else []
+            if topic.partitions[0].copies == 1:
+                names.append(topic.name)
             if count % PARTITIONS_PER_ITERATION == 0:
                 await asyncio.sleep(0)
+
         if names:
             logger.warning(
                 "one lost disk would lose records of the topics that have only one replica (%d, such as %s). "
@@ -103,14 +107,18 @@ class Monitor:
             )
 
     async def _check_retention(self) -> None:
-        is_full, now_s = self._disk.is_full(), self._clock.monotonic()
+        is_full = self._disk.is_full()
+        now_s = self._clock.monotonic()
         is_due = now_s - self._last_retention_s >= self._settings.log_retention_check_interval_ms / 1000
         if is_due:
-            self._last_retention_s, self._urgent_until_s = now_s, now_s + URGENT_FOR_S
+            self._last_retention_s = now_s
+            self._urgent_until_s = now_s + URGENT_FOR_S
+
         self._is_urgent = is_full and now_s < self._urgent_until_s
         if is_full:
             self._store.resources.removals.hurry()
         await self._proposer.log.refill_reserve()
+
         if is_due or self._is_urgent:
             await self._retention.apply()
 

@@ -21,13 +21,16 @@ class Held(NamedTuple):
 def held_of(topic: TopicImage, index: int, store: SegmentStore) -> Held | None:
     """Measure this node's replicas of a partition's segments. Returns None if the node has no replica."""
     partition = topic.partitions[index]
-    here = [each for each in partition.summary.tallies if store.node_id is None or store.node_id in each.holders]
+    here = [tally for tally in partition.summary.tallies if store.node_id is None or store.node_id in tally.holders]
     if not here and store.node_id not in partition.open.members:
         return None
+
     start = partition.log_start_offset
-    entries, size_bytes = sum(each.entries for each in here), sum(each.size_bytes for each in here)
+    entries = sum(tally.entries for tally in here)
+    size_bytes = sum(tally.size_bytes for tally in here)
     if here and store.holds(first := partition.sealed[0]):
         entries -= max(0, start - first.first_offset)
+
     opened = store.get(topic.id, index) or store.followed.get((topic.id, index))
     if opened is not None and opened.log.segment.id == partition.open.id:  # otherwise it has no open log yet
         log = opened.log

@@ -66,10 +66,15 @@ class PeerRequests:
         """Get ready to lead a partition's next segment, or say why not."""
         if self._led.is_starting:  # a log of that segment may be left from before a restore
             return _refused_offer(NotLeaderOrFollower("it is starting"))
+
         offer = Offer(
-            request.topic_id, request.partition, request.segment_id, request.first_offset, request.producers,
+            topic_id=request.topic_id,
+            partition=request.partition,
+            segment_id=request.segment_id,
+            first_offset=request.first_offset,
+            producers=request.producers,
             must_lead=True,
-        )  # fmt: skip
+        )
         try:
             await accept_offer(self._parts, self._store, offer)
         except KafkaError as error:
@@ -88,17 +93,20 @@ class PeerRequests:
         taken = [self._append(part) if self._leads(part) else None for part in parts]
         if None in taken:
             await self._has_applied(max(part.applied_index for part in parts))
+
         if request.early_batch is not None:
             has_none = self._led.earlier.has_none_before(request.topic_id, request.partition, request.early_batch)
             is_leader = self._led.get(request.topic_id, request.partition) is not None
             return HandOverBatchesResponse(has_none_earlier=has_none and not is_leader)
-        pending = [self._append(part) if each is None else each for part, each in zip(parts, taken, strict=True)]
-        answers = [
-            PartitionOutcomes(error_code=int(each.code), error_message=str(each))
-            if isinstance(each, KafkaError)
-            else PartitionOutcomes(outcomes=[await outcome for outcome in each])
-            for each in pending
-        ]
+
+        pending = [self._append(part) if early is None else early for part, early in zip(parts, taken, strict=True)]
+        answers = []
+        for appended in pending:
+            if isinstance(appended, KafkaError):
+                answers.append(PartitionOutcomes(error_code=int(appended.code), error_message=str(appended)))
+            else:
+                answers.append(PartitionOutcomes(outcomes=[await outcome for outcome in appended]))
+
         if request.partitions:
             return HandOverBatchesResponse(partitions=answers)
         (only,) = answers
@@ -115,19 +123,22 @@ class PeerRequests:
         partition = self._led.get(part.topic_id, part.partition)
         if partition is None or part.leader_epoch not in (NO_EPOCH, partition.leader_epoch):
             return self._led.why_not_led(part.topic_id, part.partition)
+
         loop = asyncio.get_running_loop()
         outcomes: list[asyncio.Future[BatchOutcome]] = []
         refused: dict[int, asyncio.Future[BatchOutcome]] = {}
-        for each in part.batches:
+        for batch in part.batches:
             # Refuse the sender's later batches too, so that they don't overtake the retry of the refused batch.
-            if each.sender in refused:
-                outcomes.append(refused[each.sender])
+            if batch.sender in refused:
+                outcomes.append(refused[batch.sender])
                 continue
-            outcomes.append(outcome := loop.create_future())
-            if (queued := append_handed_over(self._store.appends, partition, each, outcome)) is not None:
+
+            outcome = loop.create_future()
+            outcomes.append(outcome)
+            if (queued := append_handed_over(self._store.appends, partition, batch, outcome)) is not None:
                 queued.is_from_peer = True
             elif outcome.done() and outcome.result().error_code == NotLeaderOrFollower.code:
-                refused[each.sender] = outcome
+                refused[batch.sender] = outcome
         return outcomes
 
     async def read(self, request: ReadSegmentRequest, peer: Peer) -> ReadSegmentResponse:
@@ -137,7 +148,8 @@ class PeerRequests:
             batch_range = await self._store.held.read(held, request.offset, request.max_bytes)
         except (KafkaError, OSError) as error:
             return ReadSegmentResponse(error_code=int(KafkaStorageError.code), error_message=str(error))
-        aborts = [SegmentAbort(**each._asdict()) for each in batch_range.aborts]
+
+        aborts = [SegmentAbort(**abort._asdict()) for abort in batch_range.aborts]
         return ReadSegmentResponse(records=batch_range.records, next_offset=batch_range.next_offset, aborts=aborts)
 
     async def find_timestamp(self, request: FindTimestampRequest, peer: Peer) -> FindTimestampResponse:
@@ -159,6 +171,7 @@ class PeerRequests:
             raise KafkaStorageError(f"segment {request.segment_id} isn't here")
         if sealed[place].generation < request.generation:
             raise KafkaStorageError(f"it doesn't know generation {request.generation} of the segment yet")
+
         topic = self._image.topics[request.topic_id]
         return LocalSegment(topic.name, topic.id, request.partition, sealed[place])
 
@@ -170,12 +183,14 @@ def append_handed_over(
 
     ``outcome`` is set once it is acknowledged, or has failed.
     """
-    batch, done = memoryview(bytearray(sent.records)), partial(_appended, partition, sent.is_marker, outcome)
+    batch = memoryview(bytearray(sent.records))
+    done = partial(_appended, partition, sent.is_marker, outcome)
     try:
         appended = appends.append(partition, batch, done, sent.sender, origin_of(sent))
     except KafkaError as error:
         done(error)
         return None
+
     if isinstance(appended, QueuedBatch):
         return appended
     done(appended)
@@ -196,6 +211,7 @@ def _appended(
             refusal.record_faults = [RecordFault(place=place, text=text) for place, text in appended.faults.items()]
         _settle(outcome, refusal)
         return
+
     stored = BatchOutcome(
         base_offset=appended.base_offset,
         end_offset=appended.end_offset,

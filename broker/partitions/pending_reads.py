@@ -81,6 +81,7 @@ class PendingReads(Generic[Key]):
             if not self._unfinished[reader]:
                 del self._unfinished[reader]
             waiting = self._waiting.pop(key)
+
         for partition in waiting:
             partition.notify()
 

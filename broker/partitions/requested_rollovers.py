@@ -121,14 +121,14 @@ class RequestedRollovers:
         Losing records is allowed only for this segment, during this request.
         """
         segment_id = self._image.partition(topic_id, index).open.id
-        failover, segment = self._failover(), ((topic_id, index), segment_id)
+        failover = self._failover()
+        segment = ((topic_id, index), segment_id)
         until_s = asyncio.get_running_loop().time() + self._rollovers.patience_s(TIMEOUT_S)
+
         failover.unclean.add(segment)
         try:
             failover.check_soon()
-            while (known := self._image.partition(topic_id, index)).open.id == segment_id and self._image.is_fenced(
-                known
-            ):
+            while self._awaits_failover(topic_id, index, segment_id):
                 if asyncio.get_running_loop().time() >= until_s:
                     raise RequestTimedOut(
                         f"the partition has no leader yet: the log of node {self._me.node_id} says why"
@@ -136,6 +136,10 @@ class RequestedRollovers:
                 await asyncio.sleep(POLL_S)
         finally:
             failover.unclean.discard(segment)
+
+    def _awaits_failover(self, topic_id: bytes, index: int, segment_id: int) -> bool:
+        partition = self._image.partition(topic_id, index)
+        return partition.open.id == segment_id and self._image.is_fenced(partition)
 
     def _check_balancing(self, partition: Partition, request: RollOverRequest) -> None:
         """Raise PolicyViolation if the balancer mustn't make this move. Its plan may be outdated."""

@@ -69,13 +69,17 @@ class _FileTimes:
 
     async def _first_known(self, first: SealedSegment) -> tuple[int, int]:
         """The id and time of the first segment, from this one on, whose file has a time."""
-        partition, now_ms, ahead_ms = self._partition, self._now_ms, 0
+        partition = self._partition
+        now_ms = self._now_ms
+        ahead_ms = 0
+
         for place in range(place_of(self.sealed, first.id) or 0, len(self.sealed)):
             segment = self.sealed[place]
             if not segment.size_bytes or (segment.holders in self._unreachable and not segment.stored_key):
                 continue
             if ahead_ms and is_ahead(segment.max_timestamp, now_ms):  # this node's clock may be behind all files
                 continue
+
             try:
                 if not is_ahead(time_ms := await written_ms(partition, segment), now_ms):
                     return segment.id, time_ms
@@ -85,8 +89,10 @@ class _FileTimes:
                     self._unreachable.add(segment.holders)
                 if segment is first:
                     logger.warning("%s: segment %d expires with the next one: %s", partition, segment.id, error)
+
         if (open_ms := open_written_ms(partition)) is None or is_ahead(open_ms, now_ms):
-            open_ms, self.ahead_ms = now_ms, ahead_ms
+            open_ms = now_ms
+            self.ahead_ms = ahead_ms
         return partition.log.segment.id, open_ms
 
 
@@ -114,7 +120,7 @@ class Retention:
 
     def problems(self) -> list[str]:
         """For ``walrusmq doctor``. No topic is named, since ACLs may hide it."""
-        count = sum(not each.is_gone for each in self._held_up)
+        count = sum(not partition.is_gone for partition in self._held_up)
         return [f"retention is held up in {count} of its partitions: {FROM_THE_FUTURE}"] if count else []
 
     async def apply(self) -> None:
@@ -124,7 +130,8 @@ class Retention:
         """
         now_ms = self._clock.now_ms()
         unreachable: set[tuple[int, ...]] = set()
-        self._held_up = {each for each in self._held_up if not each.is_gone}
+        self._held_up = {partition for partition in self._held_up if not partition.is_gone}
+
         async for partition in self._slicer.each(sorted(self._led, key=attrgetter("log.position"), reverse=True)):
             try:
                 if not partition.is_gone:
@@ -133,7 +140,8 @@ class Retention:
                 logger.exception("%s: retention failed; retrying at the next check", partition)
 
     async def _retain(self, partition: Partition, now_ms: int, times: _FileTimes) -> None:
-        config, log = partition.config, partition.log
+        config = partition.config
+        log = partition.log
         stopped = [times.stopped] if times.stopped is not None and self._rollovers.is_stuck(partition) else []
         start = await expired(
             times.sealed + stopped if stopped else times.sealed,
@@ -144,24 +152,29 @@ class Retention:
             partition.log_start_offset,
             times.written_ms,
         )
+
         # The partition may have moved, or its limits may have changed, while the files' times were being fetched.
         if partition.is_gone or partition.config != config:
             return
+
         if not 0 <= config.retention_ms < times.ahead_ms:
             self._held_up.discard(partition)
         elif partition not in self._held_up:
             self._held_up.add(partition)
             logger.warning("%s: retention is held up: %s", partition, FROM_THE_FUTURE)
+
         if start is not None:
             start = min(start, partition.high_watermark)  # records beyond it aren't acknowledged, and may be retried
             oldest = partition.chain.sealed[:1]
             if start > partition.log_start_offset or (oldest and oldest[0].end_offset <= start):
                 await self._move_log_start(partition, start)
+
         if stopped and partition.is_all_deleted:
             self._rollovers.retry_now(partition)
+
         # records may arrive already expired: seal them now, and the next check drops them, as in Kafka
         limits_ms = config.retention_ms, config.local_retention_ms if config.relies_on_store else -1
-        retention_ms = min((each for each in limits_ms if each >= 0), default=-1)
+        retention_ms = min((limit_ms for limit_ms in limits_ms if limit_ms >= 0), default=-1)
         if partition.is_open and (
             partition.is_all_deleted or (retention_ms >= 0 and is_open_past(partition, now_ms - retention_ms))
         ):

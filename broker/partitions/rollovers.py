@@ -120,6 +120,7 @@ class Rollovers:
         self._appends = appends
         self._call_peer = call_peer
         self._seals = seals
+
         self._running: dict[_Key, _Rollover] = {}
         self._waiting: OrderedDict[_Key, _Rollover] = OrderedDict()
         """Those of `_running` that aren't admitted yet: the coordinators' partitions, and then the oldest first."""
@@ -155,10 +156,12 @@ class Rollovers:
             rollover.task = asyncio.get_running_loop().create_task(self._roll(key), name=f"rollover {partition}")
             rollover.task.add_done_callback(partial(self._ended, key))
             self._waiting.move_to_end(key, last=not partition.config.is_reserved)
+
         if rollover.stopped_s == math.inf and not (can_wait or reason.implies(Effect.CAN_WAIT)):
             rollover.change = change
             self._stop(partition, rollover)
             self.slots.promote(key, _urgency(partition, reason))
+
         # Spreading out would gain nothing for a partition that has lost a member: it can't acknowledge records anyway.
         if key in self._waiting and (reason is RolloverReason.REPLICA_LOST or not partition.is_open):
             self._admit(key)
@@ -193,6 +196,7 @@ class Rollovers:
         del self._running[key]
         self._waiting.pop(key, None)
         self._make_way(key)
+
         error = None if task.cancelled() else task.exception()
         if error is not None:
             partition, segment_id = key
@@ -221,35 +225,46 @@ class Rollovers:
     def count_older(self, age_s: float) -> int:
         """How many rollovers have been under way for longer than this. Their partitions take no records meanwhile."""
         before_s = asyncio.get_running_loop().time() - age_s
-        return sum(each.stopped_s < before_s and not key[0].is_gone for key, each in self._running.items())
+        return sum(
+            rollover.stopped_s < before_s and not partition.is_gone
+            for (partition, _), rollover in self._running.items()
+        )
 
     async def finish(self, grace_s: float) -> None:
         """Wait up to ``grace_s`` for running rollovers. The next start finishes the rest."""
         self._is_finishing = True
         while self._waiting:
-            self._waiting.popitem()[1].task.cancel()
+            _, waiting = self._waiting.popitem()
+            waiting.task.cancel()
+
         if self._running:
-            _, late = await asyncio.wait([each.task for each in self._running.values()], timeout=grace_s)
+            _, late = await asyncio.wait([rollover.task for rollover in self._running.values()], timeout=grace_s)
             for task in late:
                 task.cancel()
 
     async def _roll(self, key: _Key) -> None:
-        (partition, segment_id), rollover = key, self._running[key]
+        partition, segment_id = key
+        rollover = self._running[key]
         await rollover.is_admitted.wait()
-        has_failed, stale_tries = False, 0
+
+        has_failed = False
+        stale_tries = 0
         while self._is_wanted(partition, segment_id):
             try:
                 async with self.slots.hold(_urgency(partition, rollover.change.reason), key):
                     if not self._is_wanted(partition, segment_id):
                         return
+
                     self._stop(partition, rollover)
                     if partition.log.segment.is_replicated:
                         sealed = await outline(partition)  # `Seals` does the rest, at the same time on all members
                     else:
                         sealed = await seal(partition)
+
                     # a sync has failed: a new epoch tells consumers that records they saw may be lost
                     if partition.log.is_rewound:
                         rollover.change = Change(RolloverReason.RECOVERY)
+
                     if not self._is_wanted(partition, segment_id):
                         return
                     await self._record(partition, sealed, rollover.change)
@@ -258,21 +273,27 @@ class Rollovers:
             except KafkaError as error:
                 if not self._is_wanted(partition, segment_id):
                     return
-                if isinstance(error, StaleIncarnation) and (stale_tries := stale_tries + 1) <= MAX_STALE_TRIES:
+                if isinstance(error, StaleIncarnation) and stale_tries < MAX_STALE_TRIES:
+                    stale_tries += 1
                     continue  # a node that the command names has just died or restarted
+
                 if not has_failed:
                     has_failed = True
                     self._report_failure(partition, error)
                     self._make_way(key)
                 if self._is_finishing:
                     return
-                rollover.may_retry.clear()
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(max(RETRY_S, self.stuck_count / RETRIES_PER_S)):
-                        await rollover.may_retry.wait()
+
+                await self._wait_to_retry(rollover)
             else:
                 self._metrics.count_rollover(rollover.change.reason.label)
                 self._bursts.ended(asyncio.get_running_loop().time() - rollover.stopped_s)
+
+    async def _wait_to_retry(self, rollover: _Rollover) -> None:
+        rollover.may_retry.clear()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(max(RETRY_S, self.stuck_count / RETRIES_PER_S)):
+                await rollover.may_retry.wait()
 
     async def _record(self, partition: Partition, sealed: SealedSegment, change: Change) -> None:
         """Choose the next segment's nodes, and propose the rollover. Each retry chooses again. Raises KafkaError."""
@@ -296,7 +317,13 @@ class Rollovers:
         leader = await self._next_leader(partition, sealed, leaders)
         still_open = partition.log.transactions.still_open()
         command = rollover_command(
-            self._me, partition.topic_id, partition.index, sealed, still_open, change.reason, leader
+            me=self._me,
+            topic_id=partition.topic_id,
+            index=partition.index,
+            sealed=sealed,
+            still_open=still_open,
+            reason=change.reason,
+            next_leader=leader,
         )
         await propose_rollover(self._proposer, command, partition)
 
@@ -306,8 +333,13 @@ class Rollovers:
             logger.warning(
                 "%s can't open its next segment, so it refuses records: the end of segment %d at offset %d couldn't "
                 "be recorded (%s); retrying%s",
-                partition, partition.log.segment.id, partition.log.end_offset, error, others,
-            )  # fmt: skip
+                partition,
+                partition.log.segment.id,
+                partition.log.end_offset,
+                error,
+                others,
+            )
+
         why = f"{partition} can't open its next segment: {error}"
         if isinstance(error, NotEnoughReplicas):
             partition.give_up_waiting(NotEnoughReplicasAfterAppend(why))
@@ -324,6 +356,7 @@ class Rollovers:
         me = self._me.node_id
         if requested is not None and reason is not RolloverReason.RECOVERY:
             return (requested,)
+
         members = partition.log.segment.members
         if reason.implies(Effect.EVACUATES) or (len(members) > 1 and partition in partition.resources.refused_writes):
             return successors(self._image, partition.topic_id, partition.index)
@@ -335,6 +368,7 @@ class Rollovers:
         for node_id in candidates:
             if node_id == self._me.node_id:
                 break
+
             offer = offer or OfferSegmentRequest(
                 topic_id=partition.topic_id,
                 topic=partition.topic,
@@ -343,6 +377,7 @@ class Rollovers:
                 first_offset=sealed.end_offset,
                 producers=encode_snapshot(partition.producers.snapshot(partition.resources.clock.now_ms())),
             )
+
             try:
                 await self._call_peer(node_id, offer, round(self._disk.patience_s(OFFER_TIMEOUT_MS / 1000) * 1000))
             except TransportError as error:
@@ -357,10 +392,12 @@ class Rollovers:
 def _urgency(partition: Partition, reason: RolloverReason) -> Urgency:
     if partition.config.is_reserved:
         return Urgency.COORDINATOR
+
     if partition.is_open:
         followers = partition.followers if reason is RolloverReason.REPLICA_LOST else None
         is_recent = followers is not None and perf_counter() - followers.written_s < BUSY_S
         return Urgency.RECENT if is_recent else Urgency.UNHURRIED
+
     is_busy = reason.implies(Effect.PRODUCERS_WAIT) or partition.high_watermark < partition.log.end_offset
     return Urgency.BUSY if is_busy else Urgency.IDLE
 
@@ -373,6 +410,7 @@ async def propose_rollover(proposer: Proposer, command: RolloverSegment, partiti
     if partition is None or command.next_leader == command.leader or partition.may_have_moved:
         await proposer.propose_batched(command)
         return
+
     partition.begin_move()
     try:
         await proposer.propose_batched(command)
@@ -382,9 +420,14 @@ async def propose_rollover(proposer: Proposer, command: RolloverSegment, partiti
 
 
 def rollover_command(
-    me: NodeIdentity, topic_id: bytes, index: int, sealed: SealedSegment, still_open: Sequence[OpenTransaction],
-    reason: RolloverReason, next_leader: int,
-) -> RolloverSegment:  # fmt: skip
+    me: NodeIdentity,
+    topic_id: bytes,
+    index: int,
+    sealed: SealedSegment,
+    still_open: Sequence[OpenTransaction],
+    reason: RolloverReason,
+    next_leader: int,
+) -> RolloverSegment:
     """Build the command that seals the open segment as ``sealed``, and opens the next on ``next_leader``."""
     return RolloverSegment(
         topic_id=topic_id,

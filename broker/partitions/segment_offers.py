@@ -44,6 +44,7 @@ async def accept_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> b
         raise InvalidRequest(f"the next segment can't begin at offset {offer.first_offset}")
     if parts.lifecycle.is_stopping:
         raise NotLeaderOrFollower("it is stopping")
+
     space = DiskSpace.of(store.files, store.folder)
     if offer.must_lead:
         own = image.nodes.get(parts.me.node_id)
@@ -53,6 +54,7 @@ async def accept_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> b
             raise NotLeaderOrFollower(why)
     if space.is_exhausted and not offer.frees_space:
         raise KafkaStorageError(str(space))
+
     name = image.topics[offer.topic_id].name
     files = parts.proposer.log.reserve.files_within(Share.SEALING) if offer.frees_space else None
     await store.accept_offer(

@@ -56,21 +56,36 @@ class ReplicationServices:
         self._store = store
         self._cluster = cluster
         self._rollovers = rollovers
-        self._tasks, self._warming_up = Tasks(logger), Tasks(logger)
+        self._tasks = Tasks(logger)
+        self._warming_up = Tasks(logger)
         self._has_opened = has_opened = asyncio.Event()
+
         self.rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000, cluster.steady_links_s)
         replica_timeout = ReplicaTimeout(parts, self.rejoins, cluster.stream_to)
         self.stream = Stream(
-            parts, store.appends, cluster.stream_to, replica_timeout, on_lost=self._lost,
+            parts,
+            store.appends,
+            cluster.stream_to,
+            replica_timeout,
+            on_lost=self._lost,
             on_failed_sync=self.report_failed_sync,
-        )  # fmt: skip
+        )
         self._followers = Followers(parts, store, led.log_config, has_opened)
+
         self.close_handler = CloseHandler(parts, store, ReplicaReads(store, cluster.call), led.log_config, has_opened)
         requests = CloseRequests(parts, cluster.call, self.close_handler, replica_timeout)
         self.seals = Seals(parts, requests, self.rejoins)
         self.failover = Failover(
-            parts, store, led, requests, self.close_handler, self.seals, rollovers.slots, is_copy=cluster.is_copy
+            parts=parts,
+            store=store,
+            led=led,
+            requests=requests,
+            handler=self.close_handler,
+            seals=self.seals,
+            slots=rollovers.slots,
+            is_copy=cluster.is_copy,
         )
+
         self._member_changes = MemberChanges(parts, led, rollovers, self.rejoins)
         self.streamed = self._followers.streamed
 
@@ -119,11 +134,13 @@ class ReplicationServices:
                 self._member_changes.check_soon()
 
     def _rolled_over(self, command: RolloverSegment) -> None:
-        key, me = (command.topic_id, command.partition), self._parts.me.node_id
+        key = (command.topic_id, command.partition)
+        me = self._parts.me.node_id
         if command.confirmed_by and (command.leader != me or command.reason == RolloverReason.LEADER_LOST):
             self._store.end_replica(self._parts.image.topics[command.topic_id].name, key, command.segment_id)
         else:
             self._store.followed.end(key)
+
         if command.reason == RolloverReason.LEADER_LOST:
             self.failover.restart_wait()
         if command.next_leader == me:
@@ -132,6 +149,7 @@ class ReplicationServices:
     def _node_changed(self, command: RegisterNode | EndSession | UnregisterNode) -> None:
         self._followers.node_changed(command.node_id)
         self.stream.node_ended(command.node_id)
+
         if isinstance(command, RegisterNode):
             self.rejoins.started(command.node_id, self._parts.clock.monotonic())
             if command.node_id == self._parts.me.node_id:
@@ -140,6 +158,7 @@ class ReplicationServices:
                 # A node whose syncs keep failing reports one loss after another, so avoid it as a follower for a while.
                 # This doesn't affect a new node, which has no recorded losses.
                 self._rest(command.node_id)
+
         self.failover.check_soon()
         self._member_changes.check_soon()
 
@@ -148,6 +167,7 @@ class ReplicationServices:
         topic = parts.image.topics.get(partition.topic_id)
         if topic is None or partition.is_gone:
             return
+
         if node_id in parts.image.current_members(topic.partitions[partition.index]):
             self._rest(node_id)
         self._rollovers.begin(partition, RolloverReason.REPLICA_LOST)

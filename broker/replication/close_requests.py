@@ -72,9 +72,13 @@ class CloseHandler:
     """Answers CloseSegments. Once a replica's size has been reported, it takes no more batches from the leader."""
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, reads: ReplicaReads, log_config: Callable[[TopicImage], LogConfig],
+        self,
+        parts: NodeParts,
+        store: SegmentStore,
+        reads: ReplicaReads,
+        log_config: Callable[[TopicImage], LogConfig],
         has_opened: asyncio.Event,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._parts = parts
         self._image = parts.image
         self._store = store
@@ -100,7 +104,9 @@ class CloseHandler:
         """
         if not 0 < len(request.questions) <= MAX_QUESTIONS:
             raise InvalidRequest(f"a request has 1 to {MAX_QUESTIONS} questions, not {len(request.questions)}")
-        loop, image = asyncio.get_running_loop(), self._image
+
+        loop = asyncio.get_running_loop()
+        image = self._image
         until_s = loop.time() + min(request.timeout_ms, LONGEST_MS) / 1000
         try:
             async with asyncio.timeout_at(until_s):
@@ -108,9 +114,11 @@ class CloseHandler:
                 await self._parts.proposer.log.wait_until(lambda: image.applied_index >= request.applied_index, None)
         except TimeoutError:
             raise RequestTimedOut("it is starting, or behind with the metadata log") from None
+
         progress = self._store.resources.disk_progress
         tasks = [self._begin(question, closer) for question in request.questions]
         await asyncio.wait(tasks, timeout=until_s - loop.time())
+
         return CloseSegmentsResponse(
             answers=[task.result() if task.done() and not task.cancelled() else _UNFINISHED for task in tasks],
             has_advanced=self._store.resources.disk_progress > progress,
@@ -128,6 +136,7 @@ class CloseHandler:
                 raise InvalidRequest(f"there is no step {question.step} for {question.size_bytes} bytes")
             if question.step == Step.OFFER:
                 return await self._accept_offer(question)
+
             follower = await self.stopped_replica(question, closer)
             if question.step == Step.HOLD:
                 await self.complete(follower, question, closer)
@@ -148,9 +157,14 @@ class CloseHandler:
         topic, partition = self._open(question)
         is_discard = not question.size_bytes and partition.log_start_offset > partition.open.first_offset
         offer = Offer(
-            topic.id, question.partition, question.segment_id + 1, question.next_first_offset, question.producers,
-            must_lead=False, frees_space=is_discard,
-        )  # fmt: skip
+            topic_id=topic.id,
+            partition=question.partition,
+            segment_id=question.segment_id + 1,
+            first_offset=question.next_first_offset,
+            producers=question.producers,
+            must_lead=False,
+            frees_space=is_discard,
+        )
         may_lead = await accept_offer(self._parts, self._store, offer)
         return Answer(may_lead=may_lead, is_synced=self._log_config(topic).effective_durability is Durability.BATCH)
 
@@ -161,15 +175,18 @@ class CloseHandler:
         is final.
         """
         topic, partition = self._open(question)
-        key, store = (topic.id, question.partition), self._store
+        key = (topic.id, question.partition)
+        store = self._store
         is_from_leader = question.step == Step.HOLD and closer == partition.open.leader
         if not (self._image.is_fenced(partition) or is_from_leader) or store.get(*key) is not None:
             raise InvalidRequest(f"segment {question.segment_id} isn't fenced")
+
         if (known := store.followed.get(key)) is not None and known.log.sync_error is not None:
             await known.written()
             if store.followed.get(key) is known:
                 store.followed.end(key)  # close the replica, so that `recover_replica` rewrites and syncs it
             self._open(question)
+
         follower = await store.recover_replica(
             topic.name, key, partition.sealed, partition.open, self._log_config(topic)
         )
@@ -188,6 +205,7 @@ class CloseHandler:
         own = partial(read_producers, store.files, log.folder, segment.id, segment.first_offset)
         if not segment.first_offset or await store.resources.file_thread(log.folder).run(own) is not None:
             return None
+
         for node_id in lenders:
             data = b""
             try:
@@ -208,6 +226,7 @@ class CloseHandler:
     async def _pull(self, follower: FollowerLog, name: LogName, size_bytes: int, source: int) -> None:
         follower.retry()
         pulled = bytearray()
+
         while (position := follower.log.position) < size_bytes:
             try:
                 part = await self._reads.read(source, name, LOG, position + len(pulled), size_bytes)
@@ -218,11 +237,13 @@ class CloseHandler:
             except KafkaStorageError:
                 await self._reads.doubt(source, name)
                 raise
+
             pulled += part
             if whole := _whole_batches(pulled):
                 follower.append(position, bytes(pulled[:whole]))
                 del pulled[:whole]
                 await follower.written()
+
             if isinstance(failure := follower.failure, GotBadBytes):
                 await self._reads.doubt(source, name)
             if failure is not None:
@@ -264,6 +285,7 @@ class CloseRequests:
             if self._awake.monotonic() + ASK_AGAIN_S >= self._deadline_s(node_id, asked_s):
                 break
             await asyncio.sleep(ASK_AGAIN_S)
+
         self._replica_timeout.ran_out(node_id, self._awake.monotonic() - asked_s)
         return Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it didn't answer in time")
 
@@ -272,7 +294,7 @@ class CloseRequests:
         return min(since_s + self._replica_timeout.limit_s(node_id) + TRAVEL_MS / 1000, asked_s + LONGEST_MS / 1000)
 
     @property
-    def _patience_ms(self) -> int:
+    def _request_timeout_ms(self) -> int:
         """The timeout of one request. A node responds in time however slow its disk is, unless it is frozen."""
         return min(round(self._replica_timeout.usual_s * 1000), LONGEST_MS) + TRAVEL_MS
 
@@ -281,16 +303,18 @@ class CloseRequests:
         questions = [question for question, _ in asked]
         left_s = self._deadline_s(node_id, min(asked_s for _, asked_s in asked)) - self._awake.monotonic()
         request = CloseSegmentsRequest(
-            applied_index=self._image.applied_index, timeout_ms=self._patience_ms // REPORTS, questions=questions
+            applied_index=self._image.applied_index, timeout_ms=self._request_timeout_ms // REPORTS, questions=questions
         )
         here = partial(self._handler.answer_in_time, closer=node_id)
+
         try:
             async with self._awake.timeout(left_s, partial(self._replica_timeout.link_advanced_s, node_id)):
-                response: CloseSegmentsResponse = await self._call_peer(node_id, request, self._patience_ms, here)
+                response: CloseSegmentsResponse = await self._call_peer(node_id, request, self._request_timeout_ms, here)
         except TimeoutError:
             return [_UNFINISHED] * len(questions)
         except KafkaError as error:
             return [Answer(error_code=error.code, error_message=str(error))] * len(questions)
+
         if response.has_advanced:
             self._advanced_s[node_id] = self._awake.monotonic()
         return response.answers

@@ -22,7 +22,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -59,11 +59,13 @@ from walrusmq.runtime.ranked_slots import RankedSlots
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.chain import expired
+from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.leader.sealing import metadata_of
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
+from walrusmq.segments.log.producers import Snapshot
 from walrusmq.segments.rollover_reason import RolloverReason
-from walrusmq.segments.segment import PartitionKey, SealedSegment
+from walrusmq.segments.segment import OpenTransaction, PartitionKey, SealedSegment
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.rollovers")
@@ -83,9 +85,17 @@ class Failover:
     """
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, led: LedPartitions, requests: CloseRequests, handler: CloseHandler,
-        seals: Seals, slots: RankedSlots, *, is_copy: Callable[[], bool],
-    ) -> None:  # fmt: skip
+        self,
+        parts: NodeParts,
+        store: SegmentStore,
+        led: LedPartitions,
+        requests: CloseRequests,
+        handler: CloseHandler,
+        seals: Seals,
+        slots: RankedSlots,
+        *,
+        is_copy: Callable[[], bool],
+    ) -> None:
         """Create the failover, which does nothing until `check_soon` is called.
 
         - ``store`` has this node's replicas, and ``led`` the topics' settings.
@@ -140,19 +150,22 @@ class Failover:
         self._progress_s = self._parts.awake.monotonic()
 
     async def _start_closing(self, _: None) -> None:
-        image, me = self._image, self._parts.me.node_id
+        image = self._image
+        me = self._parts.me.node_id
         fenced = [
             ((topic.id, index), partition.open.id)
             async for topic, index, partition in self._parts.slicer.each(list(image.partitions()))
             if me in partition.open.members and image.is_fenced(partition)
         ]
-        fenced.sort(key=lambda each: (self._urgency(each[0]), -self._written_s(each[0])))
-        async for each in self._parts.slicer.each(fenced):
+        fenced.sort(key=lambda segment: (self._urgency(segment[0]), -self._written_s(segment[0])))
+
+        async for key, segment_id in self._parts.slicer.each(fenced):
             if not self._closing:
-                self._began_s, self._closed = self._parts.awake.monotonic(), 0
-            if each not in self._closing:
-                self._closing.add(each)
-                self._tasks.run(self._keep_closing(*each), "a failover")
+                self._began_s = self._parts.awake.monotonic()
+                self._closed = 0
+            if (key, segment_id) not in self._closing:
+                self._closing.add((key, segment_id))
+                self._tasks.run(self._keep_closing(key, segment_id), "a failover")
 
     def _urgency(self, key: PartitionKey) -> Urgency:
         """Clients send nothing to a partition without a leader, so only its last write suggests that they wait."""
@@ -175,11 +188,15 @@ class Failover:
         return partition if partition is not None and partition.open.id == segment_id else None
 
     async def _keep_closing(self, key: PartitionKey, segment_id: int) -> None:
-        since_s, backoff, reported = self._parts.awake.monotonic(), Backoff(RETRY_S, LONGEST_RETRY_S), ""
+        since_s = self._parts.awake.monotonic()
+        backoff = Backoff(RETRY_S, LONGEST_RETRY_S)
+        reported = ""
         urgency = self._urgency(key)
+
         try:
             while (partition := self._fenced(key, segment_id)) is not None:
-                changed, pause_s = self._changed, self._until_due_s(key, partition, since_s)
+                changed = self._changed
+                pause_s = self._until_due_s(key, partition, since_s)
                 if pause_s <= 0:
                     is_spare = self._closer_rank(key, partition) and urgency is not Urgency.COORDINATOR
                     async with self._slots.hold(Urgency.SPARE if is_spare else urgency):
@@ -192,6 +209,7 @@ class Failover:
                     await _wait(changed, pause_s)
         finally:
             self._closing.remove((key, segment_id))
+
         if self._closed and not self._closing:
             took_s = self._parts.awake.monotonic() - self._began_s
             logger.info("the failover is over after %.2f s (partitions closed here: %d)", took_s, self._closed)
@@ -206,11 +224,17 @@ class Failover:
 
     def _closer_rank(self, key: PartitionKey, partition: PartitionImage) -> int | None:
         """Return how many members try to close the segment before this node, or None if this node shouldn't try."""
-        order = closers(self._image, members_of(self._image, partition), int.from_bytes(key[0][:4]) + key[1])
+        topic_id, index = key
+        shift = int.from_bytes(topic_id[:4]) + index
+        order = closers(self._image, members_of(self._image, partition), shift)
+
         me = self._parts.me.node_id
         if me not in order and self._parts.disk.is_full():
             order.append(me)
-        return order.index(me) if me in order and not self._parts.lifecycle.is_stopping else None
+
+        if me not in order or self._parts.lifecycle.is_stopping:
+            return None
+        return order.index(me)
 
     def _until_due_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
         if (place := self._closer_rank(key, partition)) is None:
@@ -223,65 +247,56 @@ class Failover:
         partition = self._fenced(key, segment_id)
         if partition is None or not self._image.is_live(self._parts.me.node_id):
             return ""
+
         # Another closer may have made progress while this task waited for a slot.
         if self._until_due_s(key, partition, since_s) > 0:
             return ""
+
         try:
             await self._close(key, partition)
         except StaleIncarnation:  # a member has restarted, so all must be asked again
             return ""
         except (KafkaError, TransportError, OSError) as error:
             return str(error)
+
         self._parts.metrics.count_rollover(RolloverReason.LEADER_LOST.label)
         self._closed += 1
         return ""
 
     async def _close(self, key: PartitionKey, partition: PartitionImage) -> None:
-        image, me, now_ms = self._image, self._parts.me.node_id, self._parts.clock.now_ms
-        topic = image.topics[key[0]]
-        # Capture the nodes' incarnations (process starts) before asking. If a node restarts after it has answered, it
-        # may lose records, and the metadata log then refuses this seal.
-        config, confirmed, members = self._led.log_config(topic), confirmations(image), members_of(image, partition)
-        question = Question(step=Step.DESCRIBE, topic_id=key[0], partition=key[1], segment_id=partition.open.id)
-        sizes, unable = await self._describe(question, members, [each for each in members.all if each in confirmed])
+        """Take the four steps that this module's docstring lists."""
+        image = self._image
+        me = self._parts.me.node_id
+        topic_id, index = key
+        topic = image.topics[topic_id]
+        config = self._led.log_config(topic)
+
+        # 1. Ask for the replicas' sizes. Capture the nodes' incarnations (process starts) first: a node that restarts
+        # after it has answered may lose records, and the metadata log then refuses this seal.
+        confirmed = confirmations(image)
+        members = members_of(image, partition)
+        live = [node_id for node_id in members.all if node_id in confirmed]
+        question = Question(step=Step.DESCRIBE, topic_id=topic_id, partition=index, segment_id=partition.open.id)
+        sizes, unable = await self._describe(question, members, live)
+
+        # 2. Pick the end.
         allows_unclean = config.allows_unclean_election or (key, question.segment_id) in self.unclean
         needed = min_insync(image, partition, config)
         end = safe_end(members, sizes, needed, unable=unable, allows_unclean=allows_unclean)
         if end is None:
             raise ReplicaNotAvailable(why_waiting(members, sizes, unable))
-        follower = await self._handler.stopped_replica(question, me)
-        question.size_bytes = end.size_bytes
-        cant_seal: KafkaError | None = None
-        if me not in closers(image, members, 0):
-            cant_seal = ReplicaNotAvailable("this node's disk is full, and no other member has closed its segment")
-        try:
-            await self._handler.complete(follower, question, end.node_id)
-        except KafkaStorageError as error:
-            if not has_acknowledged(members, sizes | {me: follower.log.position}, me, needed):
-                raise
-            cant_seal = error
-        log = follower.log
-        size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
-        assert cant_seal or size_bytes >= max(sizes.values()), (
-            "the closer's replica is as long as every reported replica"
-        )
-        still_open = log.transactions.still_open()
-        if me not in members.witnesses:
-            borrowed = await self._handler.borrow_producers(key, log, [each for each in sizes if each != me])
-            snapshot = snapshot if borrowed is None else borrowed
-        sealed = await self._store.resources.file_thread(log.folder).run(partial(metadata_of, self._store.files, log))
-        # Another closer may have extended this replica meanwhile. The producer snapshot would then not match its end.
-        if log.position != size_bytes:
-            raise ReplicaNotAvailable("another node is closing its segment")
+
+        # 3. Complete this node's replica.
+        follower, cant_seal = await self._complete_own_replica(question, end, members, sizes, needed)
+        lenders = [node_id for node_id in sizes if node_id != me]
+        sealed, snapshot, still_open = await self._state_at_end(key, follower, members, lenders)
+
+        # 4. Seal the segment.
         sealed = replace(sealed, end_offset=max(sealed.end_offset, partition.log_start_offset))
-        next_first_offset = sealed.end_offset
-        if end.may_lack_records:
-            # Skip ahead, so that no offset that a client may have seen is given to another record.
-            next_first_offset = offset_beyond(sealed.end_offset, now_ms())
-        assert next_first_offset >= sealed.end_offset, "the next segment reuses no offset"
+        next_first_offset = self._next_first_offset(sealed, end)
         seal = Seal(
-            topic_id=key[0],
-            index=key[1],
+            topic_id=topic_id,
+            index=index,
             config=config,
             sealed=sealed,
             next_first_offset=next_first_offset,
@@ -293,12 +308,67 @@ class Failover:
             leaders=after_failover(image, partition, me, sizes),
             relies_on=list(sizes),
         )
-        await self._seal_or_discard(seal, log, cant_seal)
-        name, do_all_agree = f"{topic.name}-{key[1]}", len(sizes) == len(members.all) and len(set(sizes.values())) == 1
+        await self._seal_or_discard(seal, follower.log, cant_seal)
+
+        name = f"{topic.name}-{index}"
+        do_all_agree = len(sizes) == len(members.all) and len(set(sizes.values())) == 1
         if end.may_lack_records and self._is_copy() and do_all_agree:
             self._report_copies(name, next_first_offset)
         else:
             _report(name, end, sealed.end_offset, next_first_offset)
+
+    async def _complete_own_replica(
+        self, question: Question, end: End, members: Members, sizes: dict[int, int], needed: int
+    ) -> tuple[FollowerLog, KafkaError | None]:
+        """Copy what the local replica lacks. Returns it, and an error if this node may only discard the segment."""
+        me = self._parts.me.node_id
+        follower = await self._handler.stopped_replica(question, me)
+        question.size_bytes = end.size_bytes
+
+        cant_seal: KafkaError | None = None
+        if me not in closers(self._image, members, 0):
+            cant_seal = ReplicaNotAvailable("this node's disk is full, and no other member has closed its segment")
+
+        try:
+            await self._handler.complete(follower, question, end.node_id)
+        except KafkaStorageError as error:
+            if not has_acknowledged(members, sizes | {me: follower.log.position}, me, needed):
+                raise
+            cant_seal = error
+
+        is_longest = follower.log.position >= max(sizes.values())
+        assert cant_seal or is_longest, "the closer's replica is as long as every reported replica"
+        return follower, cant_seal
+
+    async def _state_at_end(
+        self, key: PartitionKey, follower: FollowerLog, members: Members, lenders: list[int]
+    ) -> tuple[SealedSegment, Snapshot, Sequence[OpenTransaction]]:
+        """The segment's metadata, producer state and open transactions, all at the end of the local replica."""
+        log = follower.log
+        size_bytes = log.position
+        snapshot = follower.producers.snapshot(self._parts.clock.now_ms())
+        still_open = log.transactions.still_open()
+
+        if self._parts.me.node_id not in members.witnesses:
+            borrowed = await self._handler.borrow_producers(key, log, lenders)
+            if borrowed is not None:
+                snapshot = borrowed
+
+        sealed = await self._store.resources.file_thread(log.folder).run(partial(metadata_of, self._store.files, log))
+
+        # Another closer may have extended this replica meanwhile. The producer snapshot would then not match its end.
+        if log.position != size_bytes:
+            raise ReplicaNotAvailable("another node is closing its segment")
+        return sealed, snapshot, still_open
+
+    def _next_first_offset(self, sealed: SealedSegment, end: End) -> int:
+        if not end.may_lack_records:
+            return sealed.end_offset
+
+        # Skip ahead, so that no offset that a client may have seen is given to another record.
+        offset = offset_beyond(sealed.end_offset, self._parts.clock.now_ms())
+        assert offset >= sealed.end_offset, "the next segment reuses no offset"
+        return offset
 
     async def _seal_or_discard(self, seal: Seal, log: OpenLog, failure: KafkaError | None) -> None:
         """Seal the segment, unless there is a ``failure`` already. Failing that, a full node tries a discard."""
@@ -308,6 +378,7 @@ class Failover:
                 return
             except NotEnoughReplicas as error:
                 failure = error
+
         if not (self._parts.disk.is_full() and await self._apply_retention(seal, log)):
             raise failure
         await self._seals.record(seal.discarding())
@@ -317,9 +388,11 @@ class Failover:
 
         Returns whether all of the segment's records are deleted now.
         """
-        partition, sealed = self._fenced((seal.topic_id, seal.index), seal.sealed.id), seal.sealed
+        partition = self._fenced((seal.topic_id, seal.index), seal.sealed.id)
+        sealed = seal.sealed
         if partition is None:
             return False
+
         files = self._store.files
 
         async def written_ms(_: SealedSegment) -> int:
@@ -328,9 +401,12 @@ class Failover:
                 return now_ms
             return await self._store.resources.searches.run(partial(files.modified_ms, log.file.path))
 
-        config, now_ms, old_start = seal.config, self._parts.clock.now_ms(), partition.log_start_offset
+        config = seal.config
+        now_ms = self._parts.clock.now_ms()
+        old_start = partition.log_start_offset
         chain = [*partition.sealed, sealed]
         start = await expired(chain, now_ms, config.retention_ms, config.retention_bytes, 0, old_start, written_ms) or 0
+
         is_due = start > old_start or (len(chain) > 1 and start >= chain[0].end_offset)
         if is_due and self._image.supports(Feature.DISCARDS):
             await self._parts.proposer.propose(
@@ -357,21 +433,25 @@ class Failover:
 
     async def _describe(self, question: Question, members: Members, live: list[int]) -> tuple[dict[int, int], set[int]]:
         """The size of each member's replica, and the members that can't read theirs."""
-        loop, now_s = asyncio.get_running_loop(), self._parts.awake.monotonic
+        loop = asyncio.get_running_loop()
+        now_s = self._parts.awake.monotonic
         asking = {loop.create_task(self._requests.ask(node_id, question)): node_id for node_id in live}
         sizes: dict[int, int] = {}
         unable: set[int] = set()
         until_s: float | None = None
+
         try:
             while asking and (until_s is None or now_s() < until_s):
                 timeout_s = None if until_s is None else until_s - now_s()
                 await asyncio.wait(asking, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
                 for task in [task for task in asking if task.done()]:
-                    node_id, answer = asking.pop(task), task.result()
+                    node_id = asking.pop(task)
+                    answer = task.result()
                     if not answer.error_code:
                         sizes[node_id] = answer.size_bytes
                     elif answer.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
                         unable.add(node_id)
+
                 if until_s is None and self._parts.me.node_id in sizes and has_witness(members, sizes):
                     until_s = now_s() + self._parts.disk.patience_s(OTHER_MEMBERS_S)
         finally:
@@ -385,8 +465,10 @@ def _report(name: str, end: End, end_offset: int, next_first_offset: int) -> Non
         logger.error(
             "%s may have lost records from offset %d on, since no node that surely has them is left: it continues at "
             "offset %d",
-            name, end_offset, next_first_offset,
-        )  # fmt: skip
+            name,
+            end_offset,
+            next_first_offset,
+        )
     else:
         logger.debug("%s had lost its leader, and continues at offset %d", name, end_offset)
 

@@ -82,13 +82,17 @@ def is_enough(members: Members, answered: Container[int], min_insync: int) -> bo
 
 def has_acknowledged(members: Members, sizes: Mapping[int, int], node_id: int, min_insync: int) -> bool:
     """Whether this node's replica has every acknowledged record, even if another replica is longer."""
-    return is_enough(members, [each for each, size in sizes.items() if size <= sizes[node_id]], min_insync)
+    return is_enough(members, [member for member, size in sizes.items() if size <= sizes[node_id]], min_insync)
 
 
 def safe_end(
-    members: Members, sizes: Mapping[int, int], min_insync: int, *, unable: Container[int] = (),
+    members: Members,
+    sizes: Mapping[int, int],
+    min_insync: int,
+    *,
+    unable: Container[int] = (),
     allows_unclean: bool = False,
-) -> End | None:  # fmt: skip
+) -> End | None:
     """Pick the segment's end from the sizes that members have reported. Returns None if more answers are needed.
 
     The ``unable`` members have answered that they can't read their replicas, so there is no use in waiting for them.
@@ -96,9 +100,11 @@ def safe_end(
     is_awaited = any(node_id not in sizes and node_id not in unable for node_id in members.running)
     if not sizes or (is_awaited and not has_witness(members, sizes)):
         return None
+
     is_safe = is_enough(members, sizes, min_insync)
     if not (is_safe or allows_unclean):
         return None
+
     has_trusted = any(node_id in sizes for node_id in (*members.witnesses, *members.trusted))
     has_all_synced = all(node_id in sizes for node_id in members.all) and bool(members.intact)
     longest = max(sizes, key=sizes.__getitem__)
@@ -110,6 +116,7 @@ def why_waiting(members: Members, answered: Container[int], unable: Container[in
     missing = [node_id for node_id in members.registered if node_id not in answered]
     running = [node_id for node_id in missing if node_id in members.running]
     names = ", ".join(map(str, running or missing))
+
     advice = "That node is up, and hasn't answered yet" if running else WAY_OUT
     if any(node_id in unable for node_id in running):
         advice = "That node is up, but can't read its replica. Its log says why"
@@ -124,5 +131,6 @@ def closers(image: ClusterImage, members: Members, shift: int) -> list[int]:
     """
     for nodes in (members.witnesses, members.trusted, members.intact, members.registered):
         if live := sorted(filter(image.is_live, nodes)):
-            return live[shift % len(live) :] + live[: shift % len(live)]
+            first = shift % len(live)
+            return live[first:] + live[:first]
     return []

@@ -66,9 +66,12 @@ class Followers:
     """
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, log_config: Callable[[TopicImage], LogConfig],
+        self,
+        parts: NodeParts,
+        store: SegmentStore,
+        log_config: Callable[[TopicImage], LogConfig],
         has_opened: asyncio.Event,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """``has_opened`` is set once the node has registered and checked its files."""
         self._me = parts.me
         self._awake = parts.awake
@@ -91,6 +94,7 @@ class Followers:
         if backlog is None and self._is_ready_for(request):
             self._store_frame(request, peer.node_id, answer)
             return
+
         if backlog is None:
             backlog = self._backlogs[peer.node_id] = deque()
             self._tasks.run(self._work_off(peer.node_id, backlog), f"catching up with node {peer.node_id}")
@@ -98,6 +102,7 @@ class Followers:
             why = "it is behind with the metadata log"
             answer(StreamBatchesResponse(error_code=ErrorCode.REPLICA_NOT_AVAILABLE, error_message=why))
             return
+
         for chunk in request.chunks:
             chunk.batches = bytes(chunk.batches)
         backlog.append((request, answer))
@@ -140,12 +145,14 @@ class Followers:
             if follower is None:
                 reply.refuse(at, f"it doesn't follow segment {chunk.segment_id}, or that is closed")
                 continue
+
             follower.append(chunk.position, chunk.batches)
             if follower.failure is not None:
                 reply.refuse(at, follower.failure)
             elif not follower.is_stored:
                 reply.unsettled += 1
                 follower.when_stored(partial(reply.settle, at))
+
         reply.settle(0, None)
 
     def _follower(self, chunk: Chunk, leader: int) -> FollowerLog | None:
@@ -157,12 +164,11 @@ class Followers:
                 return None
             topic = self._image.topics[chunk.topic_id]
             follower = self._store.follow(topic.name, key, partition.open, self._log_config(topic))
+
         segment = follower.log.segment
-        return (
-            follower
-            if segment.id == chunk.segment_id and segment.leader == leader and not follower.is_stopped
-            else None
-        )
+        if segment.id != chunk.segment_id or segment.leader != leader or follower.is_stopped:
+            return None
+        return follower
 
     def _follows(self, partition: PartitionImage) -> bool:
         me = self._me.node_id
@@ -184,7 +190,8 @@ class Followers:
     def catch_up(self) -> None:
         """Bring all replicas in line with the image, after a snapshot or a change of settings."""
         for key, follower in self._store.followed:
-            partition, segment_id = self._partition(key), follower.log.segment.id
+            partition = self._partition(key)
+            segment_id = follower.log.segment.id
             if partition is None:
                 self._store.followed.end(key)
             elif partition.open.id != segment_id:

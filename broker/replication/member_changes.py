@@ -69,20 +69,25 @@ class MemberChanges:
             self.check_later()
 
     async def _check_all(self, _: None) -> None:
-        parts, image = self._parts, self._image
+        parts = self._parts
+        image = self._image
         known: dict[object, tuple[Change | None, bool]] = {}
         """The results of `_judge`, cached by members, assignment and settings. Many partitions have the same ones."""
         applied_index = image.applied_index
-        led = sorted(image.partitions_led_by(parts.me.node_id), key=lambda each: not is_internal(each[0].name))
+        led = sorted(image.partitions_led_by(parts.me.node_id), key=lambda entry: not is_internal(entry[0].name))
+
         async for topic, index, partition in parts.slicer.each(led):
             if not image.is_live(parts.me.node_id) or parts.lifecycle.is_stopping:
                 return
             if partition.open.leader != parts.me.node_id or topic.id not in image.topics or image.is_fenced(partition):
                 continue
+
             if applied_index != image.applied_index:
                 applied_index = image.applied_index
                 known.clear()
-            config, segment = self._led.log_config(topic), partition.open
+
+            config = self._led.log_config(topic)
+            segment = partition.open
             key = (
                 id(config),
                 segment.members,
@@ -94,6 +99,7 @@ class MemberChanges:
             )
             if key not in known:
                 known[key] = self._judge(partition, config)
+
             change, waits = known[key]
             if change is not None:
                 self._begin(topic.id, index, change)
@@ -112,11 +118,13 @@ class MemberChanges:
         if partition is None:
             self.check_later()
             return
+
         known = self._image.partition(topic_id, index)
         is_urgent = len(known.open.members) < min_insync(self._image, known, partition.config)
         if isinstance(followers := partition.followers, ReplicatedSegment):
             for node_id in set(known.open.members) - set(self._image.current_members(known)):
                 followers.lose(node_id)
                 is_urgent |= partition.high_watermark < partition.log_end_offset
+
         if partition.is_open:
             self._rollovers.begin(partition, change.reason, change.next_leader, can_wait=not is_urgent)

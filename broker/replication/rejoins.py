@@ -51,10 +51,12 @@ class Rejoins:
         """Record that a follower has lagged or refused a request. Further failures during its rest are ignored."""
         if now_s < self._rests_until_s.get(node_id, now_s):
             return
+
         proven_s = self._started_s.get(node_id, -math.inf) + self._rejoin_s()
         if now_s < proven_s:  # it may still be connecting, or checking its files
             self._rests_until_s[node_id] = proven_s
             return
+
         count, rested_s = self._failures.get(node_id, (0, now_s))
         count = 0 if now_s - rested_s > FORGIVEN_S else min(count, MAX_DOUBLINGS)
         until_s = self._rests_until_s[node_id] = now_s + self._rejoin_s() * 2**count

@@ -15,8 +15,9 @@ from __future__ import annotations
 import asyncio
 import copy
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 from walrusmq.broker.metadata.commands import Confirmation
 from walrusmq.broker.metadata.image import PartitionImage
@@ -81,9 +82,14 @@ class Seal:
     def discarding(self) -> Seal:
         """A new attempt, which seals the segment without its records."""
         empty = replace(
-            self.sealed, size_bytes=0, max_timestamp=NO_TIMESTAMP, max_timestamp_offset=NO_TIMESTAMP, holders=(),
-            abort_count=0, crossing_aborts=(),
-        )  # fmt: skip
+            self.sealed,
+            size_bytes=0,
+            max_timestamp=NO_TIMESTAMP,
+            max_timestamp_offset=NO_TIMESTAMP,
+            holders=(),
+            abort_count=0,
+            crossing_aborts=(),
+        )
         return replace(self, sealed=empty, is_discard=True, failed={}, accepted={}, refused={})
 
     @property
@@ -94,10 +100,14 @@ class Seal:
     def question(self, step: Step) -> Question:
         """Build the part of a CloseSegments request that asks a node to perform this step."""
         return Question(
-            step=step, topic_id=self.topic_id, partition=self.index, segment_id=self.sealed.id,
-            size_bytes=self.sealed.size_bytes, next_first_offset=self.next_first_offset,
+            step=step,
+            topic_id=self.topic_id,
+            partition=self.index,
+            segment_id=self.sealed.id,
+            size_bytes=self.sealed.size_bytes,
+            next_first_offset=self.next_first_offset,
             producers=self.producers if step is Step.OFFER else b"",
-        )  # fmt: skip
+        )
 
 
 class Seals:
@@ -160,7 +170,8 @@ class Seals:
         The high watermark is final: the leader has synced its log, and each follower has all of it, or is lost. The
         leader reopens the partition from an offer and in a new epoch, as after a failover.
         """
-        end_offset, transactions = partition.high_watermark, copy.copy(partition.log.transactions)
+        end_offset = partition.high_watermark
+        transactions = copy.copy(partition.log.transactions)
         transactions.rewind(end_offset)
         producers = encode_snapshot(up_to(partition.producers.snapshot(self._parts.clock.now_ms()), end_offset))
         members = self._image.current_members(self._image.partition(partition.topic_id, partition.index))
@@ -187,21 +198,39 @@ class Seals:
         """
         image = self._image
         partition = image.partition(seal.topic_id, seal.index)
-        old, needed = partition.open, min_insync(image, partition, seal.config)
+        old = partition.open
+        needed = min_insync(image, partition, seal.config)
         if len(seal.confirmed) < needed:
             raise NotEnoughReplicas(
                 f"too few nodes are live: {len(seal.confirmed)}, and min.insync.replicas is {needed}"
             )
-        work = [self._gather_holders(seal, min(needed, len(old.members))), self._offer_early(seal, partition, needed)]
-        holders, _, *own = await all_of(*work, *([] if led is None else [sealing.seal(led)]))
-        seal.sealed = own[0] if own else seal.sealed
+
+        work: list[Coroutine[Any, Any, Any]] = [
+            self._gather_holders(seal, min(needed, len(old.members))),
+            self._offer_early(seal, partition, needed),
+        ]
+        if led is None:
+            holders, _ = await all_of(*work)
+        else:
+            holders, _, seal.sealed = await all_of(*work, sealing.seal(led))
+
         members, is_synced = await self._offer(seal, partition, needed)
+
         command = rollover_command(
-            self._me, seal.topic_id, seal.index, seal.sealed, seal.still_open, seal.change.reason, members[0]
+            me=self._me,
+            topic_id=seal.topic_id,
+            index=seal.index,
+            sealed=seal.sealed,
+            still_open=seal.still_open,
+            reason=seal.change.reason,
+            next_leader=members[0],
         )
         command.leader = old.leader
-        command.members, command.next_members = holders, members
-        command.confirmed_by = [seal.confirmed[each] for each in dict.fromkeys((*holders, *members, *seal.relies_on))]
+        command.members = holders
+        command.next_members = members
+        command.confirmed_by = [
+            seal.confirmed[node_id] for node_id in dict.fromkeys((*holders, *members, *seal.relies_on))
+        ]
         command.next_assigned = self._next_assigned(seal, partition, members)
         command.next_is_synced = is_synced and len(members) > 1
         command.next_first_offset = seal.next_first_offset
@@ -211,16 +240,22 @@ class Seals:
         """Return the nodes that confirm a complete replica. If too few members do, other nodes copy the segment."""
         if seal.is_discard:
             return []
+
         me = self._me.node_id
-        holders = [me] if seal.change.reason is not RolloverReason.LEADER_LOST or not seal.sealed.size_bytes else []
         if not seal.sealed.size_bytes:
-            return holders
+            return [me]
+
+        # A leader syncs its own log. In a failover, this node is asked like any other member.
+        holders = [] if seal.change.reason is RolloverReason.LEADER_LOST else [me]
+
         holders += await self._ask(seal, Step.HOLD, [node_id for node_id in seal.members if node_id not in holders])
+
         resting = self._rejoins.resting(self._parts.clock.monotonic())
         others = emergency_holders(self._image, holders, seal.confirmed.keys() - {*holders, *seal.failed}, me)
-        for node_id in sorted(others, key=lambda each: (each in resting, each not in seal.sealed.holders)):
+        for node_id in sorted(others, key=lambda other: (other in resting, other not in seal.sealed.holders)):
             if len(holders) < needed:
                 holders += await self._ask(seal, Step.HOLD, [node_id])
+
         if len(holders) < needed:
             raise NotEnoughReplicas(f"{len(holders)} of {needed} nodes have its last segment{_because(seal.failed)}")
         return holders
@@ -233,7 +268,9 @@ class Seals:
         leader = self._next_leader(seal)
         behind = set(partition.open.members) - set(seal.members)
         members = self._members(seal, partition, leader, needed)
-        await self._offer_to(seal, leader, [each for each in self._unasked(seal, members) if each not in behind])
+        await self._offer_to(
+            seal, leader, [node_id for node_id in self._unasked(seal, members) if node_id not in behind]
+        )
 
     async def _offer(self, seal: Seal, partition: PartitionImage, needed: int) -> tuple[list[int], bool]:
         """Offer the next segment until enough nodes accept.
@@ -245,9 +282,11 @@ class Seals:
             members = self._members(seal, partition, leader, needed)
             if len(members) < needed or (leader in seal.unable and not self._stays(seal, leader)):
                 raise NotEnoughReplicas(f"fewer than {needed} nodes can take its next segment{_because(seal.unable)}")
+
             if not (unasked := self._unasked(seal, members)):
-                is_synced = seal.config.effective_durability is Durability.BATCH
-                return members, seal.accepted[leader].is_synced if leader in seal.accepted else is_synced
+                if leader in seal.accepted:
+                    return members, seal.accepted[leader].is_synced
+                return members, seal.config.effective_durability is Durability.BATCH
             await self._offer_to(seal, leader, unasked)
 
     def _stays(self, seal: Seal, leader: int) -> bool:
@@ -258,7 +297,7 @@ class Seals:
 
     def _unasked(self, seal: Seal, members: list[int]) -> list[int]:
         asked = members[1:] if members and self._stays(seal, members[0]) else members
-        return [each for each in asked if each not in seal.accepted]
+        return [node_id for node_id in asked if node_id not in seal.accepted]
 
     async def _offer_to(self, seal: Seal, leader: int, node_ids: list[int]) -> None:
         answers = await self._ask(seal, Step.OFFER, node_ids)
@@ -269,13 +308,19 @@ class Seals:
             self._rest(leader)
 
     def _next_leader(self, seal: Seal) -> int:
-        me, resting, answers = self._me.node_id, self._resting(seal), seal.accepted
-        able = [each for each in seal.leaders if each in seal.confirmed and each not in seal.unable]
+        me = self._me.node_id
+        resting = self._resting(seal)
+        answers = seal.accepted
+        able = [node_id for node_id in seal.leaders if node_id in seal.confirmed and node_id not in seal.unable]
+
         for node_id in able:
             is_willing = answers[node_id].may_lead if node_id in answers else not is_draining(self._image, node_id)
             if is_willing and (node_id not in resting or len(seal.leaders) == 1):
                 return node_id
-        return me if seal.change.reason is not RolloverReason.LEADER_LOST or not able else able[0]
+
+        if seal.change.reason is RolloverReason.LEADER_LOST and able:
+            return able[0]
+        return me
 
     def _members(self, seal: Seal, partition: PartitionImage, leader: int, needed: int) -> list[int]:
         image = self._image
@@ -315,9 +360,11 @@ class Seals:
     async def _ask(self, seal: Seal, step: Step, node_ids: Iterable[int]) -> dict[int, Answer]:
         """Ask nodes to perform a step, and return the successful answers. Failures are recorded in ``seal``."""
         failed = seal.refused if step is Step.OFFER else seal.failed
-        asked, question = list(node_ids), seal.question(step)
+        asked = list(node_ids)
+        question = seal.question(step)
         asking = [self._requests.ask(node_id, question) for node_id in asked]
         answers = [await asking[0]] if len(asking) == 1 else await asyncio.gather(*asking)  # a task costs as much again
+
         for node_id, answer in zip(asked, answers, strict=True):
             if answer.error_code:
                 failed[node_id] = answer.error_message or "it refuses"

@@ -70,12 +70,16 @@ class ReplicatedSegment:
 
     def send(self, batch: memoryview) -> None:
         """See `Followers.send`."""
-        log, data, self.written_s = self.log, bytes(batch), perf_counter()
-        position, end = log.position - len(data), (log.end_offset, log.position, log.indexes.max_timestamp)
+        log = self.log
+        data = bytes(batch)
+        self.written_s = perf_counter()
+        position = log.position - len(data)
+        end = (log.end_offset, log.position, log.indexes.max_timestamp)
         for follower in self._followers:
             follower.progress.add(self, position, data, end)
             if follower.progress.is_full:
                 self._hold_for(follower)
+
         self._stream.send_soon()
         for node_id in self.lost:  # its rollover may still wait for its turn, and now a producer waits too
             self._stream.on_lost(self.partition, node_id)
@@ -105,6 +109,7 @@ class ReplicatedSegment:
         left = [follower for follower in self._followers if follower.node_id != node_id]
         if len(left) == len(self._followers):
             return False
+
         self._followers = left
         self.lost.add(node_id)
         self._check_caught_up()
@@ -228,9 +233,11 @@ class Stream:
     def _send_all(self) -> None:
         if not self._followers:
             return
+
         self._is_due = False
         if self._timer is None:
             self._awake_s = self._awake.monotonic()
+
         for follower in list(self._followers.values()):
             self._send_to(follower)
         if self._timer is None:
@@ -286,13 +293,16 @@ class Stream:
         if isinstance(response, TransportError):
             self._give_up(follower, str(response), [run.segment for run in frame.runs])
             return
+
         if response.error_code or response.refused:
             refused = [
                 run.segment for at, run in enumerate(frame.runs) if response.error_code or at in response.refused
             ]
             self._lose(follower, refused, response.error_message or "it refuses them")
+
         for run in frame.runs:
             run.segment.acknowledged(follower.node_id, run.end)
+
         if follower.held:
             self._release(follower)
         if follower.progress.may_send:
@@ -351,15 +361,20 @@ class Stream:
     def _lose(self, follower: Follower, segments: list[ReplicatedSegment], why: str) -> None:
         lost = [segment.partition for segment in segments if segment.lose(follower.node_id)]
         if lost and (others := self._warnings.admit(self._loop.time())) is not None:
-            named = f"{lost[0]}{f' and {len(lost) - 1} more' if len(lost) > 1 else ''}"
+            named = str(lost[0])
+            if len(lost) > 1:
+                named += f" and {len(lost) - 1} more"
             logger.warning("node %d no longer follows %s: %s%s", follower.node_id, named, why, others)
+
         for partition in lost:
             self.on_lost(partition, follower.node_id)
 
     def _release(self, follower: Follower) -> None:
         if follower.progress.is_full:
             return
-        held, follower.held = follower.held, {}
+
+        held = follower.held
+        follower.held = {}
         for segment in held:
             partition = segment.partition
             if partition.followers is segment and partition.is_open and not segment.is_held:

@@ -21,6 +21,7 @@ def compile_codecs() -> Steps[None]:
     """Each step compiles one function, in a few milliseconds."""
     versions: dict[type, int] = dict.fromkeys(MESSAGES, 0)
     versions |= {kind.command: len(kind.levels) - 1 for kind in COMMAND_TYPES if kind.command in COMMANDS}
+
     for message, version in versions.items():
         yield
         _ = codec(message, version).decode

@@ -122,7 +122,7 @@ async def test_a_bug_in_a_rollover_is_logged_and_fails_only_its_partition(
         await create_topic(wire, "t")
         await create_topic(wire, "other")
         assert await try_put(wire, b"0") == (0, 0)
-        monkeypatch.setattr(rollovers, "rollover_command", lambda *_: 1 / 0)
+        monkeypatch.setattr(rollovers, "rollover_command", lambda **_: 1 / 0)
         with pytest.raises(ZeroDivisionError):
             await node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.MANUAL)
         assert await try_put(wire, b"1") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
