@@ -141,6 +141,7 @@ class DataFolder:
             self._refuse_foreign()
             self.had_lock = self._files.exists(str(self.path / LOCK_NAME))
             self._lock()
+
             identity = stored = self._read_identity()
             self._check_restore(stored, restore)
             if stored is None and may_found and restore is None:
@@ -175,6 +176,7 @@ class DataFolder:
                 self._files.remove_tree(str(self.path / name))
             self._files.sync_folder(str(self.path))
             self._files.unlink(flag)
+
         if stored is None or url is None or stored.has_joined:
             return
         if not f"{stored.restored_from}/".startswith(f"{url.rstrip('/')}/"):
@@ -200,7 +202,8 @@ class DataFolder:
 
         This must happen before any of `LATER_NAMES` is written.
         """
-        files, metadata = self._files, str(self.path / "metadata")
+        files = self._files
+        metadata = str(self.path / "metadata")
         if identity.has_zero_epochs or any(files.exists(str(self.path / name)) for name in LATER_NAMES):
             return
         if files.exists(metadata) and files.listdir(metadata):
@@ -244,6 +247,7 @@ class DataFolder:
         names = self._files.listdir(str(self.path))
         if IDENTITY_NAME in names or self._is_restoring():
             return
+
         if KAFKAS_IDENTITY_NAME in names:  # Kafka refuses to start if its data folder contains unknown subfolders.
             raise ForeignFolder(
                 f"{self.path} holds Apache Kafka's data, which WalrusMQ can't read and hasn't touched: give this node "
@@ -256,6 +260,7 @@ class DataFolder:
                     f"the data folder {self.path} holds {name}/ but no {IDENTITY_NAME}, which identifies the node: "
                     "put that file back, or give this node another data.dir"
                 )
+
         others = (name for name in names if name not in HARMLESS_NAMES and not name.startswith("."))
         foreign = sorted(name for name in others if not SCRIPTS_NAME.fullmatch(name))
         if foreign:
@@ -285,6 +290,7 @@ class DataFolder:
             raise FolderInUse(
                 f"the data folder {self.path} is in use by {whose}: stop that node, or give this one another data.dir"
             ) from None
+
         self._lock_fd = fd
         os.ftruncate(fd, 0)
         try:
@@ -302,12 +308,15 @@ class DataFolder:
 
     def _write_identity(self, identity: NodeIdentity, name: str = IDENTITY_NAME) -> None:
         stored: dict[str, object] = {
-            "format_version": FORMAT_VERSION, "node_id": identity.node_id, "cluster_id": identity.cluster_id,
+            "format_version": FORMAT_VERSION,
+            "node_id": identity.node_id,
+            "cluster_id": identity.cluster_id,
             "marks_gaps": True,
-        }  # fmt: skip
+        }
         unset = NodeIdentity(identity.node_id, identity.cluster_id)
         stored |= {key: value for key in OPTIONAL_FIELDS if (value := getattr(identity, key)) != getattr(unset, key)}
         stored["checksum"] = _checksum(stored)
+
         write_durably(self._files, str(self.path / name), json.dumps(stored).encode() + b"\n")
         with contextlib.suppress(OSError):  # the parent may belong to somebody else
             self._files.sync_folder(str(self.path.parent))
@@ -348,7 +357,10 @@ def _parse_identity(content: bytes, path: str) -> NodeIdentity:
         stored = None
     if not isinstance(stored, dict):
         stored = {}
-    version, node_id, cluster_id = (stored.get(key) for key in ("format_version", "node_id", "cluster_id"))
+
+    version = stored.get("format_version")
+    node_id = stored.get("node_id")
+    cluster_id = stored.get("cluster_id")
     if type(version) is int and version > FORMAT_VERSION:
         raise FolderFormatError(
             f"{path} says format {version}, written by a newer WalrusMQ; this one reads up to format {FORMAT_VERSION}: "
@@ -364,10 +376,15 @@ def _parse_identity(content: bytes, path: str) -> NodeIdentity:
             f"{path} is damaged: it doesn't match its checksum; restore it, or give this node another data.dir. "
             'If you are sure that its values are right, remove its field "checksum"'
         )
+
     identity = NodeIdentity(
-        node_id, cluster_id, stored.get("has_joined") is True, stored.get("has_zero_epochs") is True
+        node_id=node_id,
+        cluster_id=cluster_id,
+        has_joined=stored.get("has_joined") is True,
+        has_zero_epochs=stored.get("has_zero_epochs") is True,
     )
     identity.marks_gaps = stored.get("marks_gaps") is True
+
     match stored.get("replaces"):
         case [int(replaced), int(incarnation)]:
             identity.replaces = replaced, incarnation
@@ -376,5 +393,5 @@ def _parse_identity(content: bytes, path: str) -> NodeIdentity:
     if type(url := stored.get("restored_from")) is str:
         identity.restored_from = url
     if type(lost := stored.get("lost_nodes")) is list:
-        identity.lost_nodes = tuple(each for each in lost if type(each) is int)
+        identity.lost_nodes = tuple(node_id for node_id in lost if type(node_id) is int)
     return identity

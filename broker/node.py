@@ -123,6 +123,7 @@ class Node:
         #: The clock for the timeouts of peers and clients. It doesn't count time in which this process was paused.
         self.awake = AwakeClock(self.clock.monotonic)
         self.files: Files = files if files is not None else OsFiles()
+
         #: A placeholder until the data folder is open. It is filled in place, because the components share it.
         self.me = NodeIdentity(-1, "")
         self.image = ClusterImage()
@@ -130,6 +131,7 @@ class Node:
         self.slicer = TimeSlicer(self.clock.monotonic)
         # A cycle: the cluster proposes commands, and whoever proposes one may wait for the cluster to apply it.
         self.proposer = Proposer(self.image, self.slicer, lambda: self.cluster.others_have_applied())
+
         #: The address of the main listener, and those of all listeners by name.
         self.listen_address: tuple[str, int] = ("", 0)
         self.addresses: dict[str, tuple[str, int]] = {}
@@ -140,6 +142,7 @@ class Node:
         #: Whether `stop` has returned while the disk still blocks the shutdown.
         self.is_stuck = False
         self.deadlines = Deadlines(when_needed=self._watch_deadlines)
+
         folder = os.path.abspath(settings.data_dir)
         self.disk = DiskHealth(self.files, folder, (TOPICS_FOLDER, "metadata"), lambda: settings.disk_timeout_ms / 1000)
         self.store = SegmentStore(
@@ -154,33 +157,61 @@ class Node:
         self.store.resources.clients_now_ms = clients_now_ms
         self.disk.on_recovery = self.store.resources.refused_writes.clear
         self.store.appends.limit_memory(buffered_bytes(settings))
+
         self.metrics = new_metrics()
         self._parts = parts = NodeParts(
-            self.me, settings, self.clock, self.slicer, self.lifecycle, self.metrics, self.image, self.proposer,
-            self.encryption, self.disk, self.awake,
-        )  # fmt: skip
+            me=self.me,
+            settings=settings,
+            clock=self.clock,
+            slicer=self.slicer,
+            lifecycle=self.lifecycle,
+            metrics=self.metrics,
+            image=self.image,
+            proposer=self.proposer,
+            encryption=self.encryption,
+            disk=self.disk,
+            awake=self.awake,
+        )
+
         run = NodeRun(self.store)
         leases = Leases(self.me, self.image, self.store.resources.lease, self.metrics, self.lifecycle)
         # A cycle: replication sends batches through the cluster, and the cluster hands it those that arrive.
         callbacks = ClusterCallbacks(
-            partial(holdings, self.image, self.store, self.slicer), leases.lasts_until,
-            self._withdraw, self._expelled, self._turn_clients_away, lambda: self.partitions.replication.streamed,
-        )  # fmt: skip
+            holdings=partial(holdings, self.image, self.store, self.slicer),
+            live_until=leases.lasts_until,
+            withdraw=self._withdraw,
+            expelled=self._expelled,
+            turn_clients_away=self._turn_clients_away,
+            stream_handler=lambda: self.partitions.replication.streamed,
+        )
         self.cluster: Cluster = Cluster(parts, run, callbacks)
+
         waits = FailoverWaits(self.image, self.cluster.is_connected, self.slicer, self.clock.monotonic)
         self.partitions = partitions = PartitionServices(parts, self.store, self.cluster, leases, waits.is_under_way)
-        self.led, self.rollovers = partitions.led, partitions.rollovers
+        self.led = partitions.led
+        self.rollovers = partitions.rollovers
+
         self.object_store: ObjectStore | None = None
         if settings.remote_storage_url is not None:
             from walrusmq.broker.object_store import assembly
 
             self.object_store = assembly.ObjectStore(parts, self.store, partitions, folder, bucket)
+
         #: The cleanup of everything that has been started so far.
         self._opened = contextlib.AsyncExitStack()
-        self._startup = Startup(parts, self.files, self.store, run, self.cluster, partitions, self._opened)
+        self._startup = Startup(
+            parts=parts,
+            files=self.files,
+            store=self.store,
+            run=run,
+            cluster=self.cluster,
+            partitions=partitions,
+            opened=self._opened,
+        )
         # A cycle: handlers reach the coordinators through the services, and the coordinators use the services too.
         self._coordinators = coordinators = Coordinators(parts, lambda: self.services, self._opened)
         self.store.appends.tickets = lambda: coordinators.transaction_peers().tickets
+
         self.services = Services(
             me=self.me,
             settings=self.settings,
@@ -216,27 +247,37 @@ class Node:
             diagnose=lambda user, examined: self.monitoring.diagnose(user, examined),
             count_set_aside=lambda: self.monitoring.readiness.count_set_aside(),
         )
+
         self.cluster.register_handlers(coordinators.peer_handlers)
         self.registry = SchemaRegistry(parts, self.services, self._opened)
         self.cluster.register_handlers(self.services.gateway_tokens.peer_handlers)
+
         new_route = partial(checked_route, self.services, new_route)
         self._dispatcher = Dispatcher(
-            HANDLER_MODULES,
-            partial(Context, self.services),
-            self.clock,
-            self.metrics,
-            self.services.slicer,
-            new_route,
-            SLOW_IMPORTS,
+            modules=HANDLER_MODULES,
+            new_context=partial(Context, self.services),
+            clock=self.clock,
+            metrics=self.metrics,
+            slicer=self.services.slicer,
+            new_route=new_route,
+            slow_imports=SLOW_IMPORTS,
         )
         self._ports = ClientPorts(self.services, self._dispatcher, self.encryption)
         self.listener = self._ports.listener
+
         self.monitoring = Monitoring(
-            self.services, self.lifecycle, partitions, self.listener, self._dispatcher,
-            coordinator=lambda: coordinators.started_groups, transactions=lambda: coordinators.started_transactions,
-            gateway=lambda: self.gateway, encryption=self.encryption,
+            self.services,
+            self.lifecycle,
+            partitions,
+            self.listener,
+            self._dispatcher,
+            coordinator=lambda: coordinators.started_groups,
+            transactions=lambda: coordinators.started_transactions,
+            gateway=lambda: self.gateway,
+            encryption=self.encryption,
             object_store=self.object_store,
-        )  # fmt: skip
+        )
+
         #: Runs only while requests are waiting, so it doesn't wake an idle node.
         self._deadline_timer: asyncio.TimerHandle | None = None
         self._was_started = False
@@ -288,13 +329,16 @@ class Node:
         await self._check_settings()
         startup = self._startup
         await startup.open_folder(self.object_store)
+
         self.image.subscribe(self._follow_access)
         verdict = await startup.open_logs(self._stop_log)
         self.apply_changed_settings()
         self.image.subscribe(self._follow_settings)
+
         await self._bind_ports()
         await startup.register({port.key: port.address for port in self.listener.ports})
         await startup.create_users_and_topics()
+
         await self._open_partitions(verdict)
         await self._accept_clients()
 
@@ -317,8 +361,10 @@ class Node:
         self._opened.push_async_callback(self._stop_listener)
         self.addresses = self._ports.bind()
         self.listen_address = self.listener.ports[0].address
+
         if settings.gateway_listen is not None:
             self.gateway_address = self._ports.bind_gateway(settings.gateway_listen)
+
         self._opened.push_async_callback(self.monitoring.stop)
         self.http_address = await self.monitoring.start()
 
@@ -330,9 +376,11 @@ class Node:
         if self.object_store is not None:
             self.object_store.start()
             self._opened.push_async_callback(self.object_store.stop)
+
         self._coordinators.start()
         if settings.schema_registry and settings.schema_registry_listen is not None:
             await self.registry.open(settings.schema_registry_listen)
+
         self.partitions.start_background_work(self._opened)
 
     async def _accept_clients(self) -> None:
@@ -342,11 +390,13 @@ class Node:
         self._opened.callback(self.monitoring.loop_lag.stop)
         self.monitoring.load.start()
         self._opened.push_async_callback(self.monitoring.load.stop)
+
         for listener in self._ports.listeners:
             await listener.accept()
         self.monitoring.catching_up.start()
         self._opened.push_async_callback(self.monitoring.catching_up.stop)
-        entrances.report_open_ports([each for each in self._entrances() if each.name != settings.hosts_listener])
+
+        entrances.report_open_ports([port for port in self._entrances() if port.name != settings.hosts_listener])
         logins.report_unused_settings(settings, self.image)
         self.lifecycle.is_serving = True
 
@@ -371,9 +421,11 @@ class Node:
         if self._stopping is None:
             self._stopping = asyncio.get_running_loop().create_task(self._stop(), name="stop")
         await asyncio.wait([self._stopping], timeout=MAX_STOP_S + self.settings.store_stop_s)
+
         self.is_stuck = not self._stopping.done()
         if not self.is_stuck:
             return self._stopping.result()
+
         if (call := self.disk.slow_call) is None:
             what = f"the shutdown has taken more than {MAX_STOP_S:g} s, though no call to the disk hangs (a busy CPU?)"
         else:
@@ -394,19 +446,23 @@ class Node:
         self.lifecycle.is_stopping = True
         self.store.limit_stop(MAX_STOP_S * STOP_SYNCS_FRACTION + self.settings.store_stop_s)
         self._answer_until_s = asyncio.get_running_loop().time() + (0 if self.lifecycle.is_killed else STOP_GRACE_S)
+
         may_lead = self.lifecycle.is_serving and not (self.lifecycle.is_killed or self.lifecycle.is_aside)
         # Move leadership while the node still serves, so that its responses can send clients to the new leaders.
         if may_lead and len(self.image.live_nodes) > 1:
             await self.partitions.move_active()
+
         self.lifecycle.is_serving = False
         if self.gateway is not None:  # first, because its requests need the node's own port
             await self.gateway.stop(self._answer_grace_s() / 2)
         self.listener.stop_accepting()
+
         # Answer the waiting fetches now, or they would use up the whole grace period.
         self.services.end_waits()
         await self._dispatcher.finish(self._answer_grace_s())
         if self._withdrawing is not None:
             await self._withdrawing
+
         # Upload after the last request has appended its records, and before the logs are closed.
         if may_lead and self.object_store is not None and self.failure is None:
             await self.object_store.store_all()
@@ -450,7 +506,8 @@ class Node:
         if not self.lifecycle.is_serving:
             return
         logger.warning("%s", RemovedFromCluster(self.node_id))
-        self.lifecycle.is_serving, self.lifecycle.is_withdrawn = False, True
+        self.lifecycle.is_serving = False
+        self.lifecycle.is_withdrawn = True
         self.services.end_waits()
         self._withdrawing = asyncio.gather(*(listener.stop(STOP_GRACE_S) for listener in self._ports.listeners))
 
@@ -523,7 +580,7 @@ class Node:
             self.services.logins.revoke_removed(command.name)
             if self.lifecycle.is_serving:  # a change that is replayed at startup is not new
                 changed = command.credentials if isinstance(command, SetCredentials) else [command]
-                self.services.logins.credentials_changed(command.name, {each.mechanism for each in changed})
+                self.services.logins.credentials_changed(command.name, {credential.mechanism for credential in changed})
 
     async def _stop_log(self) -> None:
         is_killed = self.lifecycle.is_killed

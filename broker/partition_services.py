@@ -58,38 +58,56 @@ class PartitionServices:
     def __init__(
         self, parts: NodeParts, store: SegmentStore, cluster: Cluster, leases: Leases, is_failing_over: IsFailingOver
     ) -> None:
-        me, settings, clock, slicer, _, metrics, image, proposer, *_ = self._parts = parts
+        self._parts = parts
         self._store = store
         self._cluster = cluster
         self.leases = leases
         leases.on_lapsed = self._answer_waiting_requests
+
         self.rollovers = Rollovers(parts, store.appends, cluster.call, seals=lambda: self.replication.seals)
-        earlier = EarlierBatches(image, settings, clock, cluster.request, parts.awake)
-        self.hand_overs = BatchForwarder(image, cluster.request, earlier, is_failing_over, parts.awake)
-        self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs, self._replicate)
-        self.remote_reads = RemoteReads(cluster.call, image.is_live, self._nearest_holders)
+        earlier = EarlierBatches(parts.image, parts.settings, parts.clock, cluster.request, parts.awake)
+        self.hand_overs = BatchForwarder(parts.image, cluster.request, earlier, is_failing_over, parts.awake)
+        self.led = LedPartitions(
+            me=parts.me,
+            image=parts.image,
+            settings=parts.settings,
+            store=store,
+            rollovers=self.rollovers,
+            slicer=parts.slicer,
+            hand_overs=self.hand_overs,
+            replicate=self._replicate,
+        )
+
+        self.remote_reads = RemoteReads(cluster.call, parts.image.is_live, self._nearest_holders)
         self.loaded_repair: RepairServices | None = None
         """Like `repair`, but None on a node that hasn't needed it."""
         self.requested_rollovers = RequestedRollovers(
-            parts, self.led, self.rollovers, cluster.call, lambda: self.replication.failover
+            parts=parts,
+            led=self.led,
+            rollovers=self.rollovers,
+            call_peer=cluster.call,
+            failover=lambda: self.replication.failover,
         )
-        self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
+
+        self.retention = Retention(parts.clock, parts.proposer, self.led, self.rollovers, parts.metrics, parts.slicer)
         self._monitor = Monitor(parts, self.led, self.rollovers, self.retention, store)
         self._rebalancing = Rebalancing(
             parts, self.requested_rollovers, cluster.call, move_replica=lambda move: self.repair.changes.move(move)
         )
         self.cleaner = Cleaner(parts, lambda: self.repair.changes, store, self.led)
         self._scrubber = Scrubber(parts, store, lambda: self.repair.transfers)
+
         self._replication: ReplicationServices | None = None
         self._follows_image = self._may_repair = False
         self.lacks_store: list[str] = []
         """A warning for operators, if segments are in an object store that this node isn't configured for."""
+
         cluster.register_handlers(self._peer_handlers)
         store.appends.ask_about_earlier = earlier.ask_nodes
         store.resources.callbacks = NodeCallbacks(
             remote_reader=self.remote_reads,
             mender=self._report_damage,
-            journals_starts=lambda: image.supports(Feature.JOURNALED_STARTS),
+            journals_starts=lambda: parts.image.supports(Feature.JOURNALED_STARTS),
             report_loss=cluster.report_loss,
             on_failed_sync=lambda: self.replication.report_failed_sync(),
         )
@@ -110,8 +128,10 @@ class PartitionServices:
         if verdict.demands(Action.SKIP_OFFSETS):
             folder.stamps.renew(verdict)
         opened.push_async_callback(self._store.background.run, partial(folder.stamps.renew, verdict))
+
         self.led.open_all()
         opened.push_async_callback(self.led.stop)
+
         if repair.lacks_floors:
             tasks = Tasks(logger)
             tasks.run(repair.raise_floors_later(self.led, self.rollovers), "beginning new epochs after the restore")
@@ -126,6 +146,7 @@ class PartitionServices:
         self._parts.image.subscribe(self.leases.follow)
         self._parts.disk.on_unreadable = ReadErrors(self._parts, self._store).found
         self._follows_image = True
+
         image = self._parts.image
         if self._replication is not None or len(image.nodes) > 1 or image.removed_nodes:
             self.replication.start()
@@ -173,6 +194,7 @@ class PartitionServices:
         self._start_repair()
         if len(self._parts.image.nodes) == 1 and self._has_salvaged():  # a backup's file may have been put back
             self.repair.start()
+
         self._check_store_setting()
         for work in (self._monitor, self._rebalancing, self.cleaner, self._scrubber):
             work.start()
@@ -180,9 +202,9 @@ class PartitionServices:
 
     def _has_salvaged(self) -> bool:
         """Whether a segment has a later generation that compaction doesn't explain."""
-        topics = [each for each in self._parts.image.topics.values() if not is_compacted(each, self._parts.settings)]
-        segments = (each for topic in topics for partition in topic.partitions for each in partition.sealed)
-        return any(each.generation and each.size_bytes for each in segments)
+        topics = [topic for topic in self._parts.image.topics.values() if not is_compacted(topic, self._parts.settings)]
+        segments = (segment for topic in topics for partition in topic.partitions for segment in partition.sealed)
+        return any(segment.generation and segment.size_bytes for segment in segments)
 
     def _report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
         """See `StoreResources.report_damage`. While the node starts, readers wait, and then report it again."""
@@ -195,7 +217,7 @@ class PartitionServices:
         image = self._parts.image
         if not image.store.owner or self._parts.settings.remote_storage_url is not None:
             return
-        if any(each.is_stored for _, _, partition in image.partitions() for each in partition.summary.tallies):
+        if any(tally.is_stored for _, _, partition in image.partitions() for tally in partition.summary.tallies):
             self.lacks_store = [
                 "segments are in the object store, and this node has no remote.storage.url: set it again. To do "
                 "without the store, first set log.remote.storage.enable=false and remote.snapshot.interval.ms=0 for "
@@ -207,7 +229,8 @@ class PartitionServices:
         """Move the active partitions to other nodes, before a shutdown."""
         from walrusmq.broker.partitions.controlled_shutdown import move_active_partitions
 
-        slicer, now_ms = self._parts.slicer, self._parts.clock.now_ms()
+        slicer = self._parts.slicer
+        now_ms = self._parts.clock.now_ms()
         await move_active_partitions(self.led, self.rollovers, self._store, slicer, now_ms)
 
     def follower_backlogs(self) -> dict[int, tuple[int, float]]:

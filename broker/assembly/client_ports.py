@@ -27,19 +27,20 @@ class ClientPorts:
     """Owns the `Listener` that serves all named listeners, and the gateway, which is a second `Listener`."""
 
     def __init__(self, services: Services, dispatcher: Dispatcher, encryption: Encryption) -> None:
-        self._services, self._settings = services, services.settings
+        self._services = services
+        self._settings = services.settings
         self._dispatcher = dispatcher
         self._encryption = encryption
         self.listener = Listener(
-            dispatcher,
-            _limits(self._settings),
-            self._settings.socket_request_max_bytes,
-            services.clock,
-            services.metrics,
-            services.slicer,
-            services.awake,
-            services.logins,
-            self._forget_reads,
+            dispatcher=dispatcher,
+            limits=_limits(self._settings),
+            max_frame_bytes=self._settings.socket_request_max_bytes,
+            clock=services.clock,
+            metrics=services.metrics,
+            slicer=services.slicer,
+            awake=services.awake,
+            logins=services.logins,
+            on_closed=self._forget_reads,
         )
         self.gateway: Gateway | None = None
         self.reads = OnDemand(self._start_reads)
@@ -52,12 +53,13 @@ class ClientPorts:
     def bind(self) -> dict[str, tuple[str, int]]:
         """Open the named listeners, and return their addresses, the main one first. Raises OSError."""
         addresses = {}
-        on_ipv6 = {each.address.port for each in self._settings.client_listeners if ":" in each.address.host} - {0}
-        for each in self._settings.client_listeners:
-            with naming_setting(each.setting, each.address):
-                port = self._encryption.port(each.name, each.protocol, each.key)
-                with_twin = each.address.port not in on_ipv6
-                addresses[each.name] = self.listener.bind(port, each.address, with_twin=with_twin)
+        on_ipv6 = {spec.address.port for spec in self._settings.client_listeners if ":" in spec.address.host} - {0}
+        for spec in self._settings.client_listeners:
+            with naming_setting(spec.setting, spec.address):
+                port = self._encryption.port(spec.name, spec.protocol, spec.key)
+                with_twin = spec.address.port not in on_ipv6
+                addresses[spec.name] = self.listener.bind(port, spec.address, with_twin=with_twin)
+
         self._settings.real_ports = {name: port for name, (_, port) in addresses.items()}
         return addresses
 

@@ -48,7 +48,7 @@ class Coordinators:
         self._start_transactions()
         self._parts.image.subscribe(self._follow)
         # Open transactions must be resolved even if a restore has lost the coordinator's topic.
-        if any(each.log.transactions.open for each in self._services.led):
+        if any(partition.log.transactions.open for partition in self._services.led):
             self.transaction_peers()
 
     def _follow(self, change: MetadataChange) -> None:
@@ -69,11 +69,11 @@ class Coordinators:
             from walrusmq.broker.groups.coordinator import GroupCoordinator
 
             self.started_groups = GroupCoordinator(
-                self._parts,
-                self._services.led,
-                self._services.deadlines,
-                lambda group_id, states: self.share_store().tell_leaders(group_id, states),
-                lambda viewer, topic: self._services.access_of(*viewer).sees(topic),
+                parts=self._parts,
+                led=self._services.led,
+                deadlines=self._services.deadlines,
+                tell_leaders=lambda group_id, states: self.share_store().tell_leaders(group_id, states),
+                may_see=lambda viewer, topic: self._services.access_of(*viewer).sees(topic),
             )
             self.started_groups.start()
             self._opened.push_async_callback(self.started_groups.stop)
@@ -86,11 +86,11 @@ class Coordinators:
 
             services = self._services
             self.started_transactions = TransactionCoordinator(
-                self._parts,
-                services.led,
-                services.deadlines,
-                self.transaction_peers().markers.send,
-                services.new_producer_id,
+                parts=self._parts,
+                led=services.led,
+                deadlines=services.deadlines,
+                send_marker=self.transaction_peers().markers.send,
+                new_producer_id=services.new_producer_id,
             )
             self.started_transactions.start()
             self._opened.push_async_callback(self.started_transactions.stop)
@@ -105,9 +105,12 @@ class Coordinators:
             from walrusmq.broker.transactions.traffic import TransactionPeers
 
             self._transaction_peers = TransactionPeers(
-                self._parts, self._services.led, self._services.cluster, self.transactions,
-                lambda partition, marker, done: self.groups().append_marker(partition, marker, done),
-            )  # fmt: skip
+                parts=self._parts,
+                led=self._services.led,
+                cluster=self._services.cluster,
+                coordinator=self.transactions,
+                append_to_offsets=lambda partition, marker, done: self.groups().append_marker(partition, marker, done),
+            )
             self._opened.push_async_callback(self._transaction_peers.stop)
         return self._transaction_peers
 
@@ -117,11 +120,11 @@ class Coordinators:
             from walrusmq.broker.groups.share_store import ShareStore
 
             self._share_store = ShareStore(
-                self._parts,
-                self._services.led,
-                self._services.cluster,
-                self.groups,
-                lambda: self._services.shares.started,
+                parts=self._parts,
+                led=self._services.led,
+                cluster=self._services.cluster,
+                coordinator=self.groups,
+                queues=lambda: self._services.shares.started,
             )
             self._opened.push_async_callback(self._share_store.stop)
         return self._share_store

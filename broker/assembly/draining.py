@@ -25,6 +25,7 @@ from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.partitions.controlled_shutdown import ROLLOVERS_AT_ONCE, redirect_clients
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.disk_space import FULL_BYTES
+from walrusmq.runtime.log_budget import LogInterval
 from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.segments.rollover_reason import RolloverReason
 
@@ -54,19 +55,22 @@ def count_dependent_partitions(node_id: int, staying: Set[int], image: ClusterIm
 
     A partition that needs this node even in a healthy cluster, such as one with a single replica, doesn't count.
     """
-    count, replicas = 0, Replicas(image)
+    count = 0
+    replicas = Replicas(image)
     for topic in list(image.topics.values()):
         config = config_of(topic)
         for partition in topic.partitions:
-            opened, other_replicas = replicas.of_open(partition, config), possible_replicas(image, partition.copies) - 1
-            in_sync = sum(each in staying for each in opened.in_sync)
+            opened = replicas.of_open(partition, config)
+            other_replicas = possible_replicas(image, partition.copies) - 1
+            in_sync = sum(member in staying for member in opened.in_sync)
             depends = node_id in opened.in_sync and in_sync < min(opened.min_insync, other_replicas)
+
             has_moved = partition.open.leader != node_id
             # The sealed segments of a coordinator's topic move to the new leader, even with a single replica.
             is_replicated = other_replicas or (has_moved and topic.name in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC))
             held = partition.summary.holder_sets if is_replicated else ()
-            depends = depends or any(node_id in holders and staying.isdisjoint(holders) for holders in held)
-            count += depends
+            if depends or any(node_id in holders and staying.isdisjoint(holders) for holders in held):
+                count += 1
             yield
     return count
 
@@ -88,6 +92,7 @@ class Drain:
         limit_s = self._parts.settings.drain_on_stop_ms / 1000
         if not is_draining(self._image, self._node_id):
             self._note_draining_nodes()
+
         self._image.subscribe(self._follow)
         tasks = [asyncio.create_task(self._drain(limit_s)), asyncio.create_task(self._wait_until_pointless())]
         try:
@@ -108,16 +113,19 @@ class Drain:
         self._note_draining_nodes()
 
     def _note_draining_nodes(self) -> None:
-        draining = {each for each in self._image.nodes if is_draining(self._image, each)}
+        draining = {node_id for node_id in self._image.nodes if is_draining(self._image, node_id)}
         self._ahead = self._ahead & draining if self._node_id in draining else draining
 
     async def _wait_until_pointless(self) -> None:
-        lifecycle, clock, image = self._parts.lifecycle, self._parts.awake, self._image
+        lifecycle = self._parts.lifecycle
+        clock = self._parts.awake
+        image = self._image
         had_lease_s = clock.monotonic()
         while lifecycle.is_serving and not lifecycle.is_aside:
             if all(is_draining(image, node.id) for node in image.live_nodes):
                 logger.info("all live nodes are stopping, so this one doesn't wait")
                 return
+
             if self._partitions.leases.is_valid:
                 had_lease_s = clock.monotonic()
             elif clock.monotonic() - had_lease_s > NO_MAJORITY_S:
@@ -127,26 +135,31 @@ class Drain:
 
     async def _drain(self, limit_s: float) -> None:
         clock = self._parts.awake
-        warn_at_s, until_s = clock.monotonic(), clock.monotonic() + limit_s
+        warnings = LogInterval(WARN_EVERY_S)
+        until_s = clock.monotonic() + limit_s
+
         await self._mark_draining()
         await self._move_partitions()
+
         while obstacle := await self._find_obstacle():
             self._obstacle = obstacle
-            if clock.monotonic() >= warn_at_s:
-                warn_at_s = clock.monotonic() + WARN_EVERY_S
+            if warnings.admit(clock.monotonic()):
                 logger.warning(
                     "this node can't stop yet: %s. Start the nodes that are down, and let them catch up. It stops "
                     "anyway in %.0f s (drain.on.stop.ms), or at a second signal",
-                    obstacle, max(0, until_s - clock.monotonic()),
-                )  # fmt: skip
+                    obstacle,
+                    max(0, until_s - clock.monotonic()),
+                )
             await asyncio.sleep(CHECK_EVERY_S)
+
         await redirect_clients(self._partitions.led)
         if left := self._image.led_counts[self._node_id]:
             logger.warning(
                 "no other node has taken over %s from this one, so it stops without a full drain. Partitions with "
                 "other replicas fail over. To take one over, a node must not be draining, and needs %d MB free",
-                counted(left, "partition"), FULL_BYTES >> 20,
-            )  # fmt: skip
+                counted(left, "partition"),
+                FULL_BYTES >> 20,
+            )
         else:
             logger.info("drained: the other nodes can continue without this one")
 
@@ -162,34 +175,48 @@ class Drain:
 
     async def _move_partitions(self) -> None:
         """Each attempt seals a segment. So while none moves its partition, only one is tried, at growing pauses."""
-        clock, rollovers = self._parts.awake, self._partitions.rollovers
-        fewest, progress_s, backoff = float("inf"), clock.monotonic(), Backoff(CHECK_EVERY_S, LONGEST_PAUSE_S)
+        clock = self._parts.awake
+        rollovers = self._partitions.rollovers
+        fewest = float("inf")
+        progress_s = clock.monotonic()
+        backoff = Backoff(CHECK_EVERY_S, LONGEST_PAUSE_S)
         for attempt in itertools.count():
             if not (led := list(self._image.partitions_led_by(self._node_id))):
                 return
+
             if len(led) < fewest:
-                fewest, progress_s = len(led), clock.monotonic()
+                fewest = len(led)
+                progress_s = clock.monotonic()
                 backoff.reset()
             elif clock.monotonic() - progress_s > rollovers.patience_s(MOVE_PATIENCE_S):
                 return
             else:
                 led = [led[attempt % len(led)]]
+
             for some in batches(led, ROLLOVERS_AT_ONCE):
                 partitions = [self._partitions.led.get(topic.id, index) for topic, index, _ in some]
-                if begun := [rollovers.begin(each, RolloverReason.DRAIN) for each in partitions if each is not None]:
+                if begun := [
+                    rollovers.begin(partition, RolloverReason.DRAIN)
+                    for partition in partitions
+                    if partition is not None
+                ]:
                     await asyncio.wait(begun, timeout=MOVE_PATIENCE_S)
+
             await asyncio.sleep(
                 backoff.advance_s() if self._image.led_counts[self._node_id] >= fewest else CHECK_EVERY_S
             )
 
     async def _find_obstacle(self) -> str:
         """Say why the cluster needs this node, or return an empty string if it doesn't."""
-        image, me = self._image, self._node_id
+        image = self._image
+        me = self._node_id
         staying = {node.id for node in image.live_nodes} - self._ahead - {me}
-        absent = ", ".join(f"node {each}" for each in sorted(image.nodes.keys() - staying - {me}))
+        absent = ", ".join(f"node {node_id}" for node_id in sorted(image.nodes.keys() - staying - {me}))
         cause = f" (down or stopping: {absent})" if absent else ""
+
         if is_vote_needed(me, self._parts.proposer.log.core.configuration.voters, staying):
             return f"the cluster has no majority without it{cause}"
+
         counting = count_dependent_partitions(me, staying, image, self._partitions.led.log_config)
         count = await self._parts.slicer.run(counting)
         return f"the other nodes have too few copies of {counted(count, 'partition')}{cause}" if count else ""

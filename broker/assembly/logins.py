@@ -66,6 +66,7 @@ def login_rules(settings: Settings) -> LoginRules:
         subject_claim=settings.sasl_oauthbearer_sub_claim_name,
         clock_skew_s=max(0, settings.sasl_oauthbearer_clock_skew_seconds),
     )
+
     return LoginRules(
         mechanisms=enabled or at_start,
         max_frame_bytes=max(LEAST_FRAME_BYTES, settings.sasl_server_max_receive_size),
@@ -97,8 +98,11 @@ async def make_first_user(settings: Settings, image: ClusterImage, proposer: Pro
         if settings.has_logins and not has_other_way:
             logger.warning("there is no user yet, so nobody can log in: set first.user and first.password.file")
         return
+
     password = _first_password(settings)
-    credentials = await asyncio.to_thread(lambda: [Credential.of_password(each, password) for each in ScramMechanism])
+    credentials = await asyncio.to_thread(
+        lambda: [Credential.of_password(mechanism, password) for mechanism in ScramMechanism]
+    )
     try:
         await proposer.propose(setting(settings.first_user, credentials, is_first=True))
     except DuplicateResource:
@@ -174,17 +178,20 @@ def _refuse_incomplete_logins(settings: Settings) -> None:
 
     The SASL settings are only checked if a port uses SASL.
     """
-    passwords = sum(each is not None for each in (settings.first_password, settings.first_password_file))
-    if passwords != (settings.first_user is not None):
+    passwords = [source for source in (settings.first_password, settings.first_password_file) if source is not None]
+    expected = 0 if settings.first_user is None else 1
+    if len(passwords) != expected:
         raise SettingError("first.user goes together with exactly one of first.password and first.password.file")
     if settings.first_password is not None and not _first_password(settings):
         raise SettingError("first.password is empty")
+
     if not settings.has_logins:
         return
     enabled = mechanisms_in(settings.sasl_enabled_mechanisms)
     reported = f"{MECHANISMS} is {shown(settings.sasl_enabled_mechanisms)} ({settings.origin(MECHANISMS)})"
     if not enabled or not set(enabled) <= {*PASSWORD_MECHANISMS, TOKEN_MECHANISM}:
         raise SettingError(f"{reported}, but must be a list of {', '.join(PASSWORD_MECHANISMS)} and {TOKEN_MECHANISM}")
+
     if TOKEN_MECHANISM not in enabled:
         return
     if not settings.sasl_oauthbearer_jwks_endpoint_url:

@@ -36,10 +36,11 @@ class SchemaRegistry:
         self._parts = parts
         self._services = services
         self._opened = opened
+
         services.cluster.register_handlers(self._peer_handlers)
         metrics = parts.metrics
-        metrics.provide(REGISTRY_VERSIONS, lambda: sum(each.version_count for each in self.shards))
-        metrics.provide(REGISTRY_SIZE, lambda: sum(each.size_bytes for each in self.shards))
+        metrics.provide(REGISTRY_VERSIONS, lambda: sum(shard.version_count for shard in self.shards))
+        metrics.provide(REGISTRY_SIZE, lambda: sum(shard.size_bytes for shard in self.shards))
         metrics.provide(
             REGISTRY_RESPONSES,
             lambda: {(str(status),): count for status, count in self.port.responses.items()} if self.port else {},

@@ -49,11 +49,22 @@ class Startup:
     """Opens one node's data folder and logs, and registers the node."""
 
     def __init__(
-        self, parts: NodeParts, files: Files, store: SegmentStore, run: NodeRun, cluster: Cluster,
-        partitions: PartitionServices, opened: AsyncExitStack,
-    ) -> None:  # fmt: skip
-        self._parts, self._files, self._store, self._run = parts, files, store, run
-        self._cluster, self._partitions, self._opened = cluster, partitions, opened
+        self,
+        parts: NodeParts,
+        files: Files,
+        store: SegmentStore,
+        run: NodeRun,
+        cluster: Cluster,
+        partitions: PartitionServices,
+        opened: AsyncExitStack,
+    ) -> None:
+        self._parts = parts
+        self._files = files
+        self._store = store
+        self._run = run
+        self._cluster = cluster
+        self._partitions = partitions
+        self._opened = opened
         self._metadata = os.path.join(store.folder, METADATA_FOLDER)
         #: Frees reserved space if the disk is full, so that a starting node can always write its few small files.
         self._urgent_files = Reserve(self._metadata, files).files
@@ -68,11 +79,13 @@ class Startup:
             settings.node_id, settings.cluster_id, may_found=not may_have_cluster, restore=settings.restore
         )
         self._opened.callback(self.folder.close)
+
         self._parts.awake.start()
         self._opened.callback(self._parts.awake.stop)
         self._parts.disk.start()
         self._opened.push_async_callback(self._parts.disk.stop)
         self._opened.push_async_callback(self._cluster.stop)
+
         if identity is None:
             identity = await self._cluster.join_or_found()
             if settings.restore is None or identity.has_joined:
@@ -87,33 +100,44 @@ class Startup:
             self._parts.me.adopt(identity)
             await rejoin_if_lost(self._parts.me, self.folder, self._files, settings, self._cluster.wait_for_call)
             await self._cluster.listen()
+
         if settings.restore is not None and identity.has_joined:
             logger.info("nothing is restored: this node has joined cluster %s", identity.cluster_id)
 
     async def open_logs(self, stop_log: Callable[[], Awaitable[None]]) -> FolderVerdict:
         """Replay the journal and the metadata log, and judge the folder. Raises MetadataMissing, OSError."""
-        stamps, store, run, me = self.folder.stamps, self._store, self._run, self._parts.me
+        stamps = self.folder.stamps
+        store = self._store
+        run = self._run
+        me = self._parts.me
         found = run.add_evidence(stamps.gather(had_lock=self.folder.had_lock))
         first = judge(found)
         stamps.keep(first)
         if not first.demands(Action.SKIP_OFFSETS):
             stamps.renew(first)
+
         run.begin(first)
         self._parts.image.has_zero_epochs = me.has_zero_epochs
         has_lost_journal = self._partitions.start_store(first, self._opened)
+
         log = self._new_log(is_copy=Finding.COPIED_METADATA in first)
         self._parts.proposer.attach_log(log, self._parts.lifecycle)
         self._parts.disk.is_log_failing = lambda: log.is_disk_failing
         self._opened.push_async_callback(stop_log)
         await log.start()
+
         late = found._replace(
-            has_lost_journal=has_lost_journal, has_partitions=bool(store.folders.names), has_empty_log=log.is_new,
-            has_joined=me.has_joined, has_peers=len(log.core.configuration.members) > 1,
-        )  # fmt: skip
+            has_lost_journal=has_lost_journal,
+            has_partitions=bool(store.folders.names),
+            has_empty_log=log.is_new,
+            has_joined=me.has_joined,
+            has_peers=len(log.core.configuration.members) > 1,
+        )
         verdict = judge(late)
         stamps.keep(FolderVerdict(verdict - first))
         run.adopt(verdict)
         store.opener.adopt(verdict)
+
         await self._cluster.find_members()
         if verdict.demands(Action.REFUSE):
             raise MetadataMissing(
@@ -129,6 +153,7 @@ class Startup:
         await self._cluster.register(addresses)
         record_use(self._urgent_files, self._store.folder)
         await end_draining(self._parts.me, self._parts.image, self._parts.proposer)
+
         feature_levels = FeatureLevels(self._parts.image, self._parts.proposer)
         await feature_levels.start()
         self._opened.push_async_callback(feature_levels.stop)
@@ -140,7 +165,9 @@ class Startup:
         order of the steps for *listed* users, who come from Kafka's JAAS settings or Bitnami's variables. Users who are
         no longer listed are removed first, and the listed users are added last.
         """
-        settings, image, proposer = self._parts.settings, self._parts.image, self._parts.proposer
+        settings = self._parts.settings
+        image = self._parts.image
+        proposer = self._parts.proposer
         await listed_users.remove_unlisted(settings, image, proposer, self._files)
         await prepared.make_formatted_users(settings, proposer)
         await logins.make_first_user(settings, image, proposer)

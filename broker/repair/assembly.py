@@ -29,9 +29,12 @@ class RepairServices:
     """Owns the repair components, and passes each applied metadata command to them. It can't be restarted."""
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, call_peer: CallPeer,
+        self,
+        parts: NodeParts,
+        store: SegmentStore,
+        call_peer: CallPeer,
         log_config: Callable[[TopicImage], LogConfig],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._image = parts.image
         replica_reads = ReplicaReads(store, call_peer)
         self.transfers = Transfers(parts, store, replica_reads, RepairRoom(parts, store, log_config).check)
@@ -49,7 +52,8 @@ class RepairServices:
         """Start repairs, after the node has registered and recovered its partitions. A second call does nothing."""
         if self._was_started:
             return
-        self._was_started = self.transfers.is_serving = True
+        self._was_started = True
+        self.transfers.is_serving = True
         self._image.subscribe(self._follow)
         self.check_all()
 

@@ -48,6 +48,7 @@ class BeforeReplication:
         node = self._parts.image.nodes[node_id]
         if node.highest_feature_level >= Feature.REPLICATION.level:
             return True
+
         if self._can_transfer.get(node_id, (None, False))[0] != node.incarnation:
             try:
                 await self._call_peer(node_id, CopySegmentRequest(), ASK_TIMEOUT_MS)
@@ -66,11 +67,15 @@ class BeforeReplication:
         """
         if not any(request.topic_id):  # the empty probe that `can_transfer` sends
             return CopySegmentResponse()
-        transfers, name = self._transfers, SegmentName(request.topic_id, request.partition, request.segment_id)
+
+        transfers = self._transfers
+        name = SegmentName(request.topic_id, request.partition, request.segment_id)
         current = await transfers.caught_up(name, request.applied_index)
-        segment, end = current.segment, request.position + len(request.data)
+        segment = current.segment
+        end = request.position + len(request.data)
         if segment.generation != request.generation or self._store.holds(segment):
             raise InvalidRequest(f"segment {segment.id} was compacted, or is already here")
+
         transfers.keep(current, segment.generation)
         try:
             if request.is_complete:

@@ -55,9 +55,14 @@ class HolderChanges:
         return {self._me.node_id: Confirmation(node_id=self._me.node_id, incarnation=self._me.incarnation)}
 
     async def ask(
-        self, current: LocalSegment, nodes: Sequence[int], new: SealedSegment | None = None, *,
-        must_verify: bool = False, merged: Sequence[SealedSegment] = (),
-    ) -> Answers:  # fmt: skip
+        self,
+        current: LocalSegment,
+        nodes: Sequence[int],
+        new: SealedSegment | None = None,
+        *,
+        must_verify: bool = False,
+        merged: Sequence[SealedSegment] = (),
+    ) -> Answers:
         """Ask nodes to hold the segment, or its ``new`` generation, which this node has written.
 
         ``merged`` are the earlier segments that the new generation includes.
@@ -73,12 +78,15 @@ class HolderChanges:
             must_verify=must_verify,
             merged_from=merged[0].id if merged else 0,
         )
-        return dict(zip(nodes, await asyncio.gather(*(self._ask(each, request) for each in nodes)), strict=True))
+
+        answers = await asyncio.gather(*(self._ask(node_id, request) for node_id in nodes))
+        return dict(zip(nodes, answers, strict=True))
 
     async def _ask(self, node_id: int, request: HoldSegmentRequest) -> Confirmation | KafkaError:
         node = self._image.nodes.get(node_id)
         confirmation = Confirmation(node_id=node_id, incarnation=-1 if node is None else node.incarnation)
         here = partial(self.transfers.hold, asker=node_id)
+
         while self._image.is_current(node_id, confirmation.incarnation):
             if not request.size_bytes:
                 return confirmation
@@ -114,13 +122,15 @@ class HolderChanges:
 
         The number is the index in the metadata log, so that two leaders never use one name for different bytes.
         """
-        name, image = name_of(current), self._image
+        name = name_of(current)
+        image = self._image
         last = max(self.transfers.kept_generations(name) | {current.segment.generation})
         if image.supports(Feature.REPLICATION) and image.applied_index <= last:
             # An earlier attempt has used this number. Record the same holders again, which advances the log index. It
             # also raises the segment's version, so the earlier attempt's command is refused if it still arrives.
             await self.record(current, current.segment.holders)
             current = replace(current, segment=replace(current.segment, version=current.segment.version + 1))
+
         if find_sealed(image, name) != current:
             raise StaleMove(f"segment {name.segment_id} has changed")
         generation = max(last + 1, image.applied_index if image.supports(Feature.REPLICATION) else 0)
@@ -128,23 +138,32 @@ class HolderChanges:
         return current, generation
 
     async def record(
-        self, current: LocalSegment, holders: Iterable[int], answers: Mapping[int, Confirmation | KafkaError] = {},
-        new: SealedSegment | None = None, *, stored_key: str | None = None, is_compaction: bool = False,
+        self,
+        current: LocalSegment,
+        holders: Iterable[int],
+        answers: Mapping[int, Confirmation | KafkaError] = {},
+        new: SealedSegment | None = None,
+        *,
+        stored_key: str | None = None,
+        is_compaction: bool = False,
         merged: Sequence[SealedSegment] = (),
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Record the segment's holders. With no holders, the segment is removed, unless it is in the object store.
 
         Raises StaleMove or StaleCompaction if the segment has changed, and other KafkaErrors. The command may still
         take effect after any of the other errors.
         """
-        segment, holders = new or current.segment, list(holders)
-        confirmed = [answer for each in holders if isinstance(answer := answers.get(each), Confirmation)]
+        segment = new or current.segment
+        holders = list(holders)
+        confirmed = [answer for node_id in holders if isinstance(answer := answers.get(node_id), Confirmation)]
+
         if not self._image.supports(Feature.REPLICATION):
             if new is None:
                 await self.before_replication.record_move(current, confirmed[0])
             else:
                 await self.before_replication.record_compaction(current, new)
             return
+
         command = SetHolders(
             **name_of(current)._asdict(),
             version=current.segment.version,
@@ -158,7 +177,7 @@ class HolderChanges:
             abort_count=segment.abort_count,
             crossing_aborts=command_aborts(segment.crossing_aborts),
             is_compaction=is_compaction,
-            merged=[MergedPiece(segment_id=each.id, version=each.version) for each in merged],
+            merged=[MergedPiece(segment_id=piece.id, version=piece.version) for piece in merged],
             merged_epochs=[span.epoch for span in segment.epochs] if merged else [],
         )
         await self._proposer.propose_batched(command)
@@ -166,4 +185,6 @@ class HolderChanges:
 
 def refusals(answers: Answers) -> str:
     """Why nodes haven't confirmed."""
-    return "; ".join(f"node {each}: {answer}" for each, answer in answers.items() if isinstance(answer, KafkaError))
+    return "; ".join(
+        f"node {node_id}: {answer}" for node_id, answer in answers.items() if isinstance(answer, KafkaError)
+    )

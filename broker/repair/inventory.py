@@ -55,7 +55,8 @@ SEGMENTS_AT_ONCE = 50
 """How many segments are checked at once, so that their commands share entries of the metadata log."""
 RETRY_POLICY = RetryPolicy(0.25, 30.0)
 """The pauses before an unfinished check of a segment, or a failed listing, is repeated."""
-URGENT, USUAL = 0, 1
+URGENT = 0
+USUAL = 1
 
 
 @dataclass(slots=True)
@@ -81,15 +82,20 @@ class Inventory:
     """
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, changes: HolderChanges, replica_reads: ReplicaReads,
+        self,
+        parts: NodeParts,
+        store: SegmentStore,
+        changes: HolderChanges,
+        replica_reads: ReplicaReads,
         log_config: Callable[[TopicImage], LogConfig],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._parts = parts
         self._image = parts.image
         self._store = store
         self._transfers = changes.transfers
         self._log_config = log_config
         self.mending = Mending(parts, store, changes, replica_reads)
+
         self._tasks = Tasks(logger)
         self._checks = WorkQueue(
             self._check_segment, SEGMENTS_AT_ONCE, logger, "checking a segment's files", RETRY_POLICY
@@ -97,6 +103,7 @@ class Inventory:
         self._relistings = WorkQueue(self._list, 1, logger, "listing a partition's files", RETRY_POLICY)
         self._listings: WorkQueue[None] = WorkQueue(self._list_all, 1, logger, "listing the segments' files")
         self._measurings: WorkQueue[None] = WorkQueue(self._measure_new, 1, logger, "measuring new segments")
+
         self._new: list[tuple[RolloverSegment, SealedSegment, str]] = []
         """The segments that have just been sealed here, with their logs' paths, until they are measured."""
         self._findings: dict[SegmentName, _Findings] = {}
@@ -156,6 +163,7 @@ class Inventory:
         name = SegmentName(folder.topic_id, folder.index, segment.id)
         if not self._image.supports(Feature.REPLICATION) or self.mending.is_given_up(name, segment):
             return False
+
         findings = self._findings.setdefault(name, _Findings())
         if segment.generation not in findings.damage:
             self._record_damage(folder, segment, findings, why)
@@ -177,16 +185,21 @@ class Inventory:
         if not (segment.size_bytes and self._store.holds(segment)):
             self._changed(command, [segment])
             return
+
         folder = self._store.folders.folder_of("", command.topic_id, command.partition)
         self._new.append((command, segment, folder.log_of(segment)))
         self._measurings.add(None)
 
     async def _measure_new(self, _: None) -> None:
         """Check only those new segments whose logs have a wrong size. A failover seals thousands at once."""
-        new, self._new = self._new, []
-        size_of, run = self._store.files.size_of, self._store.resources.searches.run
+        new = self._new
+        self._new = []
+        size_of = self._store.files.size_of
+        run = self._store.resources.searches.run
         with suppress(OSError):  # each segment's own check then reports it
-            new = await run(lambda: [(seal, each, log) for seal, each, log in new if size_of(log) != each.size_bytes])
+            new = await run(
+                lambda: [(seal, segment, log) for seal, segment, log in new if size_of(log) != segment.size_bytes]
+            )
         for command, segment, _log in new:
             self._changed(command, [segment])
 
@@ -206,11 +219,13 @@ class Inventory:
 
     async def _list_all(self, _: None) -> None:
         await self._check_kept()
+
         try:
             names = await self._store.resources.searches.run(self._store.folders.partitions_on_disk)
         except OSError as error:
             logger.error("the partitions' folders can't be listed, so each one is tried: %s", error)
             names = None
+
         for topic in list(self._image.topics.values()):
             async for index in self._parts.slicer.each(range(len(topic.partitions))):
                 if topic.partitions[index].sealed or names is None or (topic.id, index) in names:
@@ -219,11 +234,14 @@ class Inventory:
 
     async def _list(self, key: PartitionKey) -> None:
         """List a partition's files, and queue a check for each segment whose files differ from the metadata."""
-        (topic_id, index), topic = key, self._image.topics.get(key[0])
+        topic_id, index = key
+        topic = self._image.topics.get(topic_id)
         if topic is None or index >= len(topic.partitions):
             self._never_listed.discard(key)
             return
-        sealed, open_id = list(topic.partitions[index].sealed), topic.partitions[index].open.id
+
+        sealed = list(topic.partitions[index].sealed)
+        open_id = topic.partitions[index].open.id
         try:
             found = await self._store.resources.searches.run(
                 self._store.folders.own_folder(topic.name, topic_id, index).log_sizes
@@ -236,16 +254,20 @@ class Inventory:
                 self._never_listed.add(key)
             self._relistings.retry(key)
             return
+
         is_first = self._is_first_listing or key in self._never_listed
         self._never_listed.discard(key)
+
         async for segment in self._parts.slicer.each(sealed):
             if self._store.holds(segment):
                 sizes = found.pop(segment.id, {})
                 size = sizes.pop(segment.generation, 0)
                 if sizes or size != segment.size_bytes:
-                    self._mismatched.add(name := SegmentName(topic_id, index, segment.id))
+                    name = SegmentName(topic_id, index, segment.id)
+                    self._mismatched.add(name)
                     self._add(name, sizes, URGENT)
                     self._findings[name].may_be_put_back |= is_first and self._log_config(topic).compaction is None
+
         # Only a partition with one replica can have segments that restored metadata doesn't know. In a replicated
         # partition, the other replicas have kept the metadata current. So there, a segment that the metadata lacks was
         # removed by compaction.
@@ -267,6 +289,7 @@ class Inventory:
             if len(self._image.live_nodes) < len(self._image.nodes):
                 self._mismatched.discard(name)
             return
+
         self._mismatched.discard(name)
         if wait_s:
             self._checks.add_later(name, min(wait_s, RETRY_POLICY.longest_s), USUAL)
@@ -280,22 +303,30 @@ class Inventory:
 
         Returns the seconds until a delayed removal is due, 0 if the check must be repeated, and otherwise None.
         """
-        transfers, since_s = self._transfers, findings.unneeded_since_s
+        transfers = self._transfers
+        since_s = findings.unneeded_since_s
         since_s.update(dict.fromkeys(transfers.known_generations(name) - since_s.keys()))
-        topic, current = self._image.topics.get(name.topic_id), find_sealed(self._image, name)
-        transfers.kept_generations(name)
+        topic = self._image.topics.get(name.topic_id)
+        current = find_sealed(self._image, name)
+        transfers.kept_generations(name)  # forgets the outdated marks
         if topic is None or name.partition >= len(topic.partitions):
             since_s.clear()
             findings.damage.clear()
             return None
+
+        # Measure the logs of all generations that may be here.
         folder = self._store.folder_of(topic.name, topic.id, name.partition)
-        asked = {*since_s, *([] if current is None else [current.segment.generation])}
+        asked = set(since_s)
+        if current is not None:
+            asked.add(current.segment.generation)
         if (thread := self._store.resources.file_thread(folder)).is_busy:
             await thread.drained()  # this node may have followed the segment, and still be writing
         await transfers.set_aside_surplus(name)
         sizes = await transfers.run(name, partial(self._sizes, folder, name.segment_id, asked))
         if find_sealed(self._image, name) != current or name.topic_id not in self._image.topics:
             return 0.0
+
+        # Check the log that the metadata lists for this node.
         held = current if current is not None and self._store.holds(current.segment) else None
         findings.damage = {key: why for key, why in findings.damage.items() if held and key == held.segment.generation}
         if held is not None:
@@ -303,46 +334,61 @@ class Inventory:
             since_s.pop(held.segment.generation, None)
             if not await self._check_held(held, folder, findings, size, sizes):
                 return None
+
+        # Remove the other logs, unless a transfer keeps them.
         kept = transfers.kept_generations(name)
         for generation in asked - sizes.keys() - kept:
             since_s.pop(generation, None)
         since_s.update(dict.fromkeys(sizes.keys() - since_s.keys()))
-        waits_s = [
-            wait_s
-            for generation in sizes.keys() - kept
-            if (wait_s := await self._remove_unneeded(topic, name, current, generation, sizes[generation], findings))
-            is not None
-        ]
+
+        waits_s = []
+        for generation in sizes.keys() - kept:
+            wait_s = await self._remove_unneeded(topic, name, current, generation, sizes[generation], findings)
+            if wait_s is not None:
+                waits_s.append(wait_s)
+
         if held is None and not since_s and not transfers.kept_generations(name):
             await transfers.run(name, partial(folder.remove_companions, name.segment_id))
         return min(waits_s, default=None)
 
     def _sizes(self, folder: PartitionFolder, segment_id: int, generations: Iterable[int]) -> dict[int, int]:
-        sizes = {each: self._store.files.size_of(folder.file(segment_id, LOG, each)) for each in generations}
+        sizes = {
+            generation: self._store.files.size_of(folder.file(segment_id, LOG, generation))
+            for generation in generations
+        }
         return {generation: size for generation, size in sizes.items() if size is not None}
 
     async def _check_held(
         self, held: LocalSegment, folder: PartitionFolder, findings: _Findings, size: int, others: dict[int, int]
     ) -> bool:
         """Return whether a log that this node should have is complete. If it isn't, start its repair."""
-        segment, name = held.segment, SegmentName(held.topic_id, held.index, held.segment.id)
+        segment = held.segment
+        name = SegmentName(held.topic_id, held.index, held.segment.id)
         if size < segment.size_bytes and not self._image.supports(Feature.REPLICATION):
             findings.unneeded_since_s.clear()
             return False
+
         if size < segment.size_bytes and not findings.damage and not self.mending.is_given_up(name, segment):
             self._record_damage(folder, segment, findings, f"only {size} of its {segment.size_bytes} bytes are there")
-        older = [each for each, other in others.items() if each < segment.generation and other > segment.size_bytes]
+
+        older = [
+            generation
+            for generation, other in others.items()
+            if generation < segment.generation and other > segment.size_bytes
+        ]
         if older and findings.may_be_put_back and self._store.holds_alone(segment) and size >= segment.size_bytes:
             await self.mending.take_back(held, min(older))
             findings.may_be_put_back = False
             self._add(name, others)
             return False
+
         if size < segment.size_bytes or findings.damage:
             # A log that is shorter than this one may be what a crash has left of a salvage or a compaction.
             spare = min((generation for generation, other in others.items() if other >= max(size, 1)), default=None)
             await self.mending.mend(held, has_bytes=size > 0, spare_generation=spare)
             findings.damage.clear()
             return False
+
         if size > segment.size_bytes > 0:
             path = folder.log_of(segment)
             logger.info("%s is cut from %d to the %d bytes at which it was sealed", path, size, segment.size_bytes)
@@ -350,16 +396,24 @@ class Inventory:
         return True
 
     async def _remove_unneeded(
-        self, topic: TopicImage, name: SegmentName, current: LocalSegment | None, generation: int, size: int,
+        self,
+        topic: TopicImage,
+        name: SegmentName,
+        current: LocalSegment | None,
+        generation: int,
+        size: int,
         findings: _Findings,
-    ) -> float | None:  # fmt: skip
+    ) -> float | None:
         """Remove a log that the metadata doesn't list for this node, unless a repair may need it.
 
         The removal waits for ``file.delete.delay.ms``. Until then, this returns the seconds that are left.
         """
-        folder, config = self._store.folder_of(topic.name, topic.id, name.partition), self._log_config(topic)
-        partition, log = topic.partitions[name.partition], (name.segment_id, generation)
+        folder = self._store.folder_of(topic.name, topic.id, name.partition)
+        config = self._log_config(topic)
+        partition = topic.partitions[name.partition]
+        log = (name.segment_id, generation)
         work = partial(folder.remove_log, *log)
+
         if size:
             read = partial(first_offsets_in, self._store.files, folder.file(name.segment_id, LOG, generation))
             offsets = await self._transfers.run(name, read)
@@ -368,9 +422,12 @@ class Inventory:
                 is_known = True
             elif current is not None:
                 is_known = not is_of_another_segment(offsets, current.segment)
-            elif is_known := bool(offsets):
+            elif not offsets:
+                is_known = False
+            else:
                 has_left = config.compaction is not None or _was_sealed_empty(partition, name.segment_id, offsets[-1])
                 is_known = (has_left and not findings.may_be_unknown) or offsets[-1] < partition.log_start_offset
+
             if not is_known:
                 work = partial(folder.set_aside_unknown, *log)
             elif (current is not None and await self._is_needed(current, generation, size)) or (
@@ -380,11 +437,14 @@ class Inventory:
                 return None
             elif not (self._is_leaving() or self._parts.disk.is_full()):  # a leaving node may be gone after the delay
                 now_s = asyncio.get_running_loop().time()
-                since_s = findings.unneeded_since_s[generation] = findings.unneeded_since_s[generation] or now_s
+                since_s = findings.unneeded_since_s[generation] or now_s
+                findings.unneeded_since_s[generation] = since_s
                 if (wait_s := since_s + config.file_delete_delay_ms / 1000 - now_s) > 0:
                     return wait_s
+
             if is_known and current is not None and await self._is_last_replica(current):
                 return None
+
         if find_sealed(self._image, name) == current and generation not in self._transfers.kept_generations(name):
             await self._transfers.run(name, work)
             del findings.unneeded_since_s[generation]
@@ -392,10 +452,12 @@ class Inventory:
 
     async def _is_needed(self, current: LocalSegment, generation: int, size: int) -> bool:
         """Whether a repair may need this log, although the metadata doesn't list it. Raises KafkaError, OSError."""
-        image, segment = self._image, current.segment
+        image = self._image
+        segment = current.segment
         # For a segment in the object store, `_is_last_replica` decides, just before the removal.
         if self._store.holds(segment) or not segment.size_bytes or segment.stored_key:
             return False
+
         is_current = generation == segment.generation
         if not await self.mending.is_held_elsewhere(current):
             if is_current and size >= segment.size_bytes:
@@ -408,7 +470,8 @@ class Inventory:
         for segment in segments:
             other = LocalSegment(topic.name, topic.id, index, segment)
             if self._store.holds(segment):
-                size, findings = await self._transfers.size_of(other), self._findings.get(name_of(other))
+                size = await self._transfers.size_of(other)
+                findings = self._findings.get(name_of(other))
                 if size < segment.size_bytes or (findings is not None and findings.damage):
                     return True
             elif await self._is_needed(other, -1, 0) or await self._is_last_replica(other):
@@ -417,7 +480,8 @@ class Inventory:
 
     async def _is_last_replica(self, current: LocalSegment) -> bool:
         """Whether an uploaded segment has no other live holder, and no intact object either. Raises KafkaError."""
-        segment, stored = current.segment, self._transfers.stored
+        segment = current.segment
+        stored = self._transfers.stored
         if not segment.stored_key or self._store.holds(segment) or await self.mending.is_held_elsewhere(current):
             return False
         return stored is None or not await stored.is_intact(segment)
@@ -427,11 +491,15 @@ def _sharing(
     partition: PartitionImage, segment_id: int, offsets: list[int], *, may_be_merged: bool
 ) -> list[SealedSegment]:
     """The segments with other ids whose records a log has: the merged segment of a piece, or a merged log's pieces."""
-    sealed, whole = partition.sealed, merged_over(partition.sealed, segment_id)
-    if whole is not None and (not offsets or any(whole.first_offset <= each < whole.end_offset for each in offsets)):
+    sealed = partition.sealed
+    whole = merged_over(partition.sealed, segment_id)
+    if whole is not None and (
+        not offsets or any(whole.first_offset <= offset < whole.end_offset for offset in offsets)
+    ):
         return [whole]  # without offsets, it is a piece that a crash has torn
     if not (offsets and may_be_merged):
         return []
+
     end = bisect_left(sealed, segment_id, key=attrgetter("id"))
     return sealed[bisect_right(sealed, offsets[0], hi=end, key=attrgetter("end_offset")) : end]
 

@@ -86,22 +86,26 @@ class Mending:
     def count_given_up(self) -> int:
         """How many of the segments that still exist were given up."""
         current = filter(None, (find_sealed(self._image, name) for name in self._given_up))
-        return sum(self.is_given_up(name_of(each), each.segment) for each in current)
+        return sum(self.is_given_up(name_of(held), held.segment) for held in current)
 
     async def is_held_elsewhere(self, current: LocalSegment) -> bool:
         """Whether another live holder has a file of the full size. Raises KafkaError if that is uncertain."""
-        size, unreachable = current.segment.size_bytes, None
+        size = current.segment.size_bytes
+        unreachable = None
         for holder in live_holders(self._image, current.segment):
             if holder == self._parts.me.node_id:
                 continue
+
             may_be_old = not self._image.supports(Feature.REPLICATION)
             if may_be_old and not await self._changes.before_replication.can_transfer(holder):
                 return not self._store.is_restored
+
             try:
                 if await self._replica_reads.read(holder, LogName(*current.key), LOG, size - 1, size):
                     return True
             except TransportError as error:
                 unreachable = ReplicaNotAvailable(f"node {holder} can't be reached: {error}")
+
         if unreachable is not None:
             raise unreachable
         return False
@@ -112,30 +116,42 @@ class Mending:
         ``spare_generation`` is another generation of the segment that has a log here, as it may after a restore.
         """
         me = self._parts.me.node_id
-        others = [each for each in held.segment.holders if each != me]
+        others = [node_id for node_id in held.segment.holders if node_id != me]
         if held.segment.stored_key and not has_bytes:
             await self._changes.record(held, others)
             return
+
         sources = await self._other_sources(held)
         if not others:
             await self._mend_last(held, has_bytes, spare_generation, sources)
         elif not (has_bytes or spare_generation is not None or sources) or await self.is_held_elsewhere(held):
             await self._changes.record(held, others)
         elif all(map(self._image.is_live, others)):  # no replica is whole, so one node must gather what is left
-            if (lacking := held.segment.id - max((each.segment_id for each in sources), default=held.segment.id)) > 0:
-                await asyncio.sleep(GATHER_WAIT_S * lacking / (lacking + 1))
-                now = find_sealed(self._image, name_of(held))
-                if now is not None and replace(now.segment, version=held.segment.version) == held.segment:
-                    held = now  # a new version alone must not restart the wait
+            held = await self._wait_for_turn(held, sources)
             await self._changes.record(held, [me])
         else:
             raise ReplicaNotAvailable(f"segment {held.segment.id} of {held.topic}-{held.index} waits for its holders")
+
+    async def _wait_for_turn(self, held: LocalSegment, sources: list[StrayLog]) -> LocalSegment:
+        """Let a node that has more of a merged segment's pieces go first. Returns the segment to record."""
+        last_piece = max((log.segment_id for log in sources), default=held.segment.id)
+        lacking = held.segment.id - last_piece
+        if lacking <= 0:
+            return held
+
+        await asyncio.sleep(GATHER_WAIT_S * lacking / (lacking + 1))
+
+        now = find_sealed(self._image, name_of(held))
+        if now is not None and replace(now.segment, version=held.segment.version) == held.segment:
+            return now  # a new version alone must not restart the wait
+        return held
 
     async def adopt(self, current: LocalSegment) -> None:
         """Become a holder of a segment that no live holder has, if the replica here is whole. Raises KafkaError."""
         log = LogName(*current.key)
         if not self._image.supports(Feature.REPLICATION) or log in self._not_adopted:
             return
+
         confirmed = self._changes.own_confirmation()
         try:
             await self._transfers.complete(current, [])
@@ -146,8 +162,11 @@ class Mending:
 
     async def take_back(self, held: LocalSegment, generation: int) -> None:
         """Undo a salvage with the older log that is here again, if that is whole. Raises KafkaError, OSError."""
-        name, folder, files = name_of(held), self._transfers.folder_of(held), self._store.files
-        path, segment = folder.file(name.segment_id, LOG, generation), held.segment
+        name = name_of(held)
+        folder = self._transfers.folder_of(held)
+        files = self._store.files
+        path = folder.file(name.segment_id, LOG, generation)
+        segment = held.segment
 
         def is_whole() -> bool:
             place = LogPlace.of_sealed(replace(segment, size_bytes=files.size_of(path) or 0), None)
@@ -166,18 +185,23 @@ class Mending:
         topic = self._image.topics.get(held.topic_id)
         if topic is None or not (held.segment.epochs or is_compacted(topic, self._parts.settings)):
             return []
-        partition, files, folder = topic.partitions[held.index], self._store.files, self._transfers.folder_of(held)
-        sealed, open_id = list(partition.sealed), partition.open.id
+
+        partition = topic.partitions[held.index]
+        files = self._store.files
+        folder = self._transfers.folder_of(held)
+        sealed = list(partition.sealed)
+        open_id = partition.open.id
 
         def find() -> list[StrayLog]:
             from walrusmq.segments.sealed.gathering import sources_of, stray_logs
 
             logs = set(folder.logs() if files.exists(folder.path) else ())
-            logs -= {(open_id, 0), *((each.id, each.generation) for each in sealed)}
+            logs -= {(open_id, 0), *((segment.id, segment.generation) for segment in sealed)}
             found = sources_of(held.segment, stray_logs(files, folder, sorted(logs)))
             own = stray_logs(files, folder, [(held.segment.id, held.segment.generation)]) if found else []
+
             # An interrupted salvage begins again from the damaged log.
-            return [] if own and all(each.is_rewrite_of(held.segment) for each in found) else found + own
+            return [] if own and all(log.is_rewrite_of(held.segment) for log in found) else found + own
 
         return await self._transfers.run(name_of(held), find)
 
@@ -185,31 +209,43 @@ class Mending:
         """Record what these logs have of a segment as its new generation. False if they have nothing."""
         from walrusmq.segments.sealed.gathering import gather
 
-        files, folder, old = self._store.files, self._transfers.folder_of(held), held.segment
-        confirmed, taken = self._changes.own_confirmation(), [each for each in sources if each.segment_id == old.id]
+        files = self._store.files
+        folder = self._transfers.folder_of(held)
+        old = held.segment
+        confirmed = self._changes.own_confirmation()
+        taken = [log for log in sources if log.segment_id == old.id]
         held, (new,) = await write_generation(
             self._changes, held, lambda generation: gather(files, folder, [(old, generation)], sources), taken
         )
-        others = (each for each in sources if each.generation != old.generation and not each.is_rewrite_of(old))
-        is_whole = any(each.includes(old) for each in others)
+
+        others = (log for log in sources if log.generation != old.generation and not log.is_rewrite_of(old))
+        is_whole = any(log.includes(old) for log in others)
         if not (new.size_bytes or is_whole):
             return False
+
         await self._record(held, new, confirmed, old.generation, is_damaged=not is_whole)
         self.log(
             logging.WARNING if is_whole else logging.ERROR,
             "no live node has %s (%s), so offsets %d to %d were gathered from the logs before or after its merge%s",
-            folder.log_of(old), held.topic, old.first_offset, old.end_offset - 1,
+            folder.log_of(old),
+            held.topic,
+            old.first_offset,
+            old.end_offset - 1,
             "" if is_whole else ". Consumers skip what those lack",
-        )  # fmt: skip
+        )
         return True
 
     async def _mend_last(
         self, held: LocalSegment, has_bytes: bool, spare_generation: int | None, sources: list[StrayLog]
     ) -> None:
-        name, me, segment = name_of(held), self._parts.me.node_id, held.segment
-        is_leaving, has_log = self._image.nodes[me].is_leaving, has_bytes or spare_generation is not None
+        name = name_of(held)
+        me = self._parts.me.node_id
+        segment = held.segment
+        is_leaving = self._image.nodes[me].is_leaving
+        has_log = has_bytes or spare_generation is not None
         if self.is_given_up(name, segment) and not (has_log or sources or is_leaving):
             return
+
         try:  # a node that was a holder, or a follower, may still have the missing batches
             await self._transfers.complete(held, [node.id for node in self._image.live_nodes if node.id != me])
         except CorruptMessage:
@@ -217,7 +253,11 @@ class Mending:
                 has_log |= await self._transfers.download_rest(held) > 0
             try:
                 found = segment.generation if spare_generation is None else spare_generation
-                if await self._gather(held, sources) if sources else has_log and await self._salvage(held, found):
+                if sources:
+                    is_recorded = await self._gather(held, sources)
+                else:
+                    is_recorded = has_log and await self._salvage(held, found)
+                if is_recorded:
                     return
             except (OSError, KafkaError) as error:  # the disk may have no room for the log, or for the command
                 is_all_here = spare_generation is None and not sources
@@ -227,6 +267,7 @@ class Mending:
         else:
             await self._changes.record(held, [me])  # the new version makes readers open the file again
             return
+
         what = f"{held.topic}-{held.index} has lost offsets {segment.first_offset} to {segment.end_offset - 1}"
         path = self._transfers.folder_of(held).log_of(segment)
         if is_leaving:
@@ -253,6 +294,7 @@ class Mending:
             await self._changes.record(held, confirmed if new.size_bytes else [], confirmed, new)
         finally:
             self._store.resources.salvaged_logs.discard(path)
+
         self._given_up.pop(name_of(held), None)
         if is_damaged:
             await self._set_aside(held, found)
@@ -266,8 +308,11 @@ class Mending:
         """Record the intact batches of generation ``found`` as a new generation. False if there are none."""
         from walrusmq.segments.sealed.compacted_files import describe_loss, salvage
 
-        files, folder, old = self._store.files, self._transfers.folder_of(held), held.segment
-        path, confirmed = folder.file(old.id, LOG, found), self._changes.own_confirmation()
+        files = self._store.files
+        folder = self._transfers.folder_of(held)
+        old = held.segment
+        path = folder.file(old.id, LOG, found)
+        confirmed = self._changes.own_confirmation()
         tails = self._transfers.tails_of(held)
         known = with_aborts_of(tails, old, await self._transfers.size_of(held)) if tails else old
 
@@ -279,15 +324,21 @@ class Mending:
             if find_sealed(self._image, name_of(held)) == held:
                 await self._set_aside(held, found)
             return False
+
         await self._record(held, new, confirmed, found, is_damaged=unreadable_bytes > 0)
         if not unreadable_bytes and new.size_bytes >= old.size_bytes:
             logger.warning("%s (%s) is intact, and consumers get its records again", path, held.topic)
             return True
+
         logger.error(
             "%s is damaged, and no live node has a better replica. Consumers of %s-%d skip %s. If a backup has this "
             "file with all %d bytes, stop the node and put it back, unless the topic is compacted or replicated",
-            path, held.topic, held.index, missing, old.size_bytes,
-        )  # fmt: skip
+            path,
+            held.topic,
+            held.index,
+            missing,
+            old.size_bytes,
+        )
         return True
 
 
@@ -299,8 +350,10 @@ async def write_generation(
     Returns the updated segment and the result. ``taken`` are logs of the segment that may be newer than the metadata.
     """
     held, generation = await changes.begin_generation(held)
-    while any(each.generation == generation for each in taken):
-        changes.transfers.keep(held, generation := generation + 1)
+    while any(log.generation == generation for log in taken):
+        generation += 1
+        changes.transfers.keep(held, generation)
+
     try:
         return held, await changes.transfers.run(name_of(held), partial(write, generation))
     except OSError:
@@ -317,4 +370,4 @@ def _last_offset(files: Files, path: str, segment: SealedSegment) -> int:
     with opened(files, path) as fd:
         place = LogPlace.of_sealed(replace(segment, size_bytes=files.size(fd)), None)
         batches = intact_batches(partial(read_readable, files, fd), place)
-        return max((each.header.last_offset for each in batches), default=-1)
+        return max((batch.header.last_offset for batch in batches), default=-1)

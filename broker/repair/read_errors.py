@@ -36,23 +36,30 @@ class ReadErrors:
 
     def _mend(self, path: str, reason: str) -> bool:
         """Start the repair of an unreadable file. Returns True only for a sealed log that will be mended."""
-        store, (folder_path, name) = self._store, os.path.split(path)
-        key, named = parse_folder_name(os.path.basename(folder_path)), parse_file_name(name)
+        store = self._store
+        folder_path, name = os.path.split(path)
+        key = parse_folder_name(os.path.basename(folder_path))
+        named = parse_file_name(name)
         topic = None if key is None else self._parts.image.topics.get(key[0])
         if key is None or named is None or topic is None or key[1] >= len(topic.partitions):
             return False
-        partition, (segment_id, generation, suffix) = topic.partitions[key[1]], named
+
+        partition = topic.partitions[key[1]]
+        segment_id, generation, suffix = named
         if segment_id == partition.open.id:
             if partition.open.is_replicated and (led := store.get(*key)) is not None:
                 led.mark_suspect(partition.open.first_offset)
             return False
+
         place = place_of(partition.sealed, segment_id)
         if place is None or suffix not in OF_A_LOG or (segment := partition.sealed[place]).generation != generation:
             return False
+
         folder = store.folder_of(topic.name, *key)
         if suffix != LOG:  # also if the replica was given up: otherwise the file would spoil each new one
             store.resources.file_thread(folder).start(f"removing {path}", partial(remove_if_present, store.files, path))
             return False
+
         # Don't give up the only replica: the error may be temporary, and consumers never return to what they skipped.
         if store.holds_alone(segment) or not store.holds(segment):
             return False

@@ -74,12 +74,14 @@ class Reconciler:
         self._image = parts.image
         self._changes = changes
         self._log_config = log_config
+
         self._scans: WorkQueue[Scope] = WorkQueue(self._scan, SCANS_AT_ONCE, logger, "looking for segments to repair")
         self._repairs = [
             WorkQueue(self._repair, at_once, logger, "repairing a segment", RETRY_POLICY)
             for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
         ]
         self._bursts = Bursts(parts.metrics.produce_requests)
+
         self._nodes: object = None
         """The state of the nodes at the last full scan. Any change starts another scan."""
         self._dead_since_s: dict[int, float] = {}
@@ -135,7 +137,7 @@ class Reconciler:
         image = self._image
         nodes = (
             image.feature_level,
-            [(each.incarnation, each.is_live, each.is_leaving) for each in image.nodes.values()],
+            [(node.incarnation, node.is_live, node.is_leaving) for node in image.nodes.values()],
         )
         if nodes != self._nodes:
             self._nodes = nodes
@@ -179,7 +181,9 @@ class Reconciler:
         """
         config = self._log_config(topic)
         verdicts: dict[object, bool] = {}  # by placement: most of a topic's segments share one
-        for index in range(len(topic.partitions)) if only is None else [only]:
+        indexes = range(len(topic.partitions)) if only is None else [only]
+
+        for index in indexes:
             yield
             partition = topic.partitions[index]
             for segment in list(partition.sealed):
@@ -201,13 +205,17 @@ class Reconciler:
         queue.add(name, rank)
 
     def _place(self, segment: SealedSegment) -> tuple[WorkQueue[SegmentName], int]:
-        return self._repairs[segment.size_bytes > PART_BYTES], len(live_holders(self._image, segment))
+        """The queue for a segment's repair, and its rank there."""
+        small, large = self._repairs
+        queue = large if segment.size_bytes > PART_BYTES else small
+        return queue, len(live_holders(self._image, segment))
 
     def _needing_repair(self, name: SegmentName) -> LocalSegment | None:
         """Return the segment if this node leads its partition, and its holders should and can be changed."""
         current = find_sealed(self._image, name)
         if current is None:
             return None
+
         topic = self._image.topics[name.topic_id]
         partition = topic.partitions[name.partition]
         is_led = partition.open.leader == self._parts.me.node_id

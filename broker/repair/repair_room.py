@@ -46,10 +46,13 @@ class RepairRoom:
             raise NotLeaderOrFollower(str(space))
         if space.has_room_for_repair(space.total_bytes) or not self._can_wait(replica):
             return
+
         parts = self._parts
         if parts.clock.monotonic() > self._counted_s + RECOUNT_S:
             held = await self._counting.outcome(None, partial(holdings, parts.image, self._store, parts.slicer))
-            self._held_bytes, self._counted_s = held.size_bytes, parts.clock.monotonic()
+            self._held_bytes = held.size_bytes
+            self._counted_s = parts.clock.monotonic()
+
         if not space.has_room_for_repair(self._held_bytes):
             raise NotLeaderOrFollower(f"{space}, which it keeps for new records: add a node, or make room")
 
@@ -62,8 +65,10 @@ class RepairRoom:
         image = self._parts.image
         if find_sealed(image, name_of(replica)) != replica:
             return False
+
         topic = image.topics[replica.topic_id]
-        partition, config = topic.partitions[replica.index], self._log_config(topic)
+        partition = topic.partitions[replica.index]
+        config = self._log_config(topic)
         if is_gathered(config) and partition.open.leader == self._parts.me.node_id:
             return False
         return len(live_holders(image, replica.segment)) >= min_insync(image, partition, config)

@@ -59,9 +59,11 @@ class ReplicaReads:
         """Read a part of a file here. Raises InvalidRequest, KafkaStorageError."""
         if request.file not in COPIED or request.position < 0 or 0 <= request.end < request.position:
             raise InvalidRequest(f"a segment has no file {request.file!r}, or no position {request.position} in it")
+
         store = self._store
         if request.is_doubted:
             store.verify_replica((request.topic_id, request.partition), request.segment_id)
+
         folder = store.folder_of("", request.topic_id, request.partition)
         path = copied_path(folder, request.segment_id, request.generation, request.file)
         read = partial(read_part, store.files, path, request.position, None if request.end < 0 else request.end)

@@ -67,7 +67,8 @@ class Scrubber:
 
         Each start of the node begins at another segment, since a pass may take days.
         """
-        image, shift = self._parts.image, self._parts.me.incarnation
+        image = self._parts.image
+        shift = self._parts.me.incarnation
         for topic in _shifted(list(image.topics.values()), shift):
             for index in _shifted(list(range(len(topic.partitions))), shift):
                 yield None
@@ -78,20 +79,25 @@ class Scrubber:
         from walrusmq.broker.repair.transfers import SegmentName, find_sealed
         from walrusmq.segments.sealed.replica_files import SealedReplica
 
-        image, transfers, name = self._parts.image, self._transfers(), SegmentName(topic_id, index, segment_id)
+        image = self._parts.image
+        transfers = self._transfers()
+        name = SegmentName(topic_id, index, segment_id)
         held = find_sealed(image, name)
         if held is None or not self._store.holds(held.segment):
             return
+
         folder = transfers.folder_of(held)
         replica = SealedReplica(self._store.files, folder, held.segment)
         while not replica.is_whole and find_sealed(image, name) == held:
             begin = replica.position
             damage = await transfers.run(name, replica.check)
             self._parts.metrics.scrubbed_bytes += replica.position - begin
+
             # A read error may be temporary, so a single node doesn't give its only replica up. `ReadErrors` logs it.
             may_pass = replica.is_unreadable and len(image.nodes) == 1 and self._store.holds_alone(held.segment)
             if damage is not None and not may_pass and find_sealed(image, name) == held:
                 self._store.resources.report_damage(folder, held.segment, damage)
+
             await self._throttle.spend(max(replica.position - begin, MIN_READ_BYTES))
             if damage is not None:
                 return

@@ -139,8 +139,10 @@ class Transfers:
         self._image = parts.image
         self._store = store
         self._replica_reads = replica_reads
+
         self._threads = BackgroundPool("walrus-copies", THREADS)
-        self._slots = asyncio.Semaphore(MAX_SMALL_PULLS), asyncio.Semaphore(MAX_LARGE_PULLS)
+        self._small_pulls = asyncio.Semaphore(MAX_SMALL_PULLS)
+        self._large_pulls = asyncio.Semaphore(MAX_LARGE_PULLS)
         self._kept: dict[SegmentName, dict[int, _Kept]] = {}
         """By segment and generation."""
         self._running: set[asyncio.Task[None]] = set()
@@ -181,9 +183,9 @@ class Transfers:
         """Return the generations (versions) of a segment's log that are still kept, and forget the outdated marks."""
         current = find_sealed(self._image, name)
         kept = {
-            generation: each
-            for generation, each in self._kept.pop(name, {}).items()
-            if (current is not None and each.current == current.segment) or each.work in self._running
+            generation: mark
+            for generation, mark in self._kept.pop(name, {}).items()
+            if (current is not None and mark.current == current.segment) or mark.work in self._running
         }
         if kept:
             self._kept[name] = kept
@@ -211,14 +213,18 @@ class Transfers:
         segment = current.segment
         if segment.version != request.version or request.generation < segment.generation:
             raise StaleMove(f"segment {segment.id} has changed since version {request.version}")
+
         if request.generation > segment.generation:
             if request.size_bytes <= 0:
                 raise InvalidRequest(f"a log can't have {request.size_bytes} bytes")
             whole = merged(self._pieces(name, request.merged_from)) if request.merged_from else segment
             new = replace(
-                whole, generation=request.generation, size_bytes=request.size_bytes,
-                max_timestamp=request.max_timestamp, stored_key="",
-            )  # fmt: skip
+                whole,
+                generation=request.generation,
+                size_bytes=request.size_bytes,
+                max_timestamp=request.max_timestamp,
+                stored_key="",
+            )
             work = partial(self._complete, replace(current, segment=new), [asker])
         elif not self._store.holds(segment):
             work = partial(self._complete, current, self._sources(segment))
@@ -226,6 +232,7 @@ class Transfers:
             work = partial(self._verify, current)
         else:
             return HoldSegmentResponse(is_held=True)
+
         kept = self._keep(current, request.generation)
         if kept.work is None:
             kept.work = self._begin(work())
@@ -233,7 +240,8 @@ class Transfers:
 
     def _pieces(self, name: SegmentName, first_id: int) -> list[SealedSegment]:
         sealed = self._image.partition(name.topic_id, name.partition).sealed
-        first, last = place_of(sealed, first_id), place_of(sealed, name.segment_id)
+        first = place_of(sealed, first_id)
+        last = place_of(sealed, name.segment_id)
         if first is None or last is None or first >= last:
             raise StaleMove(f"segment {first_id} is gone")
         return sealed[first : last + 1]
@@ -263,12 +271,16 @@ class Transfers:
 
         Raises ReplicaNotAvailable while a holder that may have it can't send it, StaleMove, OSError.
         """
-        image, segment = self._image, held.segment
+        image = self._image
+        segment = held.segment
         replica = SealedReplica(self._store.files, self.folder_of(held), segment)
         if not segment.size_bytes or not await self.run(name_of(held), replica.lacks_gaps):
             return
-        others = [each for each in segment.holders if each != self._parts.me.node_id and each in image.nodes]
-        down = [f"node {each} is down" for each in others if not image.is_live(each)]
+
+        others = [
+            node_id for node_id in segment.holders if node_id != self._parts.me.node_id and node_id in image.nodes
+        ]
+        down = [f"node {node_id} is down" for node_id in others if not image.is_live(node_id)]
         failures = await self._pull_gaps(held, replica, list(filter(image.is_live, others)))
         if await self.run(name_of(held), replica.lacks_gaps) and (why := "; ".join(down + _described(failures))):
             raise ReplicaNotAvailable(f"segment {segment.id} needs the .gaps file of another holder ({why})")
@@ -283,6 +295,7 @@ class Transfers:
             await self._parts.proposer.log.wait_until(lambda: image.applied_index >= applied_index, ANSWER_S)
         if not self.is_serving or image.applied_index < applied_index:
             raise BrokerNotAvailable("it is starting, stopping, or behind with the metadata")
+
         current = find_sealed(image, name)
         if current is None:
             raise StaleMove(f"segment {name.segment_id} is gone")
@@ -304,6 +317,7 @@ class Transfers:
         if not self.is_serving:
             work.close()
             raise BrokerNotAvailable("it is stopping")
+
         task = asyncio.get_running_loop().create_task(work, name="completing a replica")
         self._running.add(task)
         task.add_done_callback(self._ended)
@@ -321,6 +335,7 @@ class Transfers:
         await asyncio.wait([work], timeout=timeout_s)
         if not work.done():
             return False
+
         if kept.work is work:
             kept.work = None
         error = BrokerNotAvailable("it is stopping") if work.cancelled() else work.exception()
@@ -352,20 +367,25 @@ class Transfers:
         return replica
 
     async def _complete(self, held: LocalSegment, sources: Sequence[int]) -> None:
-        log, segment = LogName(*held.key), held.segment
-        async with self._slots[segment.size_bytes > PART_BYTES]:
+        log = LogName(*held.key)
+        segment = held.segment
+        slots = self._large_pulls if segment.size_bytes > PART_BYTES else self._small_pulls
+
+        async with slots:
             transfer = self.in_progress[log] = Transfer(held)
             try:
                 replica = await self.begin_replica(held)
                 failures = await self._pull_gaps(held, replica, sources)
-                is_cut_off = sources and all(isinstance(failures.get(each), TransportError) for each in sources)
+                is_cut_off = sources and all(isinstance(failures.get(source), TransportError) for source in sources)
                 if is_cut_off and not self._objects_of(held):
                     raise ReplicaNotAvailable(f"no node can be reached ({'; '.join(_described(failures))})")
+
                 while not replica.is_whole:
                     self._check_wanted(held)
                     if await self.run(name_of(held), replica.check) is not None:
                         await self._pull(transfer, replica, sources)
                     transfer.done_bytes = replica.position
+
                 is_undated = segment.max_timestamp < 0 and transfer.source != -1
                 written_ms = await self._written_ms(transfer.source, held) if is_undated else -1
                 await self.run(name_of(held), partial(replica.finish, written_ms))
@@ -373,6 +393,7 @@ class Transfers:
                 del self.in_progress[log]
                 if transfer.source != -1:
                     self.register_folder(held)
+
         self._parts.metrics.repaired_segments += 1
         if replica.was_damaged:
             logger.warning("%s (%s) had damage, and was repaired from another replica", replica.path, held.topic)
@@ -386,31 +407,42 @@ class Transfers:
         topic = self._image.topics.get(name.topic_id)
         if topic is None or name.segment_id > topic.partitions[name.partition].unwitnessed_id:
             return
-        partition, current = topic.partitions[name.partition], find_sealed(self._image, name)
-        later = next((each for each in partition.sealed if each.id > name.segment_id), partition.open)
+
+        partition = topic.partitions[name.partition]
+        current = find_sealed(self._image, name)
+        later = next((segment for segment in partition.sealed if segment.id > name.segment_id), partition.open)
         end_offset = later.first_offset if current is None else current.segment.end_offset
-        folder, files = self._store.folder_of(topic.name, topic.id, name.partition), self._store.files
-        size = await self.run(name, partial(files.size_of, folder.file(name.segment_id, LOG)))
+
+        folder = self._store.folder_of(topic.name, topic.id, name.partition)
+        files = self._store.files
+        path = folder.file(name.segment_id, LOG)
+        size = await self.run(name, partial(files.size_of, path))
         sealed_bytes = 0 if current is None or current.segment.generation else current.segment.size_bytes
-        if size and size > sealed_bytes:
-            if (whole := merged_over(partition.sealed, name.segment_id)) is not None:  # the failover ended its epoch
-                epoch = await self.run(name, partial(first_epoch_in, files, folder.file(name.segment_id, LOG)))
-                end_offset = next((each.first_offset for each in whole.epochs if each.epoch > epoch), whole.end_offset)
-            try:
-                await self.run(
-                    name, partial(set_aside_surplus, files, folder, name.segment_id, end_offset, sealed_bytes)
-                )
-            except OSError as error:
-                if error.errno != errno.ENOSPC or end_offset > partition.log_start_offset:
-                    raise
-                offsets = await self.run(name, partial(first_offsets_in, files, folder.file(name.segment_id, LOG)))
-                if not offsets or offsets[-1] >= partition.log_start_offset:  # it was sealed empty: nothing is deleted
-                    raise
-                logger.error(
-                    "%s (%s) is removed to free the full disk, since its records are deleted. It also has records from "
-                    "offset %d on, and there is no room to set them aside. They were never acknowledged, unless the "
-                    "other nodes' disks have lost them", folder.file(name.segment_id, LOG), topic.name, end_offset,
-                )  # fmt: skip
+        if not size or size <= sealed_bytes:
+            return
+
+        if (whole := merged_over(partition.sealed, name.segment_id)) is not None:  # the failover ended its epoch
+            epoch = await self.run(name, partial(first_epoch_in, files, path))
+            end_offset = next((span.first_offset for span in whole.epochs if span.epoch > epoch), whole.end_offset)
+
+        try:
+            await self.run(name, partial(set_aside_surplus, files, folder, name.segment_id, end_offset, sealed_bytes))
+        except OSError as error:
+            if error.errno != errno.ENOSPC or end_offset > partition.log_start_offset:
+                raise
+
+            offsets = await self.run(name, partial(first_offsets_in, files, path))
+            if not offsets or offsets[-1] >= partition.log_start_offset:  # it was sealed empty: nothing is deleted
+                raise
+
+            logger.error(
+                "%s (%s) is removed to free the full disk, since its records are deleted. It also has records from "
+                "offset %d on, and there is no room to set them aside. They were never acknowledged, unless the "
+                "other nodes' disks have lost them",
+                path,
+                topic.name,
+                end_offset,
+            )
 
     async def begin_replica(self, held: LocalSegment) -> SealedReplica:
         """Get ready to write a replica, if there is room for it. Raises StaleMove, NotLeaderOrFollower, OSError."""
@@ -450,11 +482,15 @@ class Transfers:
 
         Returns the errors of the sources that may have the list, but couldn't send it.
         """
+        if not held.segment.generation:
+            return {}
+
         name = name_of(held)
         failures: dict[int, Exception] = {}
-        for source in sources if held.segment.generation else ():
+        for source in sources:
             if not await self.run(name, replica.lacks_gaps):
                 break
+
             data = bytearray()
             try:
                 while part := await self._replica_reads.read(source, LogName(*held.key), GAPS, len(data)):
@@ -463,6 +499,7 @@ class Transfers:
                 logger.debug("the gaps of segment %d can't be copied: %s", held.segment.id, error)
             except (TransportError, KafkaError) as error:
                 failures[source] = error
+
             self._check_wanted(held)
             await self.run(name, partial(self._add_gaps, held, replica, bytes(data)))
         return failures
@@ -477,21 +514,29 @@ class Transfers:
 
     async def _pull(self, transfer: Transfer, replica: SealedReplica, sources: Sequence[int]) -> None:
         """Get at least the next batch, from the first source that has it intact. Raises as `complete`."""
-        begin, problems = replica.position, []
+        begin = replica.position
+        problems = []
         kind: type[KafkaError] = CorruptMessage
         sources = [*sources, STORE] if self._objects_of(transfer.held) else sources
-        for source in sorted(sources, key=lambda each: each != transfer.source):
+
+        for source in sorted(sources, key=lambda node_id: node_id != transfer.source):
             try:
                 problem = await self._pull_from(source, transfer.held, replica)
             except TransportError as error:
-                kind, problem = ReplicaNotAvailable, str(error)
+                kind = ReplicaNotAvailable
+                problem = str(error)
             except KafkaError as error:
-                kind, problem = ReplicaNotAvailable if source == STORE else kind, str(error)
+                problem = str(error)
+                if source == STORE:
+                    kind = ReplicaNotAvailable
+
             if replica.position > begin:
                 transfer.source = source
                 self._parts.metrics.repaired_bytes += replica.position - begin
                 return
-            problems.append(f"{'the object store' if source == STORE else f'node {source}'}: {problem}")
+
+            source_name = "the object store" if source == STORE else f"node {source}"
+            problems.append(f"{source_name}: {problem}")
             replica.forget_added()
         raise kind(f"no node can send the batch at byte {begin} ({'; '.join(problems) or 'no other is live'})")
 
@@ -500,7 +545,9 @@ class Transfers:
 
         Returns a description of any damage in the source's replica. Raises KafkaError, TransportError, OSError.
         """
-        begin, log, end = replica.position, LogName(*held.key), held.segment.size_bytes
+        begin = replica.position
+        log = LogName(*held.key)
+        end = held.segment.size_bytes
         while replica.position == begin:
             if source == STORE:
                 data = await self._read_stored(held, replica.wanted_position)
@@ -508,6 +555,7 @@ class Transfers:
                 data = await self._replica_reads.read(source, log, LOG, replica.wanted_position, end)
             if not data:
                 return "its replica is missing or short"
+
             await self._throttle.spend(len(data))
             if (damage := await self.run(name_of(held), partial(replica.add, data))) is not None:
                 return damage
@@ -517,7 +565,7 @@ class Transfers:
         """What the object store has of a log, each with its first byte: the whole, or else its tails."""
         if held.segment.stored_key:
             return [(0, held.segment)]
-        return [(each.position, each.as_segment()) for each in self.tails_of(held) if each.stored_key]
+        return [(tail.position, tail.as_segment()) for tail in self.tails_of(held) if tail.stored_key]
 
     def tails_of(self, held: LocalSegment) -> list[Tail]:
         """The log's tails, including the lost ones. There are none for a node without an object store."""
@@ -531,7 +579,8 @@ class Transfers:
 
         A lost tail leaves a hole. Returns the log's size. Raises KafkaError, OSError.
         """
-        replica, size = SealedReplica(self._store.files, self.folder_of(held), held.segment), await self.size_of(held)
+        replica = SealedReplica(self._store.files, self.folder_of(held), held.segment)
+        size = await self.size_of(held)
         for start, stored in self._objects_of(held):
             while (position := max(size, start)) < start + stored.size_bytes:
                 if not (data := await self._stored().read_log(stored, position - start)):

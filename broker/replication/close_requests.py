@@ -309,7 +309,9 @@ class CloseRequests:
 
         try:
             async with self._awake.timeout(left_s, partial(self._replica_timeout.link_advanced_s, node_id)):
-                response: CloseSegmentsResponse = await self._call_peer(node_id, request, self._request_timeout_ms, here)
+                response: CloseSegmentsResponse = await self._call_peer(
+                    node_id, request, self._request_timeout_ms, here
+                )
         except TimeoutError:
             return [_UNFINISHED] * len(questions)
         except KafkaError as error:

@@ -280,7 +280,7 @@ SEALED_SEGMENTS = (
         "a new copy isn't kept for its proposal",
         repairs.a_repair_arrives_after_an_inventory,
         checks.HOLDERS,
-        (Edit("broker.repair.transfers:Transfers.kept_generations", "each.current == current.segment", "False"),),
+        (Edit("broker.repair.transfers:Transfers.kept_generations", "mark.current == current.segment", "False"),),
     ),
     Mistake(
         "a node removes files before it has caught up",
