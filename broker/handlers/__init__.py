@@ -77,11 +77,27 @@ HANDLER_MODULES: dict[int, str] = {
 }
 
 _GROUP_HANDLERS = (
-    "add_offsets_to_txn", "alter_share_group_offsets", "consumer_group_describe", "consumer_group_heartbeat",
-    "delete_groups", "delete_share_group_offsets", "describe_groups", "describe_share_group_offsets",
-    "find_coordinator", "heartbeat", "join_group", "leave_group", "list_groups", "offset_commit", "offset_delete",
-    "offset_fetch", "share_group_describe", "share_group_heartbeat", "sync_group", "txn_offset_commit",
-)  # fmt: skip
+    "add_offsets_to_txn",
+    "alter_share_group_offsets",
+    "consumer_group_describe",
+    "consumer_group_heartbeat",
+    "delete_groups",
+    "delete_share_group_offsets",
+    "describe_groups",
+    "describe_share_group_offsets",
+    "find_coordinator",
+    "heartbeat",
+    "join_group",
+    "leave_group",
+    "list_groups",
+    "offset_commit",
+    "offset_delete",
+    "offset_fetch",
+    "share_group_describe",
+    "share_group_heartbeat",
+    "sync_group",
+    "txn_offset_commit",
+)
 _SHARE_DELIVERY_MODULES = ("walrusmq.broker.shares.deliveries", "walrusmq.broker.groups.share_store")
 _API_KEYS = {module.rpartition(".")[2]: key for key, module in HANDLER_MODULES.items()}
 #: The modules that a thread imports before an API's first request, because they would hold the event loop for too long.

@@ -21,7 +21,8 @@ async def add_offsets_to_txn(request: AddOffsetsToTxnRequest, context: Context) 
     Unlike Kafka, answer COORDINATOR_NOT_AVAILABLE while the group has no coordinator. The producer's next request
     would be FindCoordinator, and librdkafka hangs if that is refused three times. It retries this request properly.
     """
-    key, producer = request.transactional_id, Identity(request.producer_id, request.producer_epoch)
+    key = request.transactional_id
+    producer = Identity(request.producer_id, request.producer_epoch)
     try:
         coordinator = await coordinator_for(key, context)
         offsets_log = context.node.groups().shards.log

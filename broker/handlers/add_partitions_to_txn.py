@@ -35,10 +35,13 @@ async def add_partitions_to_txn(request: AddPartitionsToTxnRequest, context: Con
         if error := context.access.refusal(CLUSTER_ACTION, CLUSTER):  # only brokers send these versions
             return AddPartitionsToTxnResponse(error_code=error.code)
         results = [
-            AddPartitionsToTxnResult(transactional_id=each.transactional_id, topic_results=await _add(each, context))
-            async for each in context.slicer.each(request.transactions)
+            AddPartitionsToTxnResult(
+                transactional_id=transaction.transactional_id, topic_results=await _add(transaction, context)
+            )
+            async for transaction in context.slicer.each(request.transactions)
         ]
         return AddPartitionsToTxnResponse(results_by_transaction=results)
+
     only = AddPartitionsToTxnTransaction(
         transactional_id=request.v3_and_below_transactional_id,
         producer_id=request.v3_and_below_producer_id,
@@ -86,12 +89,13 @@ def _check(
 
 
 async def _ask(requested: AddPartitionsToTxnTransaction, added: dict[str, set[int]], context: Context) -> Code:
-    key, producer = requested.transactional_id, Identity(requested.producer_id, requested.producer_epoch)
+    key = requested.transactional_id
+    producer = Identity(requested.producer_id, requested.producer_epoch)
     try:
         coordinator = await coordinator_for(key, context)
         if requested.verify_only:
             known = await coordinator.verified(key, producer)
-            return lambda *each: 0 if known.includes(*each) else ErrorCode.TRANSACTION_ABORTABLE
+            return lambda *partition: 0 if known.includes(*partition) else ErrorCode.TRANSACTION_ABORTABLE
         await coordinator.add(key, producer, added, client_of(context))
         refusal = ErrorCode.NONE
     except KafkaError as error:

@@ -31,7 +31,9 @@ MAX_RATE = 2.0**63
 @handles(AlterClientQuotasRequest, needs=on_cluster(ALTER_CONFIGS))
 async def alter_client_quotas(request: AlterClientQuotasRequest, context: Context) -> AlterClientQuotasResponse:
     """Handle each entity independently, and answer once all live nodes have the new quotas."""
-    response, proposer = AlterClientQuotasResponse(), context.node.proposer
+    response = AlterClientQuotasResponse()
+    proposer = context.node.proposer
+
     planned: dict[Entity, tuple[SetQuotas, EntryResult]] = {}
     async for entry in context.slicer.each(request.entries):
         result = EntryResult(error_message=None, entity=entry.entity)
@@ -42,16 +44,21 @@ async def alter_client_quotas(request: AlterClientQuotasRequest, context: Contex
                 raise InvalidRequest("the request has this entity twice")
             planned[entity] = SetQuotas(quotas=saved_entity(entity, _limits(entry.ops))), result
         except KafkaError as error:
-            result.error_code, result.error_message = error.code, str(error)
+            result.error_code = error.code
+            result.error_message = str(error)
+
     if not request.validate_only:
         commands = [command for command, _ in planned.values()]
         outcomes = await propose_each(proposer.propose, commands, PROPOSAL_TIMEOUT_MS, context.slicer)
         await proposer.others_have_applied()
+
         for (_, result), outcome in zip(planned.values(), outcomes, strict=True):
-            names = ", ".join(f"{each.entity_type} {each.entity_name or '(default)'}" for each in result.entity)
+            names = ", ".join(f"{part.entity_type} {part.entity_name or '(default)'}" for part in result.entity)
             audit(context, "changed the quotas of", names, outcome=outcome)
             if isinstance(outcome, KafkaError):
-                result.error_code, result.error_message = outcome.code, str(outcome)
+                result.error_code = outcome.code
+                result.error_message = str(outcome)
+
     return response
 
 
@@ -65,6 +72,7 @@ def _entity(parts: list[EntityData]) -> Entity:
         if part.entity_name is not None and not 0 < len(part.entity_name) <= MAX_NAME_LENGTH:
             raise InvalidRequest(f"the name of a {part.entity_type} must have 1 to {MAX_NAME_LENGTH} characters")
         names[part.entity_type] = part.entity_name or DEFAULT
+
     if not names:
         raise InvalidRequest(f"a quota needs a {USER} or a {CLIENT_ID}")
     return Entity(names.get(USER), names.get(CLIENT_ID))
@@ -82,4 +90,5 @@ def _limits(changes: list[OpData]) -> dict[str, float]:
         if not change.remove and not (0 < change.value <= MAX_RATE and change.value == math.floor(change.value)):
             raise InvalidRequest(f"{change.key} must be a whole number of bytes per second above 0")
         limits[change.key] = REMOVED if change.remove else change.value
+
     return limits

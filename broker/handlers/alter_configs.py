@@ -46,6 +46,7 @@ async def alter_configs(request: AlterConfigsRequest, context: Context) -> Alter
         )
         async for resource in context.slicer.each(request.resources)
     ]
+
     return AlterConfigsResponse(
         responses=[
             AlterConfigsResourceResponse(**response)
@@ -75,9 +76,11 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
         check_change_total(alterations)
     except PolicyViolation as refusal:
         return [refusal] * len(alterations)
+
     await node.cluster.catch_up()
     planner = ConfigPlanner(node.image, node.settings, node.me.node_id)
     counts = Counter((alteration.resource_type, alteration.resource_name) for alteration in alterations)
+
     outcomes: list[KafkaError | None] = [None] * len(alterations)
     requested: dict[int, Alteration] = {}
     async for place, alteration in context.slicer.each(enumerate(alterations)):
@@ -89,10 +92,12 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
             outcomes[place] = _fault(planner, alteration)
         else:
             requested[place] = alteration
+
     results = await propose_each(
         partial(_apply, node, planner), list(requested.values()), PROPOSAL_TIMEOUT_MS, context.slicer
     )
     await node.proposer.others_have_applied()
+
     for place, result in zip(requested, results, strict=True):
         outcomes[place] = result
         _audit(requested[place], result, context)
@@ -106,7 +111,8 @@ def _audit(alteration: Alteration, outcome: KafkaError | None, context: Context)
         f"{name}={'(default)' if value is None else value}" if kind else name
         for name, _, value in alteration.changes[:MAX_LOGGED_CONFIGS]
     ]
-    did, name = f"changed {kind or 'the settings of'}", alteration.resource_name or "all nodes"
+    did = f"changed {kind or 'the settings of'}"
+    name = alteration.resource_name or "all nodes"
     audit(context, did, name, ", ".join(changes), outcome=outcome)
 
 
@@ -114,7 +120,11 @@ def _refusal_of_dead_letters(alteration: Alteration, context: Context) -> KafkaE
     if alteration.resource_type != ResourceType.GROUP:
         return None
     present = context.node.image.group_configs.get(alteration.resource_name, {}).get(TOPIC_CONFIG)
-    named = {each.value for each in alteration.changes if each.name == TOPIC_CONFIG and each.operation == Operation.SET}
+    named = {
+        change.value
+        for change in alteration.changes
+        if change.name == TOPIC_CONFIG and change.operation == Operation.SET
+    }
     return next(filter(None, (refusal_of_topic(context.access, name) for name in named - {present} if name)), None)
 
 

@@ -55,22 +55,28 @@ async def alter_partition_reassignments(
 ) -> AlterPartitionReassignmentsResponse:
     """Handle each partition independently."""
     await context.node.cluster.catch_up(request.timeout_ms)
+
     responses: dict[str, ReassignableTopicResponse] = {}
     async for topic in context.slicer.each(request.topics):
         responses[topic.name] = ReassignableTopicResponse(name=topic.name, partitions=[])
+
     changes: list[tuple[Change, Outcome]] = []
-    every = ((topic.name, each) for topic in request.topics for each in topic.partitions)
-    async for name, requested in context.slicer.each(every):
+    partitions = ((topic.name, partition) for topic in request.topics for partition in topic.partitions)
+    async for name, requested in context.slicer.each(partitions):
         outcome = ReassignablePartitionResponse(partition_index=requested.partition_index, error_message=None)
         responses[name].partitions.append(outcome)
         try:
             changes.append((_plan(request, name, requested, context), outcome))
         except KafkaError as error:
             refuse(outcome, error)
+
     await carry_out(changes, request.timeout_ms, context)
-    async for name, answered in context.slicer.each(() if request.to_next_node else responses.items()):
-        if count := sum(not each.error_code for each in answered.partitions):
-            audit(context, "changed topic", name, f"the replicas of {count} of its partitions")
+
+    if not request.to_next_node:
+        async for name, answered in context.slicer.each(responses.items()):
+            if count := sum(1 for partition in answered.partitions if not partition.error_code):
+                audit(context, "changed topic", name, f"the replicas of {count} of its partitions")
+
     return AlterPartitionReassignmentsResponse(
         allow_replication_factor_change=request.allow_replication_factor_change,
         error_message=None,
@@ -85,8 +91,11 @@ def _plan(
 
     Raises UnknownTopicOrPartition, InvalidReplicaAssignment or InvalidReplicationFactor.
     """
-    node, image, index = context.node, context.node.image, requested.partition_index
+    node = context.node
+    image = context.node.image
+    index = requested.partition_index
     topic = topic_with(image, name, index)
+
     if request.to_next_node:
         return partial(node.requested_rollovers.roll_over, topic.id, index)
     if request.to_automatic:
@@ -99,15 +108,18 @@ def _plan(
         return partial(_set_replicas, node, topic.id, index, request.copies)
     if requested.replicas is None:
         return partial(_cancel, node, topic.id, index)
+
     nodes = checked_nodes(requested.replicas, image)
     if not any(map(image.is_live, nodes)):
         raise InvalidReplicaAssignment(f"node {nodes[0]} isn't live")
+
     partition = topic.partitions[index]
     present = possible_replicas(image, partition.copies)
     if len(nodes) == 1 and (context.client_id, context.api_version) == ROLLOVER_COMMAND:
         return partial(_move_leader, node, topic.id, index, nodes[0])
     if len(nodes) == present == 1 and not image.supports(Feature.REPLICATION):
         return partial(_move_leader, node, topic.id, index, nodes[0])
+
     if len(nodes) != present and not request.allow_replication_factor_change:
         raise InvalidReplicationFactor(f"The replication factor is changed from {present} to {len(nodes)}")
     factor = partition.copies if len(nodes) == present else len(nodes)

@@ -29,12 +29,15 @@ async def alter_share_group_offsets(
 ) -> AlterShareGroupOffsetsResponse:
     """Store the offsets in batches. If a batch fails, its partitions and those of all later batches get the error."""
     response, accepted = await _check(request, context)
-    coordinator, owner = context.node.groups(), f"/{context.connection.client_host}"
+    coordinator = context.node.groups()
+    owner = f"/{context.connection.client_host}"
+
     stored = 0
     try:
         context.require_feature(Feature.SHARE_GROUPS)
         if not request.group_id:
             raise InvalidGroupId("a group's id can't be empty")
+
         await coordinator.wait_for_load(request.group_id)
         async for batch in context.slicer.each(batches(accepted, STATES_PER_REQUEST) if accepted else [[]]):
             await coordinator.shares.reset(request.group_id, {key: offset for key, offset, _ in batch}, owner)
@@ -44,6 +47,7 @@ async def alter_share_group_offsets(
             return AlterShareGroupOffsetsResponse(error_code=error.code, error_message=str(error))
         async for _, _, part in context.slicer.each(accepted[stored:]):
             _fail(part, error)
+
     if stored:
         audit(context, "reset share group", request.group_id, f"partitions: {stored}")
     return response
@@ -60,6 +64,7 @@ async def _check(
         response.responses.append(answered)
         if topic is not None:
             answered.topic_id = topic.id
+
         async for partition in context.slicer.each(requested.partitions):
             part = AlterShareGroupOffsetsResponsePartition(partition_index=partition.partition_index)
             answered.partitions.append(part)
@@ -69,8 +74,10 @@ async def _check(
                 _fail(part, InvalidRequest("a start offset can't be below -1"))
             else:
                 accepted.append(((topic.id, partition.partition_index), partition.start_offset, part))
+
     return response, accepted
 
 
 def _fail(part: AlterShareGroupOffsetsResponsePartition, error: KafkaError) -> None:
-    part.error_code, part.error_message = error.code, str(error)
+    part.error_code = error.code
+    part.error_message = str(error)

@@ -46,8 +46,10 @@ async def alter_user_scram_credentials(
 ) -> AlterUserScramCredentialsResponse:
     """Apply the changes, and respond once all live nodes have them. As in Kafka, each user may appear only once."""
     outcomes = await _planned([*request.deletions, *request.upsertions], context)
-    commands = {name: each for name, each in outcomes.items() if not isinstance(each, KafkaError)}
-    proposer, login = context.node.proposer, context.connection.login
+    commands = {name: outcome for name, outcome in outcomes.items() if not isinstance(outcome, KafkaError)}
+
+    proposer = context.node.proposer
+    login = context.connection.login
     if login is not None:
         login.is_altering_own_user = login.grant is not None and login.grant.name in commands
     try:
@@ -57,9 +59,11 @@ async def alter_user_scram_credentials(
         if login is not None:
             login.is_altering_own_user = False
     outcomes.update(zip(commands, results, strict=True))
+
     async for name, command in context.slicer.each(commands.items()):
         did = "deleted a password of user" if isinstance(command, DeleteCredential) else "set a password of user"
         audit(context, did, name, outcome=outcomes[name])
+
     return AlterUserScramCredentialsResponse(
         results=[_result(name, outcome) async for name, outcome in context.slicer.each(outcomes.items())]
     )
@@ -87,7 +91,8 @@ def _command(change: Change, context: Context) -> SetCredentials | DeleteCredent
         if context.node.image.users.credential(change.name, mechanism) is None:
             raise ResourceNotFound("Attempt to delete a user credential that does not exist")
         return DeleteCredential(name=change.name, mechanism=mechanism)
-    salt, salted_password = bytes(change.salt), bytes(change.salted_password)
+    salt = bytes(change.salt)
+    salted_password = bytes(change.salted_password)
     check_hashing(mechanism, change.iterations, salt)
     if not salted_password:  # as in Kafka, any other length is accepted
         raise UnacceptableCredential("the salted password is empty")

@@ -62,21 +62,28 @@ OFFERED = [_offered(api_key) for api_key in sorted(HANDLER_MODULES)]
 def api_versions(request: ApiVersionsRequest, context: Context) -> Outcome:
     """List each API's versions. Refuse invalid software names, and clients that expect another cluster or node."""
     if context.api_version >= FIRST_VERSION_WITH_SOFTWARE:
-        name, version = request.client_software_name, request.client_software_version
+        name = request.client_software_name
+        version = request.client_software_version
         if not _SOFTWARE.fullmatch(name) or not _SOFTWARE.fullmatch(version):
             return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
-        connection, release = context.connection, version.rpartition("rdkafka-")[2]
+
+        connection = context.connection
+        release = version.rpartition("rdkafka-")[2]
         connection.is_librdkafka = "rdkafka" in name + version or name.startswith(BUILT_ON_LIBRDKAFKA)
         connection.stalls_at_new_leader = connection.is_librdkafka and bool(_STALLING_LIBRDKAFKA.match(release))
         connection.software = name[:MAX_KEPT_SOFTWARE_LENGTH]
         connection.software_version = version[:MAX_KEPT_SOFTWARE_LENGTH]
+
     if context.api_version >= FIRST_VERSION_WITH_EXPECTATIONS:
         error = _unmet_expectation(request, context)
         if error is not ErrorCode.NONE:
             return ApiVersionsResponse(error_code=error)
+
     if request.gateway_token and context.only_broker() is None:
         return _greet_gateway(request, context)
-    responses, key = context.node.encoded_responses, (ApiVersionsRequest, context.api_version)
+
+    responses = context.node.encoded_responses
+    key = (ApiVersionsRequest, context.api_version)
     return responses.get(key) or responses.keep(key, _encoded(context))
 
 
@@ -85,9 +92,11 @@ async def _greet_gateway(request: ApiVersionsRequest, context: Context) -> ApiVe
 
     If the gateway doesn't confirm its token, the request fails, unless the node has neither authentication nor ACLs.
     """
-    connection, client = context.connection, await _client_of(request.gateway_id, bytes(request.gateway_token), context)
+    connection = context.connection
+    client = await _client_of(request.gateway_id, bytes(request.gateway_token), context)
     if client is not None:
-        connection.client_host, connection.is_from_gateway = client.host, True
+        connection.client_host = client.host
+        connection.is_from_gateway = True
         connection.admit(client.principal)
     elif context.node.knows_clients:
         connection.report(f"node {request.gateway_id} doesn't confirm that this is a link from its gateway")
@@ -96,7 +105,8 @@ async def _greet_gateway(request: ApiVersionsRequest, context: Context) -> ApiVe
 
 
 async def _client_of(gateway_id: int, token: bytes, context: Context) -> Client | None:
-    node, binding = context.node, context.connection.channel_binding
+    node = context.node
+    binding = context.connection.channel_binding
     if len(token) != TOKEN_BYTES or gateway_id not in node.image.nodes:
         return None
     if gateway_id == node.me.node_id:
@@ -121,6 +131,7 @@ def _encoded(context: Context) -> EncodedResponse:
         supported |= {name: (0, level) for name, level in FEATURES.items()}
     if context.node.image.supports(Feature.TRANSACTIONS):
         finalized |= FEATURES
+
     response = ApiVersionsResponse(
         api_keys=OFFERED,
         supported_features=[

@@ -45,7 +45,8 @@ async def describe_each(
     refused: Callable[[str, KafkaError], Described],
 ) -> list[Described]:
     """A description or an error for each group of a request, within the limit on a response's size."""
-    size, groups = ResponseSize(), []
+    size = ResponseSize()
+    groups = []
     async for group_id in size.each(request.group_ids, context.slicer):
         try:
             if not group_id:
@@ -54,6 +55,7 @@ async def describe_each(
             group = await describe(group_id, context, size)
         except KafkaError as error:
             group = refused(group_id, error)
+
         if request.include_authorized_operations and not group.error_code:
             group.authorized_operations = context.access.operations(GROUP, group_id)
         groups.append(group)
@@ -63,11 +65,13 @@ async def describe_each(
 async def _describe(group_id: str, context: Context, size: ResponseSize) -> DescribedGroup:
     coordinator = context.node.groups()
     group = coordinator.consumer_group(group_id)
+
     dropped = refused_description(group_id, NotCoordinator("this node no longer coordinates the group"))
     to = coordinator.waiting(group_id, dropped)
     consumer_requests.describe(group, to, coordinator.now_ms())
     coordinator.act(group)
     described: DescribedGroup = await to.wait()
+
     size.grow(1, 0)
     async for member in context.slicer.each(described.members):
         size.grow(*_size_of(member))

@@ -59,7 +59,8 @@ ProduceKind = tuple[str | bytes, int, int, str | None]
 
 
 #: The limits on the lines about changes in one period of their budget: in all, and for one user's changes of one kind.
-AUDIT_LINES, AUDIT_LINES_PER_SOURCE = 100, 20
+AUDIT_LINES = 100
+AUDIT_LINES_PER_SOURCE = 20
 audit_logger = logging.getLogger("walrusmq.audit")
 
 
@@ -233,7 +234,8 @@ class Services:
 
     def attach_registry(self, url: str, ask: Callable[[str, str, str], Awaitable[tuple[int, Any]]]) -> None:
         """Announce the schema registry. It is built from these services, and has a URL only once its port is open."""
-        self.registry_url, self.ask_registry = url, ask
+        self.registry_url = url
+        self.ask_registry = ask
 
 
 @dataclass(slots=True)

@@ -29,7 +29,7 @@ async def create_acls(request: CreateAclsRequest, context: Context) -> CreateAcl
         return CreateAclsResponse(results=[refusal] * len(request.creations))
     planned = [_plan(creation) async for creation in context.slicer.each(request.creations)]
     failure = await _add([rule for rule in planned if isinstance(rule, Acl)], context)
-    errors = context.slicer.each(failure if isinstance(each, Acl) else each for each in planned)
+    errors = context.slicer.each(failure if isinstance(outcome, Acl) else outcome for outcome in planned)
     return CreateAclsResponse(results=[_result(error) async for error in errors])
 
 
@@ -40,9 +40,14 @@ def _is_unknown_rule(rule: AclCreation) -> bool:
 def _plan(creation: AclCreation) -> Acl | KafkaError:
     try:
         rule = Acl.of_numbers(
-            creation.resource_type, creation.resource_name, creation.resource_pattern_type, creation.principal,
-            creation.host, creation.operation, creation.permission_type,
-        )  # fmt: skip
+            resource_type=creation.resource_type,
+            name=creation.resource_name,
+            pattern_type=creation.resource_pattern_type,
+            principal=creation.principal,
+            host=creation.host,
+            operation=creation.operation,
+            permission=creation.permission_type,
+        )
         check_acl(rule)
     except (ValueError, InvalidRequest) as error:
         return InvalidRequest(str(error))

@@ -41,11 +41,13 @@ async def create_partitions(request: CreatePartitionsRequest, context: Context) 
     """
     node = context.node
     await node.cluster.catch_up(request.timeout_ms)
+
     counts = Counter(topic.name for topic in request.topics)
     single = [topic for topic in request.topics if counts[topic.name] == 1]
     outcomes: dict[str, CreatePartitions | KafkaError] = {
         name: InvalidRequest("Duplicate topic name.") for name, count in counts.items() if count > 1
     }
+
     if request.timeout_ms <= 0:
         late = RequestTimedOut(f"a timeout of {request.timeout_ms} ms leaves no time: nothing was created")
         outcomes |= {topic.name: late for topic in single}
@@ -55,6 +57,7 @@ async def create_partitions(request: CreatePartitionsRequest, context: Context) 
         except PolicyViolation as refusal:
             named = context.slicer.each(request.topics)
             return CreatePartitionsResponse(results=[_result(topic.name, refusal) async for topic in named])
+
     if not request.validate_only:
         commands = {name: plan for name, plan in outcomes.items() if isinstance(plan, CreatePartitions)}
         results = await propose_each(node.proposer.propose, list(commands.values()), request.timeout_ms, context.slicer)
@@ -63,6 +66,7 @@ async def create_partitions(request: CreatePartitionsRequest, context: Context) 
             audit(context, "changed topic", name, f"{len(commands[name].partitions)} more partitions", outcome=result)
             if isinstance(result, KafkaError):
                 outcomes[name] = result
+
     answered = context.slicer.each(outcomes.items())
     return CreatePartitionsResponse(results=[_result(name, outcome) async for name, outcome in answered])
 
@@ -96,6 +100,7 @@ def _grown(requested: CreatePartitionsTopic, image: ClusterImage, settings: Sett
     topic = image.topics_by_name.get(requested.name)
     if topic is None:
         raise UnknownTopicOrPartition(f"The topic '{requested.name}' does not exist.")
+
     present = len(topic.partitions)
     added = requested.count - present
     if added == 0:
@@ -115,6 +120,7 @@ def _grown(requested: CreatePartitionsTopic, image: ClusterImage, settings: Sett
         )
     if added > limit:
         raise PolicyViolation(f"one request creates at most {MAX_PARTITIONS_PER_REQUEST} partitions")
+
     if requested.assignments is None:
         nodes = places_of_more_partitions(image, topic, added)
     else:
@@ -122,6 +128,7 @@ def _grown(requested: CreatePartitionsTopic, image: ClusterImage, settings: Sett
             new_partition(image, _assigned(index, assignment.broker_ids, topic, image))
             for index, assignment in enumerate(requested.assignments, present)
         ]
+
     return CreatePartitions(
         topic_id=topic.id,
         first_partition=present,
@@ -135,7 +142,8 @@ def _grown(requested: CreatePartitionsTopic, image: ClusterImage, settings: Sett
 
 
 def _assigned(index: int, requested: list[int], topic: TopicImage, image: ClusterImage) -> list[int]:
-    nodes, replicas = checked_nodes(requested, image), possible_replicas(image, topic.partitions[0].copies)
+    nodes = checked_nodes(requested, image)
+    replicas = possible_replicas(image, topic.partitions[0].copies)
     if len(nodes) != replicas:
         raise InvalidReplicaAssignment(
             f"partition {index} is assigned to {len(nodes)} nodes, and those of topic {topic.name} have {replicas}"

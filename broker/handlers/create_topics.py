@@ -35,6 +35,7 @@ async def create_topics(request: CreateTopicsRequest, context: Context) -> Creat
     """
     node = context.node
     await node.cluster.catch_up(request.timeout_ms)
+
     counts = Counter(topic.name for topic in request.topics)
     try:
         _check_whole(request, counts, node)
@@ -44,6 +45,7 @@ async def create_topics(request: CreateTopicsRequest, context: Context) -> Creat
     except KafkaError as refusal:
         named = context.slicer.each(request.topics)
         return CreateTopicsResponse(topics=[_failed(topic.name, refusal) async for topic in named])
+
     if not request.validate_only:
         outcomes = await propose_each(node.proposer.propose, commands, request.timeout_ms, context.slicer)
         await node.proposer.others_have_applied()
@@ -51,6 +53,7 @@ async def create_topics(request: CreateTopicsRequest, context: Context) -> Creat
             audit(context, "created topic", command.name, outcome=outcome)
             if isinstance(outcome, KafkaError):
                 results[command.name] = outcome
+
     shown = ShownConfigs(node)
     return CreateTopicsResponse(
         topics=[
@@ -94,6 +97,7 @@ def _created(command: CreateTopic, shown: ShownConfigs, context: Context) -> Cre
         result = CreatableTopicResult(name=command.name, topic_id=command.topic_id, error_message=None, configs=[])
         result.topic_config_error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
         return result
+
     return CreatableTopicResult(
         name=command.name,
         topic_id=command.topic_id,

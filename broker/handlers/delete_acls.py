@@ -44,6 +44,7 @@ async def delete_acls(request: DeleteAclsRequest, context: Context) -> DeleteAcl
 
 async def _delete(filters: list[DeleteAclsFilter], context: Context) -> list[DeleteAclsFilterResult]:
     await context.node.proposer.propose(ChangeAcls())  # an empty change brings this node's rules up to date
+
     results: list[DeleteAclsFilterResult] = []
     removed: list[Acl] = []
     async for requested in context.slicer.each(filters):
@@ -52,12 +53,15 @@ async def _delete(filters: list[DeleteAclsFilter], context: Context) -> list[Del
         except ValueError as error:
             results.append(DeleteAclsFilterResult(error_code=ErrorCode.INVALID_REQUEST, error_message=str(error)))
             continue
+
         rules = await matching_acls(wanted, context)
         removed += rules
         if len(removed) > MAX_CHANGED_ACLS:
             raise InvalidRequest(f"one request removes at most {MAX_CHANGED_ACLS} rules: nothing was removed")
+
         matching = [_described(rule) async for rule in context.slicer.each(rules)]
         results.append(DeleteAclsFilterResult(error_message=None, matching_acls=matching))
+
     await remove_acls(context.node.proposer, removed)
     await audit_rules(context, "removed an ACL for", removed)
     return results

@@ -42,37 +42,36 @@ class _Move(NamedTuple):
 async def delete_records(request: DeleteRecordsRequest, context: Context) -> DeleteRecordsResponse:
     """Report each partition's result, once the metadata log has recorded its new start offset."""
     node = context.node
+
     # for a duplicate partition, the last offset wins, as in Kafka
     requested: dict[str, dict[int, int]] = {}
     async for topic in context.slicer.each(request.topics):
         offsets = requested.setdefault(topic.name, {})
-        offsets.update((each.partition_index, each.offset) for each in topic.partitions)
+        offsets.update((partition.partition_index, partition.offset) for partition in topic.partitions)
+
     results: dict[tuple[str, int], DeleteRecordsPartitionResult] = {}
     moves: dict[tuple[str, int], _Move] = {}
-    async for name, index in context.slicer.each(
-        (name, index) for name, offsets in requested.items() for index in offsets
-    ):
+    keys = ((name, index) for name, offsets in requested.items() for index in offsets)
+    async for name, index in context.slicer.each(keys):
         result = DeleteRecordsPartitionResult(partition_index=index, low_watermark=NO_OFFSET)
         results[name, index] = result
         try:
             moves[name, index] = _plan(node, name, index, requested[name][index])
         except KafkaError as error:
             result.error_code = error.code
+
     timeout_ms = max(request.timeout_ms, MIN_TIMEOUT_MS)
     until_s = asyncio.get_running_loop().time() + timeout_ms / 1000
     outcomes = await propose_each(partial(_move, node, until_s), list(moves.values()), timeout_ms, context.slicer)
-    for key, outcome in zip(moves, outcomes, strict=True):
-        audit(
-            context,
-            "deleted records of",
-            f"{key[0]}-{key[1]}",
-            f"before offset {requested[key[0]][key[1]]}",
-            outcome=outcome,
-        )
+
+    for (name, index), outcome in zip(moves, outcomes, strict=True):
+        detail = f"before offset {requested[name][index]}"
+        audit(context, "deleted records of", f"{name}-{index}", detail, outcome=outcome)
         if isinstance(outcome, KafkaError):
-            results[key].error_code = outcome.code
+            results[name, index].error_code = outcome.code
         else:
-            results[key].low_watermark = outcome
+            results[name, index].low_watermark = outcome
+
     return DeleteRecordsResponse(
         topics=[
             DeleteRecordsTopicResult(name=name, partitions=[results[name, index] for index in offsets])
@@ -107,6 +106,7 @@ async def _move(node: Services, until_s: float, move: _Move) -> int:
     partition, offset = move
     if offset > partition.log_start_offset:
         await _make_durable(partition, offset)
+
         command = MoveLogStart(topic_id=partition.topic_id, partition=partition.index, log_start_offset=offset)
         while True:
             try:
@@ -116,6 +116,7 @@ async def _move(node: Services, until_s: float, move: _Move) -> int:
                 if asyncio.get_running_loop().time() + 2 * RESERVE_RETRY_S > until_s:
                     raise
                 await asyncio.sleep(RESERVE_RETRY_S)
+
     return partition.log_start_offset
 
 

@@ -28,6 +28,7 @@ async def delete_share_group_offsets(
         await coordinator.shares.run(group, group.check_no_members())
     except KafkaError as error:
         return DeleteShareGroupOffsetsResponse(error_code=error.code, error_message=str(error))
+
     names = context.slicer.each(topic.topic_name for topic in request.topics)
     return DeleteShareGroupOffsetsResponse(
         responses=[await _delete(request.group_id, name, context) async for name in names]
@@ -42,8 +43,10 @@ async def _delete(group_id: str, name: str, context: Context) -> DeleteShareGrou
             raise UnknownTopicOrPartition("there is no such topic")
         if not await context.node.groups().shares.remove_topic(group_id, topic.id):
             raise UnknownTopicOrPartition("There is no offset information to delete.")
+
         answered.topic_id = topic.id
         audit(context, "deleted offsets of group", group_id, f"topic {name}")
     except KafkaError as error:
-        answered.error_code, answered.error_message = error.code, str(error)
+        answered.error_code = error.code
+        answered.error_message = str(error)
     return answered

@@ -44,26 +44,31 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
         requested = request.topics
     else:
         requested = [DeleteTopicState(name=name) for name in request.topic_names]
+
     await context.node.cluster.catch_up(request.timeout_ms)
     planned = context.slicer.each(_plan(requested, context.node.image))
     by_name = {state.name for state in requested}
     results = [_checked(result, result.name in by_name, context) async for result in planned]
     results = [_protected(_spared(result, context), context) async for result in context.slicer.each(results)]
+
     # as in Kafka, contradictory entries are refused before the timeout applies
     if request.timeout_ms <= 0 and any(result.error_code != ErrorCode.INVALID_REQUEST for result in results):
         late = RequestTimedOut(f"a timeout of {request.timeout_ms} ms leaves no time: nothing was deleted")
         states = context.slicer.each(requested)
         return DeleteTopicsResponse(responses=[_failed(state.name, state.topic_id, late) async for state in states])
+
     deletable = [result for result in results if not result.error_code]
     commands = [DeleteTopic(topic_id=result.topic_id) for result in deletable]
     outcomes = await propose_each(context.node.proposer.propose, commands, request.timeout_ms, context.slicer)
     await context.node.proposer.others_have_applied()
+
     for result, outcome in zip(deletable, outcomes, strict=True):
         audit(context, "deleted topic", str(result.name), outcome=outcome)
         if isinstance(outcome, UnknownTopicId) and result.name in by_name:  # another request was faster
             outcome = _unknown(str(result.name))
         if isinstance(outcome, KafkaError):
-            result.error_code, result.error_message = outcome.code, str(outcome)
+            result.error_code = outcome.code
+            result.error_message = str(outcome)
     return DeleteTopicsResponse(responses=results)
 
 
@@ -81,18 +86,21 @@ def _plan(requested: list[DeleteTopicState], image: ClusterImage) -> Iterator[De
 
 def _checked(result: DeletableTopicResult, was_named: bool, context: Context) -> DeletableTopicResult:
     """Apply the ACLs to a result. A client without DESCRIBE learns neither a topic's name nor whether it exists."""
-    access, name = context.access, result.name
+    access = context.access
+    name = result.name
     if name is None or access.allows(DELETE, CLUSTER):
         return result
+
     is_visible = access.allows(DESCRIBE, TOPIC, name)
     if result.error_code and is_visible:
         return result
+
     error = access.refusal(DELETE, TOPIC, name) or (access.refusal(DESCRIBE, TOPIC, name) if was_named else None)
     if error is None:
         return result
-    return (
-        _failed(name, ZERO_UUID, error) if was_named else _failed(name if is_visible else None, result.topic_id, error)
-    )
+    if was_named:
+        return _failed(name, ZERO_UUID, error)
+    return _failed(name if is_visible else None, result.topic_id, error)
 
 
 def _spared(result: DeletableTopicResult, context: Context) -> DeletableTopicResult:
@@ -108,7 +116,8 @@ def _spared(result: DeletableTopicResult, context: Context) -> DeletableTopicRes
 
 def _protected(result: DeletableTopicResult, context: Context) -> DeletableTopicResult:
     """Refuse a deletion that the node's or the topic's settings forbid."""
-    settings, topic = context.node.settings, context.node.image.topics.get(result.topic_id)
+    settings = context.node.settings
+    topic = context.node.image.topics.get(result.topic_id)
     if result.error_code or topic is None:
         return result
     if not settings.delete_topic_enable:

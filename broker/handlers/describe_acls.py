@@ -27,10 +27,12 @@ async def describe_acls(request: DescribeAclsRequest, context: Context) -> Descr
         return refuse_unknown(context)
     if context.node.authorizer is None:
         return DescribeAclsResponse(error_code=ErrorCode.SECURITY_DISABLED, error_message=NOTHING_TO_DESCRIBE)
+
     try:
         wanted = filter_of(request)
     except ValueError:  # as in Kafka, a type or operation that only the client knows matches nothing
         return DescribeAclsResponse()
+
     resources: dict[tuple[Any, ...], DescribeAclsResource] = {}
     async for rule in context.slicer.each(await matching_acls(wanted, context)):
         pattern = rule.resource_type, rule.name, rule.pattern_type
@@ -43,4 +45,5 @@ async def describe_acls(request: DescribeAclsRequest, context: Context) -> Descr
                 principal=rule.principal, host=rule.host, operation=rule.operation, permission_type=rule.permission
             )
         )
+
     return DescribeAclsResponse(resources=list(resources.values()))

@@ -18,7 +18,9 @@ from walrusmq.protocol.messages.describe_client_quotas import (
     ValueData,
 )
 
-USER, CLIENT_ID, IP = "user", "client-id", "ip"
+USER = "user"
+CLIENT_ID = "client-id"
+IP = "ip"
 ENTITY_TYPES = frozenset((USER, CLIENT_ID, IP))
 
 
@@ -39,11 +41,14 @@ async def describe_client_quotas(
         await _check(request.components, context)
     except KafkaError as error:
         return _failed(error)
+
     entries = []
     async for entity, limits in context.slicer.each(list(context.node.image.quotas.items())):
         names = {kind: name for kind, name in zip((USER, CLIENT_ID), entity, strict=True) if name is not None}
         has_others = request.strict and len(names) > len(request.components)
-        if not has_others and all(_matches(each, names.get(each.entity_type)) for each in request.components):
+        if not has_others and all(
+            _matches(component, names.get(component.entity_type)) for component in request.components
+        ):
             parts = [EntityData(entity_type=kind, entity_name=name or None) for kind, name in names.items()]
             values = [ValueData(key=key, value=value) for key, value in limits.items()]
             entries.append(EntryData(entity=parts, values=values))
@@ -56,7 +61,7 @@ def _failed(error: KafkaError) -> DescribeClientQuotasResponse:
 
 def _matches(component: ComponentData, name: str | None) -> bool:
     if component.match_type == MatchType.EXACT:
-        return name == component.match != DEFAULT
+        return name == component.match and name != DEFAULT
     return name == DEFAULT if component.match_type == MatchType.DEFAULT else name is not None
 
 
@@ -73,6 +78,7 @@ async def _check(components: list[ComponentData], context: Context) -> None:
             raise UnsupportedVersion(f"Unsupported entity type {kind}")
         _check_match(component)
         seen.add(kind)
+
     if IP in seen and len(seen) > 1:
         raise InvalidRequest("quotas are by ip or by user and client-id, so a filter can't have both")
 

@@ -90,11 +90,13 @@ async def _with_details(
         await context.node.disk.examine()
         response.node_problems = context.node.own_problems()
         response.set_aside_count = context.node.count_set_aside()
+
     response.controller_id = context.node.proposer.controller_id
     described = await context.node.cluster.describe_nodes(lambda node_id: address_of(node_id, context))
     response.details, response.problems = described
     if request.include_copies:
         await _add_replicas(response, context)
+
     response.store_problems = context.node.store_problems()
     response.unstored_age_ms = context.node.unstored_age_ms()
     response.entrances = context.node.entrances()
@@ -117,18 +119,22 @@ def _described(request: DescribeClusterRequest, context: Context) -> DescribeClu
             context.access.require(DESCRIBE, CLUSTER)
     except KafkaError as error:
         return DescribeClusterResponse(error_code=error.code, error_message=str(error))
+
     addresses = node_addresses(context)
+    controller_id = controller_for_clients(context, addresses)
+    brokers = [
+        DescribeClusterBroker(broker_id=address.node_id, host=address.host, port=address.port, rack=address.rack)
+        for address in addresses
+    ]
+    if request.include_fenced_brokers and not context.only_broker():
+        brokers += _fenced(context)
+
+    operations = cluster_operations(context) if request.include_cluster_authorized_operations else NOT_ASKED_FOR
     return DescribeClusterResponse(
         cluster_id=context.node.me.cluster_id,
-        controller_id=controller_for_clients(context, addresses),
-        brokers=[
-            DescribeClusterBroker(broker_id=address.node_id, host=address.host, port=address.port, rack=address.rack)
-            for address in addresses
-        ]
-        + (_fenced(context) if request.include_fenced_brokers and not context.only_broker() else []),
-        cluster_authorized_operations=cluster_operations(context)
-        if request.include_cluster_authorized_operations
-        else NOT_ASKED_FOR,
+        controller_id=controller_id,
+        brokers=brokers,
+        cluster_authorized_operations=operations,
     )
 
 

@@ -45,15 +45,19 @@ def _result(
     result = DescribeConfigsResult(
         error_message="", resource_type=resource.resource_type, resource_name=resource.resource_name
     )
+
     try:
         size.check()
         rows = select(_rows(resource, context), resource.configuration_keys)
         configs = [_config(row, request.include_synonyms, request.include_documentation) for row in rows]
         size.grow(1 + sum(1 + len(config.synonyms) for config in configs), sum(map(_bytes_of, configs)))
     except KafkaError as error:
-        result.error_code, result.error_message = error.code, str(error)
+        result.error_code = error.code
+        result.error_message = str(error)
         return result
-    result.error_code, result.configs = ErrorCode.NONE, configs
+
+    result.error_code = ErrorCode.NONE
+    result.configs = configs
     return result
 
 
@@ -68,14 +72,17 @@ def _rows(resource: DescribeConfigsResource, context: Context) -> list[ConfigRow
         return _topic_rows(resource.resource_name, context.node)
     if resource.resource_type == ResourceType.BROKER:
         return _node_rows(resource.resource_name, context)
+
     if resource.resource_type == ResourceType.GROUP:
         if not resource.resource_name:
             raise InvalidRequest("Group name must not be empty")
         return describe_group(context.node.image.group_configs.get(resource.resource_name, {}), context.node.settings)
+
     if resource.resource_type == ResourceType.CLIENT_METRICS:
         if not resource.resource_name:
             raise InvalidRequest("Client metrics subscription name must not be empty")
         return describe_subscription(context.node.image.metrics_configs.get(resource.resource_name, {}))
+
     raise no_configs_of(resource.resource_type)
 
 
@@ -99,10 +106,13 @@ def _node_rows(name: str, context: Context) -> list[ConfigRow]:
 
 
 def _config(row: ConfigRow, include_synonyms: bool, include_documentation: bool) -> DescribeConfigsResourceResult:
-    synonyms = [
-        DescribeConfigsSynonym(name=synonym.name, value=synonym.value, source=synonym.source)
-        for synonym in (row.synonyms if include_synonyms else ())
-    ]
+    synonyms = []
+    if include_synonyms:
+        synonyms = [
+            DescribeConfigsSynonym(name=synonym.name, value=synonym.value, source=synonym.source)
+            for synonym in row.synonyms
+        ]
+
     return DescribeConfigsResourceResult(
         name=row.name,
         value=row.value,

@@ -51,7 +51,10 @@ def _rebalances(group_id: str, context: Context, size: ResponseSize) -> Describe
         size.check()
         history = coordinator.group(group_id) and coordinator.history.of(group_id)
         last = history.last if history else []
-        size.grow(1 + len(last), sum(len(each.member_id) + len(each.client_id) + len(each.reason) for each in last))
+        size.grow(
+            1 + len(last),
+            sum(len(rebalance.member_id) + len(rebalance.client_id) + len(rebalance.reason) for rebalance in last),
+        )
     except KafkaError as error:
         return DescribedGroup(group_id=group_id, error_code=error.code)
     return DescribedGroup(group_id=group_id, rebalances=last)

@@ -45,7 +45,8 @@ async def _describe(context: Context, name: str, index: int, limit: int) -> Part
     try:
         response.active_producers = await _producers(context, name, index, limit)
     except KafkaError as error:
-        response.error_code, response.error_message = error.code, str(error)
+        response.error_code = error.code
+        response.error_message = str(error)
     return response
 
 
@@ -58,19 +59,27 @@ async def _producers(context: Context, name: str, index: int, limit: int) -> lis
     node = context.node
     if name not in node.image.topics_by_name:
         raise missing_topic(name)
+
     partition = node.led.find(name, index, NO_EPOCH)
     partition.load()
     if len(partition.producers) > limit:
         raise InvalidRequest(f"a response is limited to {MAX_DESCRIBED_PRODUCERS} producers: ask for fewer partitions")
+
     snapshot = partition.producers.snapshot(node.clock.now_ms())
     opened = dict(partition.log.transactions.open)
-    described = [_state(each, opened.pop(each.producer_id, None)) async for each in context.slicer.each(snapshot)]
+    described = [
+        _state(producer, opened.pop(producer.producer_id, None)) async for producer in context.slicer.each(snapshot)
+    ]
+
     # an open transaction is known even if the producer state was lost
-    return described + [_state(ProducerSnapshot(key, each.epoch, NONE, ()), each) for key, each in opened.items()]
+    return described + [
+        _state(ProducerSnapshot(key, transaction.epoch, NONE, ()), transaction) for key, transaction in opened.items()
+    ]
 
 
 def _state(producer: ProducerSnapshot, opened: OpenTransaction | None) -> ProducerState:
-    last, known = producer.batches[-1] if producer.batches else None, producer.transactions
+    last = producer.batches[-1] if producer.batches else None
+    known = producer.transactions
     is_marker_last = last is None or last.end_offset < known.marker_end_offset
     return ProducerState(
         producer_id=producer.producer_id,

@@ -30,8 +30,11 @@ NOT_HOSTED = "This server does not host this topic-partition."
 @handles(DescribeQuorumRequest, needs=on_cluster(DESCRIBE))
 async def describe_quorum(request: DescribeQuorumRequest, context: Context) -> DescribeQuorumResponse:
     """Describe the metadata log. As in Kafka, the request must ask for nothing else."""
-    requested = [(topic.topic_name, each.partition_index) for topic in request.topics for each in topic.partitions]
+    requested = [
+        (topic.topic_name, partition.partition_index) for topic in request.topics for partition in topic.partitions
+    ]
     is_metadata = requested == [(METADATA_LOG_NAME, METADATA_PARTITION)] and len(request.topics) == 1
+
     response = DescribeQuorumResponse(error_message="")
     if is_metadata:
         log = _metadata_log(await context.node.cluster.describe_members(), context)
@@ -41,8 +44,11 @@ async def describe_quorum(request: DescribeQuorumRequest, context: Context) -> D
                 _node(member, context) for member in context.node.proposer.log.core.configuration.members
             ]
         return response
+
     async for topic in context.slicer.each(request.topics):
-        partitions = [_not_hosted(each.partition_index) async for each in context.slicer.each(topic.partitions)]
+        partitions = [
+            _not_hosted(partition.partition_index) async for partition in context.slicer.each(topic.partitions)
+        ]
         response.topics.append(TopicData(topic_name=topic.topic_name, partitions=partitions))
     return response
 

@@ -43,7 +43,8 @@ async def describe_share_group_offsets(
             size.check()
             group.topics = await _topics(requested, context, size)
         except KafkaError as error:
-            group.error_code, group.error_message = error.code, str(error)
+            group.error_code = error.code
+            group.error_message = str(error)
     return response
 
 
@@ -54,11 +55,13 @@ async def _topics(
     await coordinator.wait_for_load(requested.group_id)
     group = coordinator.group(requested.group_id)
     states: States = await coordinator.shares.run(group, group.copy_states()) if isinstance(group, ShareGroup) else {}
+
     named = await _all_of(states, context) if requested.topics is None else requested.topics
     topics = []
     async for topic in size.each(named, context.slicer):
         size.grow(len(topic.partitions), 0)
         topics.append(await _topic(topic, states, context))
+
     if context.api_version >= FIRST_VERSION_WITH_LAG:
         await _add_lags(topics, states, requested.group_id if requested.include_in_flight else "", context)
     return topics
@@ -80,12 +83,14 @@ async def _topic(
     refusal = context.access.refusal(DESCRIBE, TOPIC, requested.topic_name)
     if refusal is None and (topic := context.node.image.topics_by_name.get(requested.topic_name)) is not None:
         answered.topic_id = topic.id
+
     held = states.get(answered.topic_id, {})
     async for index in context.slicer.each(requested.partitions):
         start_offset = held[index].start_offset if index in held else NO_OFFSET
         part = DescribeShareGroupOffsetsResponsePartition(partition_index=index, start_offset=start_offset)
         if refusal is not None:
-            part.error_code, part.error_message = refusal.code, str(refusal)
+            part.error_code = refusal.code
+            part.error_message = str(refusal)
         answered.partitions.append(part)
     return answered
 
@@ -104,6 +109,7 @@ async def _add_lags(
         if part.start_offset != NO_OFFSET
     ]
     ends = await context.node.share_store().ends((partition for partition, _ in parts), group_id)
+
     async for (topic_id, index), part in context.slicer.each(parts):
         if (topic_id, index) in ends and (topic := context.node.image.topics.get(topic_id)) is not None:
             log_start_offset, high_watermark, part.in_flight = ends[topic_id, index]

@@ -44,14 +44,17 @@ async def describe_topic_partitions(
             async for topic in context.slicer.each(request.topics)
         ]
         return DescribeTopicPartitionsResponse(topics=refused)
+
     if request.cursor is not None:
         names = names[bisect_left(names, request.cursor.topic_name) :]
     names, hidden = await _split_by_rights(names, bool(request.topics), context)
     start = request.cursor if request.cursor and names[:1] == [request.cursor.topic_name] else Cursor()
     limit = min(max(request.response_partition_limit, 1), MAX_PAGE_PARTITIONS)
+
     # Segment details name real nodes, so report the partitions' real nodes too, even through a gateway.
     only_broker = None if request.include_segments or request.include_copies else context.only_broker()
     response = await _page(names, start.partition_index, limit, only_broker, context)
+
     if request.include_segments:
         await _add_segments(response, request, start, context)
     if request.include_copies:
@@ -66,7 +69,8 @@ async def _split_by_rights(
     names: list[str], were_named: bool, context: Context
 ) -> tuple[list[str], list[DescribeTopicPartitionsResponseTopic]]:
     """Return the topics that the client may describe, and an error for each forbidden topic that it named."""
-    visible, hidden = [], []
+    visible = []
+    hidden = []
     async for name in context.slicer.each(names):
         if context.access.allows(DESCRIBE, TOPIC, name):
             visible.append(name)
@@ -94,11 +98,14 @@ async def _page(
     """Describe up to ``limit`` partitions, starting at partition ``first`` of the first topic."""
     image = context.node.image
     response = DescribeTopicPartitionsResponse()
-    left, placements = limit, Placements(image, only_broker)
+    left = limit
+    placements = Placements(image, only_broker)
+
     async for name in context.slicer.each(names):
         if left == 0:
             response.next_cursor = Cursor(topic_name=name, partition_index=0)
             break
+
         topic = image.topics_by_name.get(name)
         if topic is None:
             response.topics.append(_unknown(name, context))
@@ -123,26 +130,38 @@ async def _add_segments(
     """List each partition's segments. If they reach the limit, cut the page short, and point its cursor at the rest."""
     may_split = request.sealed_segment_limit > 0
     room = limit = min(request.sealed_segment_limit, MAX_PAGE_SEGMENTS) if may_split else MAX_PAGE_SEGMENTS
+
     async for topic_place, topic in context.slicer.each(enumerate(response.topics)):
         known = context.node.image.topics.get(topic.topic_id)
-        async for place, described in context.slicer.each(enumerate(topic.partitions if known is not None else [])):
-            assert known is not None, "only existing topics have partitions"
-            partition, here = known.partitions[described.partition_index], (known.name, described.partition_index)
-            first_id = start.segment_id if here == (start.topic_name, start.partition_index) else 0
+        if known is None:
+            continue
+
+        async for place, described in context.slicer.each(enumerate(topic.partitions)):
+            index = described.partition_index
+            partition = known.partitions[index]
+            is_at_cursor = known.name == start.topic_name and index == start.partition_index
+            first_id = start.segment_id if is_at_cursor else 0
             first = bisect_left(partition.sealed, first_id, key=attrgetter("id"))
             count = len(partition.sealed) - first if request.sealed_segment_limit else 0
+
             if count > room and room < limit:
-                _end_page(response, topic_place, place, Cursor(topic_name=here[0], partition_index=here[1]))
+                _end_page(response, topic_place, place, Cursor(topic_name=known.name, partition_index=index))
                 return
             if count > room and may_split:
-                rest = Cursor(topic_name=here[0], partition_index=here[1], segment_id=partition.sealed[first + room].id)
+                rest = Cursor(
+                    topic_name=known.name, partition_index=index, segment_id=partition.sealed[first + room].id
+                )
                 _end_page(response, topic_place, place + 1, rest)
                 described.segments = await _sealed_details(partition.sealed[first : first + room], context)
                 return
-            room, last = max(0, room - count), partition.open  # the segments may change during an await
+
+            room = max(0, room - count)
+            last = partition.open  # the segments may change during an await
             if request.include_gaps:
-                gaps, described.has_gap_lists = partition.summary.gaps, True
-                described.gap_firsts, described.gap_ends = [first for first, _ in gaps], [end for _, end in gaps]
+                gaps = partition.summary.gaps
+                described.has_gap_lists = True
+                described.gap_firsts = [first for first, _ in gaps]
+                described.gap_ends = [end for _, end in gaps]
             described.segments = [
                 *await _sealed_details(partition.sealed[first : first + count], context),
                 SegmentDetails(
@@ -195,7 +214,7 @@ async def _hide_draining(response: DescribeTopicPartitionsResponse, context: Con
     image = context.node.image
     draining = {node_id for node_id in image.nodes if is_draining(image, node_id)}
     segments = (
-        (part.leader_id, each) for topic in response.topics for part in topic.partitions for each in part.segments
+        (part.leader_id, segment) for topic in response.topics for part in topic.partitions for segment in part.segments
     )
     async for leader, segment in context.slicer.each(segments):
         if leader not in draining and (leader in segment.members or not segment.size_bytes):

@@ -33,6 +33,7 @@ def _describe(transactional_id: str, context: Context, size: ResponseSize) -> Tr
         size.grow(1 + len(held), sum(len(topic) + BYTES_PER_PARTITION * len(indexes) for topic, indexes in held))
     except KafkaError as error:
         return TransactionState(transactional_id=transactional_id, error_code=error.code)
+
     return TransactionState(
         transactional_id=transactional_id,
         transaction_state=found.state.value,

@@ -33,11 +33,15 @@ async def describe_user_scram_credentials(
 def _described(name: str, count: int, known: Users) -> DescribeUserScramCredentialsResult:
     if count == 1 and name in known.by_name:
         credentials = sorted(known.by_name[name].items())
-        infos = [CredentialInfo(mechanism=mechanism, iterations=each.iterations) for mechanism, each in credentials]
+        infos = [
+            CredentialInfo(mechanism=mechanism, iterations=credential.iterations)
+            for mechanism, credential in credentials
+        ]
         return DescribeUserScramCredentialsResult(user=name, error_message="", credential_infos=infos)
     if count > 1:
         code = ErrorCode.DUPLICATE_RESOURCE
         reported = "Cannot describe SCRAM credentials for the same user twice in a single request"
     else:
-        code, reported = ErrorCode.RESOURCE_NOT_FOUND, "Attempt to describe a user credential that does not exist"
+        code = ErrorCode.RESOURCE_NOT_FOUND
+        reported = "Attempt to describe a user credential that does not exist"
     return DescribeUserScramCredentialsResult(user=name, error_code=code, error_message=f"{reported}: {name}")

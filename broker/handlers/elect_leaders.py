@@ -45,6 +45,7 @@ class EligibleLeadersNotAvailable(KafkaError):
 async def elect_leaders(request: ElectLeadersRequest, context: Context) -> ElectLeadersResponse:
     """Answer once the partitions have their leaders. A request for all partitions omits those that need no election."""
     await context.node.cluster.catch_up(request.timeout_ms)
+
     results: dict[str, list[PartitionResult]] = {}
     changes: list[tuple[Change, Outcome]] = []
     async for name, index in context.slicer.each(_requested(request, context.node.image)):
@@ -55,8 +56,9 @@ async def elect_leaders(request: ElectLeadersRequest, context: Context) -> Elect
             refuse(outcome, error)
         if request.topic_partitions is not None or outcome.error_code != ErrorCode.ELECTION_NOT_NEEDED:
             results.setdefault(name, []).append(outcome)
+
     await carry_out(changes, request.timeout_ms, context)
-    topics = [ReplicaElectionResult(topic=name, partition_result=each) for name, each in results.items()]
+    topics = [ReplicaElectionResult(topic=name, partition_result=outcomes) for name, outcomes in results.items()]
     return ElectLeadersResponse(replica_election_results=topics)
 
 
@@ -70,16 +72,20 @@ def _plan(node: Services, election_type: int, name: str, index: int) -> Change:
     """Check that an election is needed and possible, and return the function that holds it. Raises a KafkaError."""
     if election_type not in (PREFERRED, UNCLEAN):
         raise InvalidRequest(f"Unknown election type {election_type}")
+
     image = node.image
     topic = topic_with(image, name, index)
     partition = topic.partitions[index]
-    has_leader, preferred = image.has_leader(partition), partition.assigned[0]
+    has_leader = image.has_leader(partition)
+    preferred = partition.assigned[0]
     if has_leader and (election_type == UNCLEAN or partition.open.leader == preferred):
         raise ElectionNotNeeded("Leader election not needed for topic partition.")
+
     if election_type == PREFERRED:
         if not can_lead_again(image, partition):
             raise PreferredLeaderNotAvailable(f"node {preferred} isn't in sync, or is draining or leaving")
         return partial(node.requested_rollovers.roll_over, topic.id, index, preferred)
+
     live = closers(image, members_of(image, partition), int.from_bytes(topic.id[:4]) + index)
     if not live:
         raise EligibleLeadersNotAvailable("no node that has the open segment is live")

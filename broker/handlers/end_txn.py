@@ -18,7 +18,9 @@ FIRST_VERSION_WITH_NEW_EPOCH = 5
 @handles(EndTxnRequest, needs=on_transactional_id(WRITE))
 async def end_txn(request: EndTxnRequest, context: Context) -> EndTxnResponse | Unanswered:
     """Respond once the decision is stored. Normally the response also waits for the markers in the partitions."""
-    key, producer = request.transactional_id, Identity(request.producer_id, request.producer_epoch)
+    key = request.transactional_id
+    producer = Identity(request.producer_id, request.producer_epoch)
+
     try:
         coordinator = await coordinator_for(key, context)
         if context.api_version < FIRST_VERSION_WITH_NEW_EPOCH:
@@ -29,4 +31,5 @@ async def end_txn(request: EndTxnRequest, context: Context) -> EndTxnResponse | 
         return CLOSE_CONNECTION
     except KafkaError as error:
         return EndTxnResponse(error_code=code_of(error, context, FIRST_VERSION_WITH_FENCED))
+
     return EndTxnResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)

@@ -83,24 +83,32 @@ def _free_entries(request: FetchRequest) -> Steps[None]:
 
 def plan_fetch(request: FetchRequest, context: Context) -> Steps[FetchPlan]:
     """Apply a request to its subscription, and create, advance or close its session. Raises session errors."""
-    node, connection, version = context.node, context.connection, context.api_version
-    sessions, now_s, principal = node.fetch_sessions, node.clock.monotonic(), connection.principal
+    node = context.node
+    connection = context.connection
+    version = context.api_version
+    sessions = node.fetch_sessions
+    now_s = node.clock.monotonic()
+    principal = connection.principal
     has_ids = version >= FIRST_VERSION_WITH_IDS
+
     if request.session_epoch not in (FINAL_EPOCH, INITIAL_EPOCH):
-        changed, forgotten = _entries(request.topics, has_ids), _entries(request.forgotten_topics_data, has_ids)
+        changed = _entries(request.topics, has_ids)
+        forgotten = _entries(request.forgotten_topics_data, has_ids)
         session = yield from sessions.advance(
             request.session_id, request.session_epoch, changed, forgotten, has_ids, now_s, principal
         )
-        return FetchPlan(
-            Subscription(version, node.slicer) if session is None else session.subscription, session, False
-        )
+        subscription = Subscription(version, node.slicer) if session is None else session.subscription
+        return FetchPlan(subscription, session, is_full=False)
+
     if sessions.belongs_to(request.session_id, principal):
         sessions.close(request.session_id)
     subscription = _subscription_of_connection(context)
     yield from subscription.replace(request.topics)
+
     if request.session_epoch == FINAL_EPOCH:
-        return FetchPlan(subscription, None, True)
-    return FetchPlan(subscription, sessions.create(subscription, has_ids, now_s, connection.peer_host, principal), True)
+        return FetchPlan(subscription, None, is_full=True)
+    session = sessions.create(subscription, has_ids, now_s, connection.peer_host, principal)
+    return FetchPlan(subscription, session, is_full=True)
 
 
 def _entries(topics: list[Any], has_ids: bool) -> Iterator[tuple[TopicKey, Any]]:
@@ -170,6 +178,7 @@ class Fetch:
                 attempt = self._attempt()
         finally:
             self._finish()
+
         return answer if isinstance(answer, FetchResponse) else await answer
 
     def end(self) -> None:
@@ -213,9 +222,11 @@ class Fetch:
 
     def _attempt(self) -> Steps[Answer | None]:
         """Read, and return the answer. Returns None if the fetch has to wait."""
-        reader, context = self._reader, self._context
+        reader = self._reader
+        context = self._context
         assert reader is not None, "no attempt follows the answer"
         self._is_woken = False
+
         answer: Answer
         if not context.connection.is_closing:
             yield from reader.read()
@@ -230,12 +241,14 @@ class Fetch:
                 yield from reader.release_in_steps()
             self._wait(reader.errors)
             return None
+
         self._finish()
         return answer
 
     def _wait(self, errors: FetchErrors | None) -> None:
         """Arrange for the waiting to end: after ``max_wait_ms``, or sooner if errors may not be held back that long."""
-        loop, context = asyncio.get_running_loop(), self._context
+        loop = asyncio.get_running_loop()
+        context = self._context
         if self._timer is None:
             self._timer = loop.call_later(min(self._request.max_wait_ms, MAX_WAIT_MS) / 1000, self.end)
             context.node.waiting_fetches.add(self)
@@ -253,7 +266,8 @@ class Fetch:
             self._context.slicer.schedule(self._wake)
 
     def _wake(self) -> None:
-        resume, self._resume = self._resume, None
+        resume = self._resume
+        self._resume = None
         if resume is not None:
             resume()
 
@@ -270,18 +284,23 @@ class Fetch:
 
     def _finish(self) -> None:
         """Release what the fetch holds, and leave the subscription for the consumer's next fetch."""
-        reader, self._reader = self._reader, None
+        reader = self._reader
+        self._reader = None
         if reader is None:
             return
-        node, connection = self._context.node, self._context.connection
+
+        node = self._context.node
+        connection = self._context.connection
         reader.release()
         if self._timer is not None:
             self._timer.cancel()
             node.waiting_fetches.discard(self)
+
         subscription, session, _ = reader.plan
         subscription.detach()
         if session is None:
             node.kept_subscriptions.keep(id(connection), subscription)
+
         connection.when_lost = partial(node.kept_subscriptions.discard, id(connection))
         if connection.is_closing:
             connection.when_lost()

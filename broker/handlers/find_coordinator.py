@@ -51,9 +51,12 @@ async def _find(key: str, key_type: int, context: Context) -> Coordinator:
         if key_type in RESOURCE_TYPES:
             context.access.require(DESCRIBE, RESOURCE_TYPES[key_type], key)
         _check_type(key_type, context)
+
         topic = OFFSETS_TOPIC if key_type == GROUP else TRANSACTIONS_TOPIC
         await node.failovers.wait_for(state_partition(node.image, topic, key))
-        leader = await (node.groups() if key_type == GROUP else node.transactions()).leader_for(key)
+        coordinator = node.groups() if key_type == GROUP else node.transactions()
+        leader = await coordinator.leader_for(key)
+
         addresses = addresses_of((leader,), context)
         if not addresses:
             raise CoordinatorNotAvailable(f"node {leader}, which coordinates {key}, can't be reached now")
@@ -61,6 +64,7 @@ async def _find(key: str, key_type: int, context: Context) -> Coordinator:
         return Coordinator(
             key=key, node_id=NOBODY, host="", port=NOBODY, error_code=error.code, error_message=str(error)
         )
+
     (address,) = addresses
     return Coordinator(key=key, node_id=address.node_id, host=address.host, port=address.port, error_message="")
 

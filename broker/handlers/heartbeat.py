@@ -32,10 +32,12 @@ def _beat(request: HeartbeatRequest, context: Context) -> HeartbeatResponse | De
     context.connection.activity.note_group(request.group_id)
     if coordinator.was_removed_by_reset(request.group_id, request.member_id):
         return HeartbeatResponse(error_code=code_for_heartbeat(request, context))
+
     if isinstance(group, ClassicGroup):
         group.heartbeat(request.member_id, request.group_instance_id, request.generation_id, coordinator.now_ms())
         coordinator.act(group)
         return HeartbeatResponse()
+
     if not isinstance(group, ConsumerGroup):
         return HeartbeatResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID)
     response = coordinator.waiting(group.group_id, HeartbeatResponse(error_code=ErrorCode.NOT_COORDINATOR))

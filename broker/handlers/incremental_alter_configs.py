@@ -30,6 +30,7 @@ async def incremental_alter_configs(
         )
         async for resource in context.slicer.each(request.resources)
     ]
+
     return IncrementalAlterConfigsResponse(
         responses=[
             AlterConfigsResourceResponse(**response)

@@ -44,6 +44,7 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
         return refused_join(
             request.member_id, InconsistentGroupProtocol(f"a member can offer at most {MAX_PROTOCOLS} protocols")
         )
+
     coordinator = context.node.groups()
     client_host = f"/{context.connection.client_host}"
     try:
@@ -54,23 +55,46 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
         return refused_join(request.member_id, error)
     if group is None:
         return refused_join(request.member_id, UnknownMemberId(f"there is no group {request.group_id}"))
+
     dropped = refused_join(request.member_id, NotCoordinator("this node no longer coordinates the group"))
     response = coordinator.waiting(group.group_id, dropped)
     new_id = coordinator.new_member_id(_member_id_prefix(request, context))
     needs_id = context.api_version >= FIRST_VERSION_WITH_IDS_FIRST
-    client_id, now_ms = context.client_id or "", coordinator.now_ms()
-    member_id, activity = request.member_id or new_id, context.connection.activity
+    client_id = context.client_id or ""
+    now_ms = coordinator.now_ms()
+
+    member_id = request.member_id or new_id
+    activity = context.connection.activity
     activity.note_group(group.group_id)
     if member_id in group.members:
         coordinator.history.explain(group.group_id, member_id, request.reason, Cause.ASKED, Cause.NEW_SUBSCRIPTION)
     elif activity.comes_back_to(group.group_id):
         coordinator.history.explain(group.group_id, member_id, CAME_BACK, Cause.JOINED)
+
     if isinstance(group, ConsumerGroup):
-        classic_requests.join(group, request, new_id, needs_id, client_id, client_host, response, now_ms)
+        classic_requests.join(
+            group=group,
+            request=request,
+            member_id_if_new=new_id,
+            needs_member_id=needs_id,
+            client_id=client_id,
+            client_host=client_host,
+            to=response,
+            now_ms=now_ms,
+        )
     else:
         assert isinstance(group, ClassicGroup)
         can_skip_assignment = context.api_version >= FIRST_VERSION_THAT_SKIPS_ASSIGNMENT
-        group.join(request, new_id, needs_id, client_id, client_host, response, now_ms, can_skip_assignment)
+        group.join(
+            request=request,
+            member_id_if_new=new_id,
+            needs_member_id=needs_id,
+            client_id=client_id,
+            client_host=client_host,
+            to=response,
+            now_ms=now_ms,
+            can_skip_assignment=can_skip_assignment,
+        )
     coordinator.act(group)
     return response
 

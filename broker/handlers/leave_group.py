@@ -20,15 +20,18 @@ async def leave_group(request: LeaveGroupRequest, context: Context) -> LeaveGrou
     """Remove each member or report its error. The remaining members rebalance."""
     coordinator = context.node.groups()
     context.connection.activity.note_leave(request.group_id)
+
     try:
         if context.api_version < FIRST_VERSION_WITH_SEVERAL:
             (code,) = await coordinator.remove_members(request.group_id, [(request.member_id, None)])
             return LeaveGroupResponse(error_code=code)
+
         members = []
         async for leaving in context.slicer.each(batches(request.members, MEMBERS_PER_REBALANCE)):
             identities = [(member.member_id, member.group_instance_id) for member in leaving]
             for member in leaving:
                 coordinator.history.explain(request.group_id, member.member_id, member.reason, Cause.LEFT)
+
             codes = await coordinator.remove_members(request.group_id, identities)
             members += [
                 MemberResponse(member_id=member_id, group_instance_id=instance_id, error_code=code)
@@ -36,4 +39,5 @@ async def leave_group(request: LeaveGroupRequest, context: Context) -> LeaveGrou
             ]
     except KafkaError as error:
         return LeaveGroupResponse(error_code=error.code)
+
     return LeaveGroupResponse(members=members)

@@ -15,11 +15,13 @@ async def list_groups(request: ListGroupsRequest, context: Context) -> ListGroup
     """List the groups that match both filters, ignoring case."""
     states = {state.lower() async for state in context.slicer.each(request.states_filter)}
     types = {group_type.lower() async for group_type in context.slicer.each(request.types_filter)}
+
     try:
         context.node.failovers.check_listable(OFFSETS_TOPIC)
         groups = list(context.node.groups().groups())
     except KafkaError as error:
         return ListGroupsResponse(error_code=error.code)
+
     allows = context.access.allows
     return ListGroupsResponse(
         groups=[

@@ -66,12 +66,14 @@ async def list_offsets(request: ListOffsetsRequest, context: Context) -> ListOff
             if key in answered:
                 _fail(answered[key], InvalidRequest("the request has this partition twice"))
                 continue
+
             if topic.name not in topics:
                 topics[topic.name] = ListOffsetsTopicResponse(name=topic.name)
             answered[key] = await _answer(request, topic.name, requested, context)
             topics[topic.name].partitions.append(answered[key])
             if answered[key].error_code:
                 refused.append(((key, requested), answered[key]))
+
     await forward_refused(request, refused, context)
     return ListOffsetsResponse(topics=list(topics.values()))
 
@@ -85,7 +87,8 @@ async def _answer(
     except KafkaError as error:
         _fail(response, error)
     else:
-        response.timestamp, response.offset = found.timestamp, found.offset
+        response.timestamp = found.timestamp
+        response.offset = found.offset
         if context.api_version >= FIRST_VERSION_WITH_EPOCHS:
             response.leader_epoch = found.leader_epoch
     return response
@@ -102,15 +105,18 @@ async def _find(request: ListOffsetsRequest, topic: str, requested: ListOffsetsP
     timestamp = requested.timestamp
     if timestamp < 0 and context.api_version < FIRST_VERSIONS.get(timestamp, context.api_version + 1):
         raise UnsupportedVersion(f"timestamp {timestamp} isn't supported in version {context.api_version}")
+
     epoch = epoch_to_check(context, topic, requested.partition_index, requested.current_leader_epoch)
     partition = context.node.led.find(topic, requested.partition_index, epoch)
     if partition.may_have_moved and timestamp not in (EARLIEST, EARLIEST_LOCAL):
         raise NotLeaderOrFollower(f"the next leader of {partition} may have more records by now")
+
     end = partition.last_stable_offset if request.isolation_level == READ_COMMITTED else partition.high_watermark
     if request.replica_id != CONSUMER:
         end = partition.log_end_offset
     if timestamp == LATEST:
         return Found(-1, end, partition.leader_epoch)
+
     image = context.node.image.topics_by_name[topic].partitions[requested.partition_index]
     if timestamp == EARLIEST:
         return Found(-1, partition.log_start_offset, _leader_epoch_at(partition.log_start_offset, image))
@@ -130,10 +136,14 @@ def _tiered_offset(partition: Partition, timestamp: int, image: PartitionImage) 
     is_stored_so_far = True
     for segment in image.sealed[:]:
         if segment.size_bytes:
-            is_stored_so_far &= bool(segment.stored_key)
-            stored_end = segment.end_offset if is_stored_so_far else stored_end
-            local_start = local_start if segment.holders else segment.end_offset
+            if not segment.stored_key:
+                is_stored_so_far = False
+            if is_stored_so_far:
+                stored_end = segment.end_offset
+            if not segment.holders:
+                local_start = segment.end_offset
         yield
+
     if timestamp == EARLIEST_LOCAL:
         return local_start
     if timestamp == LATEST_TIERED:

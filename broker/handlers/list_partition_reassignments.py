@@ -25,7 +25,9 @@ async def list_partition_reassignments(
     async for name, index, partition in context.slicer.each(_requested(request, context.node.image)):
         if partition is not None and partition.is_reassigning:
             moving.setdefault(name, {})[index] = _describe(index, partition)
-    topics = [OngoingTopicReassignment(name=name, partitions=list(each.values())) for name, each in moving.items()]
+    topics = [
+        OngoingTopicReassignment(name=name, partitions=list(partitions.values())) for name, partitions in moving.items()
+    ]
     return ListPartitionReassignmentsResponse(error_message=None, topics=topics)
 
 
@@ -33,8 +35,8 @@ def _requested(
     request: ListPartitionReassignmentsRequest, image: ClusterImage
 ) -> Iterator[tuple[str, int, PartitionImage | None]]:
     if request.topics is None:
-        for each in list(image.topics.values()):
-            yield from ((each.name, index, partition) for index, partition in enumerate(each.partitions))
+        for known_topic in list(image.topics.values()):
+            yield from ((known_topic.name, index, partition) for index, partition in enumerate(known_topic.partitions))
     for requested in request.topics or ():
         topic = image.topics_by_name.get(requested.name)
         partitions = [] if topic is None else topic.partitions
@@ -43,7 +45,8 @@ def _requested(
 
 
 def _describe(index: int, partition: PartitionImage) -> OngoingPartitionReassignment:
-    target, former = partition.assigned, partition.former_assigned
+    target = partition.assigned
+    former = partition.former_assigned
     removing = [node_id for node_id in former if node_id not in target]
     return OngoingPartitionReassignment(
         partition_index=index,

@@ -32,13 +32,18 @@ async def list_transactions(request: ListTransactionsRequest, context: Context) 
 
 
 async def _list(request: ListTransactionsRequest, context: Context) -> ListTransactionsResponse:
-    slicer, coordinator, size = context.slicer, context.node.transactions(), ResponseSize()
+    slicer = context.slicer
+    coordinator = context.node.transactions()
+    size = ResponseSize()
+
     states = {name: None async for name in slicer.each(request.state_filters)}
-    producer_ids = {each async for each in slicer.each(request.producer_id_filters)}
+    producer_ids = {producer_id async for producer_id in slicer.each(request.producer_id_filters)}
     text = request.transactional_id_pattern
     pattern = await slicer.run(compile_pattern(text)) if text else None
+
     unknown = [name async for name in slicer.each(states) if name not in STATE_NAMES]
     response = ListTransactionsResponse(unknown_state_filters=unknown)
+
     context.node.failovers.check_listable(TRANSACTIONS_TOPIC)
     now_ms = coordinator.shards.now_ms()
     async for key, found in size.each(await slicer.run(coordinator.transactions()), slicer):

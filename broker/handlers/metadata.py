@@ -99,7 +99,8 @@ async def _all_topics(request: MetadataRequest, context: Context) -> Answer:
 
 async def _visible_topics(context: Context) -> list[TopicImage]:
     """All topics that the client may describe, as of now."""
-    image, allows = context.node.image, context.access.allows
+    image = context.node.image
+    allows = context.access.allows
     topics = list(image.topics.values())
     if context.access.identity is None:
         return topics
@@ -117,6 +118,7 @@ async def _wanted_topics(request: MetadataRequest, requested: list[MetadataReque
             has_nameless = True
         else:
             names[topic.name] = None
+
     refusal = _refusal(context.api_version, has_ids=bool(ids), has_nameless=has_nameless)
     if refusal is not ErrorCode.NONE:
         refused = [
@@ -124,8 +126,10 @@ async def _wanted_topics(request: MetadataRequest, requested: list[MetadataReque
             async for topic in context.slicer.each(requested)
         ]
         return MetadataResponse(error_code=refusal, topics=refused)
+
     if ids:
         return await _topics_by_id(request, context, ids)
+
     creates = request.allow_auto_topic_creation and context.node.settings.auto_create_topics_enable
     failed = await _unauthorized(names, creates, context)
     missing = [name for name in names if name not in context.node.image.topics_by_name and name not in failed]
@@ -136,7 +140,8 @@ async def _wanted_topics(request: MetadataRequest, requested: list[MetadataReque
 
 async def _unauthorized(names: Iterable[str], creates: bool, context: Context) -> dict[str, ErrorCode]:
     """The errors for the topics that the client may not describe, and for the missing ones that it may not create."""
-    access, failed = context.access, {}
+    access = context.access
+    failed = {}
     if access.identity is not None:
         needs_create = creates and not access.allows(CREATE, CLUSTER)
         async for name in context.slicer.each(names):
@@ -159,7 +164,8 @@ def _refusal(version: int, *, has_ids: bool, has_nameless: bool) -> ErrorCode:
 async def _topics_by_id(request: MetadataRequest, context: Context, ids: Iterable[bytes]) -> Answer:
     """Describe each id once. Names are ignored if there are ids (KIP-516)."""
     topics = context.node.image.topics
-    known, unknown = [], []
+    known = []
+    unknown = []
     async for topic_id in context.slicer.each(ids):
         topic = topics.get(topic_id)
         if topic is None:
@@ -168,6 +174,7 @@ async def _topics_by_id(request: MetadataRequest, context: Context, ids: Iterabl
             unknown.append(MetadataResponseTopic(error_code=error.code, name=None, topic_id=topic_id))
         else:
             known.append(topic)
+
     if not unknown:
         return await _known_topics(request, context, known)
     await _wait_for_failovers(context, known)
@@ -179,7 +186,8 @@ async def _topics_by_name(
 ) -> Answer:
     """The known topics, followed by an error for each unknown one."""
     topics = context.node.image.topics_by_name
-    known, unknown = [], []
+    known = []
+    unknown = []
     async for name in context.slicer.each(names):
         topic = topics.get(name)
         if failed.get(name) is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
@@ -189,6 +197,7 @@ async def _topics_by_name(
             unknown.append(MetadataResponseTopic(error_code=code, name=name, is_internal=is_internal(name)))
         else:
             known.append(topic)
+
     if not unknown:
         return await _known_topics(request, context, known)
     await _wait_for_failovers(context, known)
@@ -199,7 +208,8 @@ async def _known_topics(
     request: MetadataRequest, context: Context, topics: list[TopicImage], *, is_all: bool = False
 ) -> Answer:
     """Describe existing topics. A large response is encoded once, and shared between clients."""
-    node, image = context.node, context.node.image
+    node = context.node
+    image = context.node.image
     await _wait_for_failovers(context, topics)
     index = image.applied_index
     if is_all:
@@ -265,19 +275,32 @@ async def _without_this_leader(
     Other nodes may have taken them over. Clients keep asking a node that they are connected to, so this node also drops
     out of the list of brokers, unless it still leads an unreplicated partition.
     """
-    me, image = context.node.me.node_id, context.node.image
-    entries, has_disowned, still_leads = [], False, False
+    me = context.node.me.node_id
+    image = context.node.image
+
+    entries = []
+    has_disowned = False
+    still_leads = False
     async for topic in context.slicer.each(topics):
-        known, partitions = image.topics.get(topic.topic_id), []
-        async for each in context.slicer.each(topic.partitions):
-            partitions.append(each)
-            if each.leader_id == me and known is not None and known.partitions[each.partition_index].open.is_replicated:
-                partitions[-1], has_disowned = copy.copy(each), True
-                partitions[-1].error_code, partitions[-1].leader_id = ErrorCode.LEADER_NOT_AVAILABLE, NO_LEADER
+        known = image.topics.get(topic.topic_id)
+        partitions = []
+        async for partition in context.slicer.each(topic.partitions):
+            if partition.leader_id != me:
+                partitions.append(partition)
+            elif known is not None and known.partitions[partition.partition_index].open.is_replicated:
+                leaderless = copy.copy(partition)
+                leaderless.error_code = ErrorCode.LEADER_NOT_AVAILABLE
+                leaderless.leader_id = NO_LEADER
+                partitions.append(leaderless)
+                has_disowned = True
             else:
-                still_leads |= each.leader_id == me
-        entries.append(copy.copy(topic))
-        entries[-1].partitions = partitions
+                partitions.append(partition)
+                still_leads = True
+
+        entry = copy.copy(topic)
+        entry.partitions = partitions
+        entries.append(entry)
+
     lease_end_s = context.node.store.resources.lease.valid_until_s
     if context.node.listed.has_this_node(lease_end_s, context.connection.is_librdkafka):
         return entries, addresses
@@ -301,14 +324,17 @@ def _with_operations(topic: MetadataResponseTopic, context: Context) -> Metadata
 
 async def _entries(context: Context, topics: Iterable[TopicImage]) -> list[MetadataResponseTopic]:
     """The topics' entries. They are cached and shared between responses, so don't modify them."""
-    kept, image = context.node.metadata_entries, context.node.image
-    index, placements = image.applied_index, Placements(image, context.only_broker())
+    kept = context.node.metadata_entries
+    image = context.node.image
+    index = image.applied_index
+    placements = Placements(image, context.only_broker())
     entries = []
     async for topic in context.slicer.each(topics):
         entry = kept.get(topic.id)
         if entry is None:
             if image.applied_index != index:
-                index, placements = image.applied_index, Placements(image, context.only_broker())
+                index = image.applied_index
+                placements = Placements(image, context.only_broker())
             entry = kept.keep(topic.id, _entry(topic, placements))
         entries.append(entry)
     return entries
@@ -329,6 +355,7 @@ def _entry(topic: TopicImage, placements: Placements) -> MetadataResponseTopic:
                 offline_replicas=placement.offline_replicas,
             )
         )
+
     return MetadataResponseTopic(
         name=topic.name, topic_id=topic.id, is_internal=is_internal(topic.name), partitions=partitions
     )
@@ -343,13 +370,18 @@ async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:
         if not node.led.is_reserved(name) and name != METADATA_LOG_NAME
     ]
     commands, failed = await _plan(requested, context)
-    for name in (each for each in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC) if each in names):
+
+    for name in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC):
+        if name not in names:
+            continue
         try:
             if name == TRANSACTIONS_TOPIC:
                 context.require_feature(Feature.TRANSACTIONS)
-            await (node.groups() if name == OFFSETS_TOPIC else node.transactions()).leader_for(name)
+            coordinator = node.groups() if name == OFFSETS_TOPIC else node.transactions()
+            await coordinator.leader_for(name)
         except KafkaError:  # the client asks again
             failed[name] = ErrorCode.LEADER_NOT_AVAILABLE
+
     outcomes = await propose_each(node.proposer.propose, commands, AUTO_CREATE_TIMEOUT_MS, context.slicer)
     await node.proposer.others_have_applied()
     for command, outcome in zip(commands, outcomes, strict=True):
@@ -366,6 +398,7 @@ async def _plan(requested: list[CreatableTopic], context: Context) -> tuple[list
         check_partition_total(requested, node.settings)
     except KafkaError as error:
         return [], dict.fromkeys((topic.name for topic in requested), error.code)
+
     planner = TopicPlanner(node.image, node.settings)
     commands: list[CreateTopic] = []
     failed: dict[str, ErrorCode] = {}

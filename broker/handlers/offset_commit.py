@@ -87,7 +87,7 @@ def _live_refusal(request: OffsetCommitRequest, context: Context) -> KafkaError 
     by_id = context.api_version >= FIRST_VERSION_WITH_IDS
     if len(request.topics) > MAX_LIVE_TOPICS:
         return InvalidRequest(f"a live reset can name at most {MAX_LIVE_TOPICS} topics")
-    of_topics = (topic_refusal(READ, each.topic_id if by_id else each.name, context) for each in request.topics)
+    of_topics = (topic_refusal(READ, topic.topic_id if by_id else topic.name, context) for topic in request.topics)
     return context.access.refusal(READ, GROUP, request.group_id) or next(filter(None, of_topics), None)
 
 
@@ -101,6 +101,7 @@ async def offset_commit(request: OffsetCommitRequest, context: Context) -> Offse
     topics, accepted = await check_offsets(request, context, by_id=context.api_version >= FIRST_VERSION_WITH_IDS)
     if request.is_live:
         return await _reset_live(request.group_id, OffsetCommitResponse(topics=topics), accepted, context)
+
     if accepted:
         try:
             _check_member(request, accepted, context)
@@ -127,7 +128,7 @@ def _note_outsider(request: OffsetCommitRequest, accepted: list[Accepted], conte
 
 
 def _audit_reset(did: str, group_id: str, accepted: list[Accepted], context: Context) -> None:
-    if stored := [each for each in accepted if not each.part.error_code]:
+    if stored := [commit for commit in accepted if not commit.part.error_code]:
         moves = [f"{key[0]}-{key[1]} to {offset.offset}" for _, key, offset in stored[:MAX_LOGGED_OFFSETS]]
         more = [f"{len(stored) - len(moves)} more"] if len(stored) > len(moves) else []
         audit(context, did, group_id, ", ".join(moves + more))
@@ -137,7 +138,8 @@ async def _reset_live(
     group_id: str, response: OffsetCommitResponse, accepted: list[Accepted], context: Context
 ) -> OffsetCommitResponse:
     """Reset a group whose members run. Nothing changes unless all offsets are valid."""
-    shards, history = context.node.groups().shards, context.node.groups().history
+    shards = context.node.groups().shards
+    history = context.node.groups().history
 
     def check_parts() -> None:
         for topic in response.topics:
@@ -162,7 +164,8 @@ async def _reset_live(
         response.live_error_code = ErrorCode.NONE
     except KafkaError as error:
         fail(accepted, error.code)
-        response.live_error_code, response.live_error_message = error.code, str(error)
+        response.live_error_code = error.code
+        response.live_error_message = str(error)
     return response
 
 
@@ -173,10 +176,12 @@ async def check_offsets(
     node = context.node
     await node.failovers.wait_for(state_partition(node.image, OFFSETS_TOPIC, request.group_id))
     await node.groups().wait_for_load(request.group_id)
+
     owner = _owner(request, context)
     is_unchecked = isinstance(request, TxnOffsetCommitRequest) and not names_member(request)
     unchecked = (context.client_id or "")[:MAX_NAME_LENGTH] if is_unchecked else None
     unknown = ErrorCode.UNKNOWN_TOPIC_ID if by_id else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
     topics: list[OffsetCommitResponseTopic] = []
     accepted: list[Accepted] = []
     requested_topics: Sequence[OffsetCommitRequestTopic | TxnOffsetCommitRequestTopic] = request.topics
@@ -184,6 +189,7 @@ async def check_offsets(
         topic = node.image.topic(requested.topic_id if by_id else requested.name)
         answered = OffsetCommitResponseTopic(name=requested.name, topic_id=requested.topic_id)
         topics.append(answered)
+
         partitions: Sequence[AnyPartition] = requested.partitions
         async for partition in context.slicer.each(partitions):
             part = OffsetCommitResponsePartition(partition_index=partition.partition_index, error_code=unknown)
@@ -194,6 +200,7 @@ async def check_offsets(
             if not part.error_code:
                 key = topic.name, partition.partition_index
                 accepted.append(Accepted(part, key, _committed(partition, request, topic, node, owner, unchecked)))
+
     return topics, accepted
 
 
@@ -205,6 +212,7 @@ async def store(group_id: str, accepted: list[Accepted], context: Context, origi
     under_way = []
     shard = context.node.groups().shards.find(group_id)
     resets = None if shard is None else shard.fences.begun.get(group_id)
+
     async for batch in context.slicer.each(batches(accepted, OFFSETS_PER_BATCH)):
         stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
         try:
@@ -212,12 +220,13 @@ async def store(group_id: str, accepted: list[Accepted], context: Context, origi
                 raise NotCoordinator(f"group {group_id} has been loaded again since the member was checked")
             if shard.fences.begun.get(group_id) != resets:
                 raise UnknownMemberId(f"group {group_id} has been reset since the member was checked")
-            committed = {each.key: each.offset for each in batch}
+            committed = {commit.key: commit.offset for commit in batch}
             context.node.groups().committed.commit(group_id, committed, settles(stored), origin)
         except KafkaError as error:
             fail(batch, error.code)
         else:
             under_way.append((batch, stored))
+
     for batch, stored in under_way:
         refusal = await stored
         if refusal is not None:
@@ -226,8 +235,8 @@ async def store(group_id: str, accepted: list[Accepted], context: Context, origi
 
 def fail(refused: Sequence[Accepted], code: ErrorCode) -> None:
     """Put an error into the response."""
-    for each in refused:
-        each.part.error_code = code
+    for commit in refused:
+        commit.part.error_code = code
 
 
 def names_member(request: AnyCommit) -> bool:
@@ -243,14 +252,16 @@ def _check_member(request: OffsetCommitRequest, accepted: list[Accepted], contex
     fences.check_commit(request.group_id)
     if request.generation_id_or_member_epoch < 0 and not request.is_reset:
         fences.check_outsider(request.group_id, context.client_id or "", coordinator.now_ms())
+
     group = coordinator.group(request.group_id)
     generation = request.generation_id_or_member_epoch
     if isinstance(group, ConsumerGroup) and context.api_version < FIRST_VERSION_WITH_EPOCHS:
         member = group.members.get(request.member_id)
         if member is not None and member.classic is None:
             raise UnsupportedVersion(f"a member with the consumer protocol needs version {FIRST_VERSION_WITH_EPOCHS}")
+
     if group is not None:
-        offsets = ((each.key, each.offset) for each in accepted)
+        offsets = ((commit.key, commit.offset) for commit in accepted)
         coordinator.check_commit(group, request.member_id, request.group_instance_id, generation, offsets)
     elif generation >= 0 and context.api_version >= FIRST_VERSION_THAT_MISSES_GROUPS:
         raise GroupIdNotFound(f"there is no group {request.group_id}")

@@ -25,6 +25,7 @@ async def offset_delete(request: OffsetDeleteRequest, context: Context) -> Offse
         subscribed = _subscribed(request.group_id, node)
     except KafkaError as error:
         return OffsetDeleteResponse(error_code=error.code)
+
     response = OffsetDeleteResponse()
     deletable = []
     parts = []
@@ -34,6 +35,7 @@ async def offset_delete(request: OffsetDeleteRequest, context: Context) -> Offse
             continue  # as in Kafka, a topic without partitions is reported only if it doesn't exist
         answered = OffsetDeleteResponseTopic(name=topic.name)
         response.topics.append(answered)
+
         async for partition in context.slicer.each(topic.partitions):
             index = partition.partition_index
             part = OffsetDeleteResponsePartition(partition_index=index)
@@ -45,6 +47,7 @@ async def offset_delete(request: OffsetDeleteRequest, context: Context) -> Offse
             else:
                 deletable.append((topic.name, index))
                 parts.append(part)
+
     try:
         await node.groups().committed.remove(request.group_id, deletable)
         if deletable:

@@ -42,7 +42,9 @@ async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetF
     stable_by_s = asyncio.get_running_loop().time() + STABLE_WAIT_S if request.require_stable else None
     if context.api_version >= FIRST_VERSION_WITH_GROUPS:
         groups = context.slicer.each(request.groups)
-        response = OffsetFetchResponse(groups=[await _group(each, context, size, stable_by_s) async for each in groups])
+        response = OffsetFetchResponse(
+            groups=[await _group(group, context, size, stable_by_s) async for group in groups]
+        )
     else:
         response = await _only_group(request, context, size, stable_by_s)
     return response_or_close(request, response, context)
@@ -68,11 +70,16 @@ async def _only_group(
 ) -> OffsetFetchResponse:
     names = None
     if request.topics is not None:
-        names = [OffsetFetchRequestTopics(name=t.name, partition_indexes=t.partition_indexes) for t in request.topics]
+        names = [
+            OffsetFetchRequestTopics(name=topic.name, partition_indexes=topic.partition_indexes)
+            for topic in request.topics
+        ]
+
     found = await _group(OffsetFetchRequestGroup(group_id=request.group_id, topics=names), context, size, stable_by_s)
     if not found.error_code:
         topics = [await _old_topic(topic, context) async for topic in context.slicer.each(found.topics)]
         return OffsetFetchResponse(topics=topics)
+
     if context.api_version >= FIRST_VERSION_WITH_ERROR:
         return OffsetFetchResponse(error_code=found.error_code)
     failed = [
@@ -99,11 +106,13 @@ async def _group(
         was_reset = context.node.groups().was_removed_by_reset(requested.group_id, requested.member_id or "")
         if isinstance(group, ConsumerGroup) and not was_reset:
             group.check_fetch(requested.member_id, requested.member_epoch)
+
         committed = context.node.groups().committed
         unstable: Collection[TopicPartition] = ()
         if stable_by_s is not None and committed.pending(requested.group_id):
             await committed.wait_for_markers(requested.group_id, await _keys(requested, context), stable_by_s)
             unstable = set(committed.pending(requested.group_id))
+
         offsets = committed.of(requested.group_id)
         topics = _all_of(offsets, context) if requested.topics is None else requested.topics
         async for topic in size.each(topics, context.slicer):
@@ -113,7 +122,8 @@ async def _group(
             size.grow(len(answered.partitions), sum(len(part.metadata or "") for part in answered.partitions))
             response.topics.append(answered)
     except KafkaError as error:
-        response.topics, response.error_code = [], error.code
+        response.topics = []
+        response.error_code = error.code
     return response
 
 
@@ -156,11 +166,14 @@ async def _answered(
     if context.api_version >= FIRST_VERSION_WITH_IDS:
         topic = context.node.image.topics.get(requested.topic_id)
         if topic is None:
-            offsets, error_code = {}, ErrorCode.UNKNOWN_TOPIC_ID
+            offsets = {}
+            error_code = ErrorCode.UNKNOWN_TOPIC_ID
         else:
             name = topic.name
     if not error_code and (refusal := context.access.refusal(DESCRIBE, TOPIC, name)):
-        offsets, error_code = {}, refusal.code
+        offsets = {}
+        error_code = refusal.code
+
     held = offsets.get(name, {})
     return OffsetFetchResponseTopics(
         name=name,

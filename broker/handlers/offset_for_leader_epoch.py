@@ -26,13 +26,16 @@ async def offset_for_leader_epoch(
     response = OffsetForLeaderEpochResponse()
     refused: dict[PartitionKey, tuple[Entry, EpochEndOffset]] = {}  # a duplicate isn't forwarded
     async for topic in context.slicer.each(request.topics):
-        response.topics.append(result := OffsetForLeaderTopicResult(topic=topic.topic))
+        result = OffsetForLeaderTopicResult(topic=topic.topic)
+        response.topics.append(result)
         async for requested in context.slicer.each(topic.partitions):
             requested.leader_epoch = epoch_to_end(context, topic.topic, requested.partition, requested.leader_epoch)
-            result.partitions.append(answer := await _answer(topic.topic, requested, context))
+            answer = await _answer(topic.topic, requested, context)
+            result.partitions.append(answer)
             if answer.error_code:
                 key = topic.topic, requested.partition
                 refused.setdefault(key, ((key, requested), answer))
+
     await forward_refused(request, list(refused.values()), context)
     return response
 

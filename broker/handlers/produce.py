@@ -104,7 +104,8 @@ def produce(request: ProduceRequest, context: Context) -> ProduceOutcome | Corou
 @handles_long(ProduceRequest)
 async def produce_in_slices(request: ProduceRequest, context: Context) -> ProduceOutcome:
     """Wait for forwarded batches if need be, and append in slices: each new partition needs a folder and two files."""
-    led, sender = context.node.led, context.connection.sender
+    led = context.node.led
+    sender = context.connection.sender
     if led.must_wait(sender):
         await led.hand_overs.forwarded[sender].settled.wait()
     response = PendingProduce(request, context)
@@ -125,9 +126,13 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
     topics = request.topic_data
     if len(topics) > 1 or (topics and len(topics[0].partition_data) > 1):
         topics = yield from last_of_each(topics)
-    has_ids, has_legal_acks = context.api_version >= FIRST_VERSION_WITH_IDS, request.acks in LEGAL_ACKS
+
+    has_ids = context.api_version >= FIRST_VERSION_WITH_IDS
+    has_legal_acks = request.acks in LEGAL_ACKS
     led = context.node.led
-    forwarded, activity = led.hand_overs.forwarded, context.connection.activity
+    forwarded = led.hand_overs.forwarded
+    activity = context.connection.activity
+
     for topic in topics:
         if not topic.partition_data:
             continue
@@ -135,6 +140,7 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
             activity.only_topic = None
         else:
             _note_first_write(request, topic, context)
+
         if has_ids:
             partitions = led.by_id.get(topic.topic_id)
             answered = TopicProduceResponse(topic_id=topic.topic_id)
@@ -142,6 +148,7 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
             partitions = led.by_name.get(topic.name)
             answered = TopicProduceResponse(name=topic.name)
         answer.response.responses.append(answered)
+
         for data in topic.partition_data:
             part = PartitionProduceResponse(index=data.index)
             answered.partition_responses.append(part)
@@ -150,6 +157,7 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
                 partition = led.get(topic.topic_id if has_ids else topic.name, data.index)
             if not request.acks:
                 answer.unreported.append((topic.name or topic.topic_id, part, records_in(data.records)))
+
             if not has_legal_acks:
                 refuse_unread(part, ErrorCode.INVALID_REQUIRED_ACKS)
             elif partition is None:
@@ -168,7 +176,8 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
 
 
 def _note_first_write(request: ProduceRequest, topic: TopicProduceData, context: Context) -> None:
-    has_ids, activity = context.api_version >= FIRST_VERSION_WITH_IDS, context.connection.activity
+    has_ids = context.api_version >= FIRST_VERSION_WITH_IDS
+    activity = context.connection.activity
     if (known := context.node.image.topic(topic.topic_id if has_ids else topic.name)) is None:
         return
     batch = topic.partition_data[0].records
@@ -192,9 +201,11 @@ def produce_fast_path_of(
     topic = request.topic_data[0]
     if len(topic.partition_data) != 1 or len(request.transactional_id or "") > MAX_CACHED_ID_LENGTH:
         return None
-    led, data = context.node.led, topic.partition_data[0]
+    led = context.node.led
+    data = topic.partition_data[0]
     if data.records is None or not (topic.name in led.by_name or topic.topic_id in led.by_id):
         return None
+
     kinds = context.produce_fast_paths
     kind = topic.name or topic.topic_id, request.acks, request.timeout_ms, request.transactional_id
     if kind not in kinds:
@@ -202,6 +213,7 @@ def produce_fast_path_of(
             del kinds[next(iter(kinds))]
         kinds[kind] = None
         return None
+
     repeated = kinds[kind]
     if not isinstance(repeated, ProduceFastPath):
         repeated = kinds[kind] = ProduceFastPath(request, context, route)
@@ -262,7 +274,8 @@ class PendingProduce:
 
     def forward_or_refuse(self, topic: TopicKey, data: PartitionProduceData, part: PartitionProduceResponse) -> None:
         """Handle a batch whose partition this node doesn't lead."""
-        context, led = self._context, self._context.node.led
+        context = self._context
+        led = self._context.node.led
         known = context.node.image.topic(topic)
         if known is not None and 0 <= data.index < len(known.partitions):
             if context.is_gateway or (
@@ -275,12 +288,14 @@ class PendingProduce:
 
     def forward(self, topic_id: bytes, data: PartitionProduceData, part: PartitionProduceResponse) -> None:
         """Send the batch to its leader. The batch counts towards its connection's memory until the leader answers."""
-        node, connection = self._context.node, self._context.connection
+        node = self._context.node
+        connection = self._context.connection
         try:
             batch = memoryview(bytes(checked(data.records, node.image.topics[topic_id].name, self._context)))
         except KafkaError as refused:
             fail(part, refused, -1)
             return
+
         done = partial(self._forwarded, topic_id, batch, part)
         queued = QueuedBatch(batch, done, connection.sender, self._origin)
         connection.memory.kept_bytes += len(batch) + BATCH_OVERHEAD_BYTES
@@ -292,11 +307,14 @@ class PendingProduce:
         self, topic_id: bytes, batch: memoryview, part: PartitionProduceResponse, outcome: Appended | KafkaError
     ) -> None:
         """Handle the outcome of a forwarded batch."""
-        memory, topic = self._context.connection.memory, self._context.node.image.topics.get(topic_id)
-        size, was_short = len(batch), memory.is_short
+        memory = self._context.connection.memory
+        topic = self._context.node.image.topics.get(topic_id)
+        size = len(batch)
+        was_short = memory.is_short
         memory.kept_bytes -= size + BATCH_OVERHEAD_BYTES
         if was_short:
             memory.resume()
+
         log_start_offset = -1 if topic is None else topic.partitions[part.index].log_start_offset
         if self._waits.pop(id(part), None) is None:
             part = PartitionProduceResponse()
@@ -316,12 +334,14 @@ class PendingProduce:
         """
         if not self._waits:
             return self._finished()
+
         self._deferred = deferred = Deferred()
         if self._acks == 0:
             if any(waiting for _, waiting in self._waits.values()):
                 return deferred
             deferred.when_done(self._close_after_error)
             return NO_RESPONSE
+
         node = self._context.node
         ends_s = node.clock.monotonic() + longest_wait_s(timeout_ms)
         self._bucket = node.deadlines.add(self, ends_s, self._time_out)

@@ -23,6 +23,7 @@ async def sasl_authenticate(
         return SaslAuthenticateResponse(
             error_code=ErrorCode.ILLEGAL_SASL_STATE, error_message="this port doesn't take logins"
         )
+
     try:
         answer, lifetime_ms = await login.authenticate(bytes(request.auth_bytes))
     except TooManyLogins:
@@ -31,4 +32,5 @@ async def sasl_authenticate(
         if login.is_under_way or not login.is_valid:
             context.connection.close_in_order(None)
         return SaslAuthenticateResponse(error_code=error.code, error_message=str(error))
+
     return SaslAuthenticateResponse(error_message=None, auth_bytes=answer, session_lifetime_ms=lifetime_ms)

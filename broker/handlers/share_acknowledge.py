@@ -35,12 +35,15 @@ def _response(outcomes: Outcomes, context: Context) -> Steps[ShareAcknowledgeRes
     for (topic_id, index), error in outcomes.items():
         data = PartitionData(partition_index=index)
         if error is not None:
-            data.error_code, data.error_message = error.code, str(error)
+            data.error_code = error.code
+            data.error_message = str(error)
             add_leader_hint(LeaderIdAndEpoch, (topic_id, index), data, leaders, context)
+
         if topic_id not in topics:
             topics[topic_id] = ShareAcknowledgeTopicResponse(topic_id=topic_id)
         topics[topic_id].partitions.append(data)
         yield
+
     return ShareAcknowledgeResponse(
         responses=list(topics.values()), node_endpoints=endpoints(NodeEndpoint, leaders, context)
     )

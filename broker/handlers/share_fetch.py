@@ -48,6 +48,7 @@ async def share_fetch(request: ShareFetchRequest, context: Context) -> ShareFetc
         session, outcomes = await begin(request, context)
     except KafkaError as error:
         return ShareFetchResponse(error_code=error.code, error_message=str(error))
+
     fetch = _Fetch(request, session, context)
     try:
         if not (session.is_closed or request.is_renew_ack):
@@ -75,7 +76,9 @@ class _Fetch:
 
     async def acquire(self, may_wait: bool) -> None:
         """Acquire the available records. If there are none, wait for some."""
-        run, request, session = self._context.slicer.run, self._request, self._session
+        run = self._context.slicer.run
+        request = self._request
+        session = self._session
         if loading := await run(self._find_queues()):
             await self._wait_for_load(loading)
         wait_ms = min(request.max_wait_ms, MAX_WAIT_MS) if may_wait and request.min_bytes > 0 else 0
@@ -141,9 +144,14 @@ class _Fetch:
             return True
         if queue.error is None and (self._left_records <= 0 or self._left_bytes <= 0):
             return False
+
         is_strict = self._request.share_acquire_mode == RECORD_LIMIT
         limits = FetchLimits(
-            self._session.member_id, self._left_records, self._left_bytes, is_strict, not self._has_records
+            member_id=self._session.member_id,
+            max_records=self._left_records,
+            max_bytes=self._left_bytes,
+            is_strict=is_strict,
+            minimum_one=not self._has_records,
         )
         try:
             check_readable(key, self._context)
@@ -153,6 +161,7 @@ class _Fetch:
             return True
         if delivery is None:
             return False
+
         data = self.found[key] = PartitionData(partition_index=key[1], records=delivery.records)
         limit = self._deliveries.rules.of(self._session.group_id).delivery_limit if self._request.include_limit else 0
         for first, last, count in delivery.acquired:
@@ -166,7 +175,9 @@ class _Fetch:
 
     def _fail(self, key: PartitionKey, error: KafkaError) -> None:
         data = self._data(key)
-        data.error_code, data.error_message, self._has_errors = error.code, str(error), True
+        data.error_code = error.code
+        data.error_message = str(error)
+        self._has_errors = True
 
     def _data(self, key: PartitionKey) -> PartitionData:
         data = self.found.get(key)
@@ -175,13 +186,17 @@ class _Fetch:
         return data
 
     async def _wait(self, wait_ms: int) -> None:
-        context, member, loop = self._context, self._session.own, asyncio.get_running_loop()
+        context = self._context
+        member = self._session.own
+        loop = asyncio.get_running_loop()
         self._over = loop.create_future()
         timer = loop.call_later(wait_ms / 1000, self.end)
+
         member.fetch = self
         context.node.waiting_fetches.add(self)
         if context.client_id == GATEWAY_CLIENT_ID:
             context.connection.on_next_request(self.end)
+
         try:
             if self._left_records > 0 and self._left_bytes > 0:
                 await context.slicer.run(self._join_waiters())
@@ -207,11 +222,14 @@ class _Fetch:
             for key in list(self._session.partitions):
                 self._data(key)
                 yield
+
         for key, error in outcomes.items():
             data = self._data(key)
             if error is not None:
-                data.acknowledge_error_code, data.acknowledge_error_message = error.code, str(error)
+                data.acknowledge_error_code = error.code
+                data.acknowledge_error_message = str(error)
             yield
+
         topics: dict[bytes, ShareFetchableTopicResponse] = {}
         leaders: set[int] = set()
         for key, data in self.found.items():
@@ -221,6 +239,7 @@ class _Fetch:
                 topics[key[0]] = ShareFetchableTopicResponse(topic_id=key[0])
             topics[key[0]].partitions.append(data)
             yield
+
         return ShareFetchResponse(
             acquisition_lock_timeout_ms=self._deliveries.rules.of(self._session.group_id).lock_ms,
             responses=list(topics.values()),

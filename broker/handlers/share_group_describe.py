@@ -27,7 +27,8 @@ async def _describe(group_id: str, context: Context, size: ResponseSize) -> Desc
     described = await shares.run(group, describe(group))
     size.grow(1, 0)
     async for member in context.slicer.each(described.members):
-        topics, names = member.assignment.topic_partitions, member.subscribed_topic_names
+        topics = member.assignment.topic_partitions
+        names = member.subscribed_topic_names
         topic_bytes = sum(len(topic.topic_name) + INDEX_BYTES * len(topic.partitions) for topic in topics)
         size.grow(1 + len(topics) + len(names), len(member.client_id) + sum(map(len, names)) + topic_bytes)
         for topic in topics:

@@ -24,6 +24,7 @@ async def share_group_heartbeat(request: ShareGroupHeartbeatRequest, context: Co
         check_heartbeat(request)
         async for name in context.slicer.each(request.subscribed_topic_names or ()):
             context.access.require(DESCRIBE, TOPIC, name)
+
         await coordinator.wait_for_load(request.group_id)
         if request.member_epoch == JOIN_EPOCH:
             group = coordinator.shard(request.group_id).share_group_to_join(request.group_id, client_host)
@@ -31,6 +32,7 @@ async def share_group_heartbeat(request: ShareGroupHeartbeatRequest, context: Co
             group = coordinator.shares.group(request.group_id)
     except KafkaError as error:
         return refused_heartbeat(error)
+
     context.connection.activity.note_group(group.group_id)
     dropped = refused_heartbeat(NotCoordinator("this node no longer coordinates the group"))
     to = coordinator.waiting(group.group_id, dropped)

@@ -24,6 +24,7 @@ def sync_group(request: SyncGroupRequest, context: Context) -> SyncGroupResponse
     is_named = request.protocol_type is not None and request.protocol_name is not None
     if context.api_version >= FIRST_VERSION_WITH_PROTOCOL and not is_named:
         return SyncGroupResponse(error_code=ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+
     try:
         group = coordinator.group_of_members(request.group_id)
     except KafkaError as error:
@@ -32,6 +33,7 @@ def sync_group(request: SyncGroupRequest, context: Context) -> SyncGroupResponse
         return sync_alone(request)
     if not isinstance(group, ClassicGroup | ConsumerGroup):
         return SyncGroupResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID)
+
     response = coordinator.waiting(group.group_id, SyncGroupResponse(error_code=ErrorCode.NOT_COORDINATOR))
     if isinstance(group, ConsumerGroup):
         classic_requests.sync(group, request, response, coordinator.now_ms())

@@ -46,6 +46,7 @@ async def txn_offset_commit(request: TxnOffsetCommitRequest, context: Context) -
         code = recoverable_code(error, context) if context.api_version >= FIRST_VERSION_THAT_ADDS else error.code
         first_version, older_code = OLDER_CODES.get(code, (0, code))
         fail(accepted, code if context.api_version >= first_version else older_code)
+
     answered = [
         TxnOffsetCommitResponseTopic(
             name=topic.name,
@@ -68,7 +69,9 @@ async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], con
     context.require_feature(Feature.TRANSACTIONS)
     if not request.group_id:
         raise InvalidGroupId("a group's id can't be empty")
-    groups, adds = context.node.groups(), context.api_version >= FIRST_VERSION_THAT_ADDS
+
+    groups = context.node.groups()
+    adds = context.api_version >= FIRST_VERSION_THAT_ADDS
     index = groups.shard(request.group_id).index
     try:
         ticket = await context.node.transaction_peers().tickets.get(
@@ -76,9 +79,11 @@ async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], con
         )
     except KafkaError as error:
         raise coordinator_error(error) from None
+
     if not adds:
         connected_ms = groups.shards.time_ms(context.connection.opened_at)
         groups.shard(request.group_id).check_connection(request.producer_id, connected_ms)
+
     _check_member(request, accepted, context)
     await store(request.group_id, accepted, context, Origin(request.transactional_id, adds, ticket))
 
@@ -87,14 +92,16 @@ def _check_member(request: TxnOffsetCommitRequest, accepted: list[Accepted], con
     """Check the group member, if the request names one. Unlike in OffsetCommit, naming one is optional."""
     generation = request.generation_id_or_member_epoch
     coordinator = context.node.groups()
-    group, fences = coordinator.group(request.group_id), coordinator.shard(request.group_id).fences
+    group = coordinator.group(request.group_id)
+    fences = coordinator.shard(request.group_id).fences
     fences.check_commit(request.group_id)
     if generation < 0:
         fences.check_outsider(request.group_id, None, coordinator.now_ms())
+
     if group is None and generation >= 0:
         raise GroupIdNotFound(f"there is no group {request.group_id}")
     if group is not None and names_member(request):
-        offsets = ((each.key, each.offset) for each in accepted)
+        offsets = ((commit.key, commit.offset) for commit in accepted)
         coordinator.check_commit(
             group, request.member_id, request.group_instance_id, generation, offsets, is_transactional=True
         )

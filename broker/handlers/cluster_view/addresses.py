@@ -33,9 +33,10 @@ def node_addresses(context: Context, topic_ids: Iterable[bytes] = ()) -> list[No
     """
     if only := context.only_broker():
         return [only]
-    image, found = context.node.image, []
+    image = context.node.image
+    found = []
     dead = context.node.listed.dead_nodes(topic_ids, context.connection.is_librdkafka)
-    for node in image.live_nodes + [image.nodes[each] for each in dead]:
+    for node in image.live_nodes + [image.nodes[node_id] for node_id in dead]:
         address = address_of(node.id, context)
         if address is not None:
             found.append(NodeAddress(node.id, *address, node.rack))
@@ -50,7 +51,8 @@ def address_of(node_id: int, context: Context) -> HostPort | None:
     """
     if node_id == context.node.me.node_id and not context.only_broker():
         return own_address(context)
-    node, connection = context.node.image.nodes.get(node_id), context.connection
+    node = context.node.image.nodes.get(node_id)
+    connection = context.connection
     address = None if node is None else node.listeners.get(connection.listener_name)
     if node is None or address is None or not is_loopback(address[0]) or connection.is_on_this_machine:
         return address
@@ -72,7 +74,8 @@ def controller_for_clients(context: Context, addresses: Sequence[NodeAddress]) -
 
 def own_address(context: Context) -> HostPort:
     """This node's address for this client: the advertised one, or else the one by which the client reached us."""
-    connection, settings = context.connection, context.node.settings
+    connection = context.connection
+    settings = context.node.settings
     advertised = settings.advertised_by_others.get(connection.listener_name, settings.advertised_listener)
     if advertised is None or (is_loopback(advertised.host) and not connection.is_on_this_machine):
         return connection.local_host, connection.local_port

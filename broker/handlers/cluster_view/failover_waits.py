@@ -55,10 +55,11 @@ class FailoverWaits:
         """Whether a node has changed so recently that a failover may be under way."""
         if len(self._image.nodes) < 2:
             return False
-        nodes = [(each.incarnation, each.is_live, self._is_connected(each.id)) for each in self._image.nodes.values()]
+        nodes = [(node.incarnation, node.is_live, self._is_connected(node.id)) for node in self._image.nodes.values()]
         now_s = asyncio.get_running_loop().time()
         if nodes != self._nodes:
-            self._nodes, self._until_s = nodes, now_s + MAX_WAIT_S
+            self._nodes = nodes
+            self._until_s = now_s + MAX_WAIT_S
         return now_s < self._until_s
 
     def is_under_way(self, partition: PartitionImage) -> bool:
@@ -71,7 +72,8 @@ class FailoverWaits:
         A broken connection to the leader counts as a loss. Clients notice a crash at the same moment, which is before
         the controller fences the leader.
         """
-        segment, image = partition.open, self._image
+        segment = partition.open
+        image = self._image
         has_lost = segment.is_replicated and (image.is_fenced(partition) or not self._is_connected(segment.leader))
         return has_lost and any(map(image.is_live, segment.members))
 
@@ -99,10 +101,11 @@ class FailoverWaits:
         report the ones in a leaderless partition, and the list would look complete. A crashed leader that isn't fenced
         yet needs no check: it is still among the brokers, so the client's request to it fails.
         """
-        image, topic = self._image, self._image.topics_by_name.get(topic_name)
+        image = self._image
+        topic = self._image.topics_by_name.get(topic_name)
         if topic is None or self._monotonic() >= self._sessions_changed_s + REFUSE_LISTINGS_S:
             return
-        if any(image.is_fenced(each) and self._needs_leader(each) for each in topic.partitions):
+        if any(image.is_fenced(partition) and self._needs_leader(partition) for partition in topic.partitions):
             raise CoordinatorLoadInProgress(f"a partition of {topic_name} is about to get a new leader")
 
     def _follow(self, change: MetadataChange) -> None:

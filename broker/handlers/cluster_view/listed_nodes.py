@@ -39,7 +39,7 @@ class ListedNodes:
     def dead_nodes(self, topic_ids: Iterable[bytes], is_librdkafka: bool) -> list[int]:
         """The dead nodes that are still listed for a client that asks about these topics."""
         listed = self._lost_leaders(topic_ids) + (self._lately_dead() if self._may_hang(is_librdkafka) else [])
-        return [each for each in dict.fromkeys(listed) if each in self._image.nodes]
+        return [node_id for node_id in dict.fromkeys(listed) if node_id in self._image.nodes]
 
     def has_this_node(self, lease_end_s: float, is_librdkafka: bool) -> bool:
         """Whether this node still lists itself although its lease has expired.
@@ -59,17 +59,23 @@ class ListedNodes:
     def _lost_leaders(self, topic_ids: Iterable[bytes]) -> list[int]:
         if not self._lost or asyncio.get_running_loop().time() >= self._lost_until_s:
             return []
-        requested, image = set(topic_ids), self._image
-        return [each for each, topics in self._lost.items() if topics & requested and not image.is_live(each)]
+        requested = set(topic_ids)
+        image = self._image
+        return [node_id for node_id, topics in self._lost.items() if topics & requested and not image.is_live(node_id)]
 
     def _lately_dead(self) -> list[int]:
-        now_s, before = asyncio.get_running_loop().time(), self._dead_since
+        now_s = asyncio.get_running_loop().time()
+        before = self._dead_since
         self._dead_since = {}
         for node in self._image.nodes.values():
             if not node.is_live:
                 incarnation, since_s = before.get(node.id, (node.incarnation, now_s))
                 self._dead_since[node.id] = node.incarnation, since_s if incarnation == node.incarnation else now_s
-        return [each for each, (_, since_s) in self._dead_since.items() if now_s < since_s + LISTED_WITH_TRANSACTIONS_S]
+        return [
+            node_id
+            for node_id, (_, since_s) in self._dead_since.items()
+            if now_s < since_s + LISTED_WITH_TRANSACTIONS_S
+        ]
 
     def _follow(self, change: MetadataChange) -> None:
         command = change.command

@@ -60,19 +60,27 @@ class Placements:
         The leader is first, and the others are in their assigned order: Kafka's tools compare this order with their
         reassignment plan.
         """
-        image, members, leader = self._image, partition.open.members, partition.open.leader
+        image = self._image
+        members = partition.open.members
+        leader = partition.open.leader
         is_led = image.has_leader(partition)
+
         nodes = dict.fromkeys((leader, *partition.assigned, *members, *sorted(image.nodes)))
         count = max(len(members), possible_replicas(image, partition.copies))
         chosen = sorted(nodes, key=lambda node: node not in members)[:count]
         replicas = [node for node in nodes if node in chosen]
+
         writing = image.current_members(partition) if partition.open.is_replicated else []
         complete = in_sync_nodes(image, partition) if writing else []
         in_sync = [node for node in replicas if node in complete]
         offline = [node for node in replicas if not image.is_live(node)]
+
         if self._only_broker is not None:
             leader = self._only_broker.node_id
-            replicas, in_sync, offline = [leader], [], [] if is_led else [leader]
+            replicas = [leader]
+            in_sync = []
+            offline = [] if is_led else [leader]
+
         return Placement(
             error_code=ErrorCode.NONE if is_led else ErrorCode.LEADER_NOT_AVAILABLE,
             leader_id=leader if is_led else NO_LEADER,

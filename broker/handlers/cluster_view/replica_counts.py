@@ -65,13 +65,19 @@ class Replicas:
     def of_open(self, partition: PartitionImage, config: LogConfig) -> OpenReplicas:
         """The state of the open segment."""
         key = (
-            partition.open.members, partition.open.is_synced, partition.member_incarnations, partition.copies,
-            config.min_insync_replicas, config.allows_unclean_election,
+            partition.open.members,
+            partition.open.is_synced,
+            partition.member_incarnations,
+            partition.copies,
+            config.min_insync_replicas,
+            config.allows_unclean_election,
             partition.summary.holder_sets if partition.open.is_replicated else None,
-        )  # fmt: skip
+        )
+
         known = self._known.get(key)
         if known is None:
-            placement, needed = self._placements.of(partition), min_insync(self._image, partition, config)
+            placement = self._placements.of(partition)
+            needed = min_insync(self._image, partition, config)
             known = self._known[key] = OpenReplicas(
                 has_leader=placement.leader_id != NO_LEADER,
                 replicas=len(placement.replica_nodes),
@@ -83,8 +89,9 @@ class Replicas:
         return known
 
     def _awaited(self, partition: PartitionImage, config: LogConfig, needed: int) -> tuple[int, ...]:
-        image, members = self._image, partition.open.members
-        dead = tuple(each for each in members if each in image.nodes and not image.is_live(each))
+        image = self._image
+        members = partition.open.members
+        dead = tuple(node_id for node_id in members if node_id in image.nodes and not image.is_live(node_id))
         if not any(map(image.is_live, members)):
             return dead
         if dead and image.is_fenced(partition) and not config.allows_unclean_election:
@@ -103,11 +110,11 @@ def holders_of(segment: SealedSegment) -> tuple[int, ...]:
 
 def sum_by_holders(partition: PartitionImage, sums: Sums) -> None:
     """Add the non-empty sealed segments to ``sums``."""
-    for each in partition.summary.tallies:
-        if each.size_bytes:
-            alike = sums.setdefault((*each.holders, STORE) if each.is_stored else each.holders, [0, 0])
-            alike[0] += each.segments
-            alike[1] += each.size_bytes
+    for tally in partition.summary.tallies:
+        if tally.size_bytes:
+            alike = sums.setdefault((*tally.holders, STORE) if tally.is_stored else tally.holders, [0, 0])
+            alike[0] += tally.segments
+            alike[1] += tally.size_bytes
 
 
 @dataclass(slots=True)
@@ -156,7 +163,8 @@ def count_and_survey(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaC
 
 def count_replicas(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaCounts]:
     """Count the missing replicas in one pass over all partitions."""
-    counts, replicas = ReplicaCounts(), Replicas(image)
+    counts = ReplicaCounts()
+    replicas = Replicas(image)
     placed: Counter[tuple[int, ...]] = Counter()
     # Some segments may still be in an earlier folder of the object store, and have to be copied from there.
     is_moving = bool(image.store_lineage.origins or image.store_lineage.former_folder)
@@ -177,14 +185,15 @@ def count_replicas(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaCou
             _count_sealed(counts, image, topic, sums, possible_replicas(image, wanted))
             if config.is_stored:
                 counts.upload_bytes += sum(size for holders, (_, size) in sums.items() if STORE not in holders)
-        for partition in topic.partitions if config.is_stored and is_moving else ():
-            for part in batches(partition.sealed[:], SEGMENTS_PER_STEP):
-                counts.upload_bytes += sum(
-                    each.size_bytes
-                    for each in part
-                    if each.stored_key and not is_in_folder(each.stored_key, image.store.folder)
-                )
-                yield
+        if config.is_stored and is_moving:
+            for partition in topic.partitions:
+                for part in batches(partition.sealed[:], SEGMENTS_PER_STEP):
+                    counts.upload_bytes += sum(
+                        segment.size_bytes
+                        for segment in part
+                        if segment.stored_key and not is_in_folder(segment.stored_key, image.store.folder)
+                    )
+                    yield
 
     for members, segments in placed.items():
         counts.held_segments.update(dict.fromkeys(members, segments))
@@ -194,14 +203,20 @@ def count_replicas(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaCou
 
 def _count_open(counts: ReplicaCounts, topic: TopicImage, opened: OpenReplicas) -> None:
     counts.lacking_topics[topic.name] = None
-    counts.under_replicated_partitions += opened.is_under_replicated
-    counts.partitions_under_min_insync += opened.is_under_min_insync
-    counts.partitions_without_leader += not opened.has_leader
+    if opened.is_under_replicated:
+        counts.under_replicated_partitions += 1
+    if opened.is_under_min_insync:
+        counts.partitions_under_min_insync += 1
+    if not opened.has_leader:
+        counts.partitions_without_leader += 1
+
     if opened.is_under_min_insync or not opened.has_leader:
         counts.unavailable_topics[topic.name] = None
         counts.unwritable_partitions += 1
-        counts.unwritable_group_partitions += topic.name == OFFSETS_TOPIC
-        counts.unwritable_transaction_partitions += topic.name == TRANSACTIONS_TOPIC
+        if topic.name == OFFSETS_TOPIC:
+            counts.unwritable_group_partitions += 1
+        elif topic.name == TRANSACTIONS_TOPIC:
+            counts.unwritable_transaction_partitions += 1
         counts.awaited_nodes.update(opened.awaited)
     elif topic.name in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC):
         counts.short_internal_partitions += 1
@@ -213,9 +228,11 @@ def _count_sealed(counts: ReplicaCounts, image: ClusterImage, topic: TopicImage,
             counts.stored_segments += segments
             counts.stored_bytes += size_bytes
             continue
+
         live = sum(map(image.is_live, holders))
         if live >= wanted:
             continue
+
         counts.lacking_topics[topic.name] = None
         if live:
             counts.under_replicated_segments += segments

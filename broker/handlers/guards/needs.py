@@ -35,11 +35,19 @@ from walrusmq.protocol.acls import CLUSTER_NAME, Operation, ResourceType
 from walrusmq.protocol.errors import KafkaError, UnknownTopicId
 from walrusmq.runtime.time_slicer import Steps, run_to_end
 
-READ, WRITE, CREATE, DELETE = Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE
-ALTER, DESCRIBE, CLUSTER_ACTION = Operation.ALTER, Operation.DESCRIBE, Operation.CLUSTER_ACTION
-DESCRIBE_CONFIGS, ALTER_CONFIGS = Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS
+READ = Operation.READ
+WRITE = Operation.WRITE
+CREATE = Operation.CREATE
+DELETE = Operation.DELETE
+ALTER = Operation.ALTER
+DESCRIBE = Operation.DESCRIBE
+CLUSTER_ACTION = Operation.CLUSTER_ACTION
+DESCRIBE_CONFIGS = Operation.DESCRIBE_CONFIGS
+ALTER_CONFIGS = Operation.ALTER_CONFIGS
 IDEMPOTENT_WRITE = Operation.IDEMPOTENT_WRITE
-TOPIC, GROUP, CLUSTER = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER
+TOPIC = ResourceType.TOPIC
+GROUP = ResourceType.GROUP
+CLUSTER = ResourceType.CLUSTER
 TRANSACTIONAL_ID = ResourceType.TRANSACTIONAL_ID
 
 #: The value of an ``authorized_operations`` field if the client didn't ask for it (KIP-430).
@@ -244,9 +252,11 @@ class _Guard:
 
     def _without_refused(self, need: Each, request: Any, context: Context, refusals: list[Any]) -> Steps[Any]:
         version = self._route.version
-        items, results = first_list(self._route.request, version), first_list(self._route.response, version)
+        items = first_list(self._route.request, version)
+        results = first_list(self._route.response, version)
         assert items is not None, "a need for each item takes a request with a list"
         assert results is not None
+
         allowed = []
         for item in getattr(request, items.name):
             error = need.check(item, context)
@@ -260,6 +270,7 @@ class _Guard:
                 refusal = yield from error_results.result_for(results.type.element, item)
                 refusals.append(refusal)
             yield
+
         if refusals:
             request = copy.copy(request)
             setattr(request, items.name, allowed)

@@ -21,7 +21,8 @@ class FetchProgress:
 
     def is_stuck(self, key: PartitionKey, offset: int) -> bool:
         """Record a fetch from ``offset``, and return whether the records there should be checked."""
-        offsets, repeats = self._offsets, self._repeats
+        offsets = self._offsets
+        repeats = self._repeats
         if offsets.get(key) != offset:
             if len(offsets) >= MAX_WATCHED_PARTITIONS:
                 offsets.clear()

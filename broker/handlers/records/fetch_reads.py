@@ -86,6 +86,7 @@ class FetchReader:
         self.is_enough = False
         if self.errors is not None:
             self.errors.read_again()
+
         for wanted in self.plan.subscription.due_under(self._conditions()):
             data = self._read_partition(wanted)
             if data.diverging_epoch.epoch >= 0:
@@ -96,11 +97,13 @@ class FetchReader:
                     return
                 self.errors = self.errors or FetchErrors(self._context)
                 self.errors.add(wanted, data)
+
             if self._is_idle(wanted, data):
                 self._set_idle(wanted, data)
             else:
                 self.found.append((wanted, data))
             yield
+
         if self._found_bytes >= self._min_bytes or (self.errors is not None and not self.errors.hold_ms):
             self.is_enough = True
 
@@ -121,11 +124,14 @@ class FetchReader:
         """Count a partition's change, and return whether another read is worthwhile. This touches no file."""
         if partition.is_gone or partition.log.segment.id != wanted.segment_id:
             return True
+
         if self._is_committed_only:
             stable = partition.last_stable_offset
             if stable < partition.high_watermark or wanted.stable_offset is not None:
-                has_moved, wanted.stable_offset = stable != wanted.stable_offset, stable
+                has_moved = stable != wanted.stable_offset
+                wanted.stable_offset = stable
                 return has_moved and wanted.fetch_offset < stable
+
         if self._min_bytes <= 1:
             return True
         size = partition.high_position - wanted.position
@@ -173,11 +179,13 @@ class FetchReader:
         partition = None if refusal else led.get(wanted.topic, wanted.index)
         if partition is not wanted.watched:
             self.plan.subscription.watch(wanted, partition)
+
         data = PartitionData(partition_index=wanted.index, high_watermark=-1, records=b"", aborted_transactions=None)
         if partition is None:
             data.error_code = int(refusal or led.why_not_led(wanted.topic, wanted.index).code)
             data.aborted_transactions = []
             return data
+
         try:
             if self._is_replica:
                 raise NotLeaderOrFollower("followers don't fetch: their leader streams to them")
@@ -190,11 +198,13 @@ class FetchReader:
     def _count(self, wanted: WantedPartition, partition: Partition, size: int) -> None:
         """Count the bytes that were read, and record where `may_have_enough` continues counting."""
         self._found_bytes += size
-        end, segment = self._end_of(partition), partition.log.segment
+        end = self._end_of(partition)
+        segment = partition.log.segment
         # such a read may wait for another node or a thread, and then succeeds although no position has moved
         may_be_pending = wanted.fetch_offset < end and (not size or wanted.fetch_offset < segment.first_offset)
         wanted.segment_id = -1 if may_be_pending else segment.id
-        wanted.position, wanted.counted_bytes = partition.high_position - size, size
+        wanted.position = partition.high_position - size
+        wanted.counted_bytes = size
         wanted.stable_offset = end if end < partition.high_watermark else None
 
     def _read_records(self, partition: Partition, wanted: WantedPartition, data: PartitionData) -> bool:
@@ -202,23 +212,31 @@ class FetchReader:
 
         Kafka also stops waiting at a limit that whole batches don't quite fill, and at the end of a segment.
         """
-        left, minimum_one = self._max_bytes - self._found_bytes, not self._found_bytes
-        epoch, last_epoch = wanted.current_leader_epoch, wanted.last_fetched_epoch
-        if 0 <= epoch != partition.leader_epoch:
+        left = self._max_bytes - self._found_bytes
+        minimum_one = not self._found_bytes
+
+        epoch = wanted.current_leader_epoch
+        last_epoch = wanted.last_fetched_epoch
+        if epoch >= 0 and epoch != partition.leader_epoch:
             if not is_fetch_redirected(self._context, epoch):
                 epoch = epoch_to_check(self._context, wanted.topic, wanted.index, epoch)
             partition.check_leader_epoch(epoch)
             # @platformatic/kafka sends the epoch from its metadata here, instead of the epoch of its last record
             last_epoch = epoch_to_check(self._context, wanted.topic, wanted.index, last_epoch)
+
         if partition.may_have_moved and wanted.fetch_offset > partition.log_end_offset:
             raise NotLeaderOrFollower(f"the next leader of {partition} may have more records by now")
         if last_epoch >= 0 and self._diverges(partition, wanted, data):
             return False
         if wanted.fetch_offset >= partition.high_watermark and partition.may_be_deposed:
             raise NotLeaderOrFollower(f"no controller answers, so another node may have more of {partition}")
-        offset, max_bytes = wanted.fetch_offset, min(wanted.max_bytes, left)
-        stable, aborted = partition.last_stable_offset, []
+
+        offset = wanted.fetch_offset
+        max_bytes = min(wanted.max_bytes, left)
+        stable = partition.last_stable_offset
+        aborted = []
         has_more = not minimum_one and offset < (stable if self._is_committed_only else partition.high_watermark)
+
         if left > 0 or minimum_one:
             is_sealed = offset < partition.log.segment.first_offset
             if self._is_committed_only and may_have_uncommitted(partition, offset, stable):
@@ -228,7 +246,8 @@ class FetchReader:
                 region, aborts, is_all = found
                 aborted = [AbortedTransaction(producer_id=key, first_offset=first) for key, first, _ in aborts]
             else:
-                region, is_all = read_records(partition, offset, max_bytes, minimum_one), False
+                region = read_records(partition, offset, max_bytes, minimum_one)
+                is_all = False
                 if is_sealed:
                     region = read_on(
                         partition, CommittedRead(region), offset, max_bytes, is_committed_only=False
@@ -238,7 +257,9 @@ class FetchReader:
                 has_more = not is_all and (
                     isinstance(region, bytes) or is_sealed or region.position + region.size < partition.high_position
                 )
-        data.high_watermark, data.last_stable_offset = partition.high_watermark, stable
+
+        data.high_watermark = partition.high_watermark
+        data.last_stable_offset = stable
         data.log_start_offset = partition.log_start_offset
         if self._is_committed_only:
             data.aborted_transactions = aborted
@@ -254,13 +275,15 @@ class FetchReader:
         if epoch >= wanted.last_fetched_epoch and end_offset >= wanted.fetch_offset:
             return False
         data.diverging_epoch = EpochEndOffset(epoch=epoch, end_offset=end_offset)
-        data.high_watermark, data.last_stable_offset = partition.high_watermark, partition.last_stable_offset
+        data.high_watermark = partition.high_watermark
+        data.last_stable_offset = partition.last_stable_offset
         data.log_start_offset = partition.log_start_offset
         return True
 
     def _is_forwarded(self, wanted: WantedPartition) -> bool:
         """Whether a partition that this node doesn't lead is read from its leader, in place of an error."""
-        context, epoch = self._context, wanted.current_leader_epoch
+        context = self._context
+        epoch = wanted.current_leader_epoch
         if self._is_replica or context.node.is_ending_waits:
             return False
         if is_fetch_redirected(context, epoch) or fetches_from_both_leaders(context):

@@ -42,6 +42,7 @@ def build_response(reader: FetchReader, context: Context) -> Steps[FetchResponse
     response = FetchResponse(session_id=NO_SESSION if session is None else session.id)
     if reader.errors is not None:
         response.node_endpoints = yield from _report_errors(reader, reader.errors, context)
+
     reported = subscription.by_topic if session is None else {}
     for wanted, data in reader.found:
         wanted.answer = data
@@ -52,6 +53,7 @@ def build_response(reader: FetchReader, context: Context) -> Steps[FetchResponse
         if session is not None and session.must_report(wanted, data, is_full):
             reported.setdefault(wanted.topic, []).append(wanted)
         yield
+
     for topic, partitions in reported.items():
         answers = [wanted.answer for wanted in partitions]
         if isinstance(topic, bytes):
@@ -59,6 +61,7 @@ def build_response(reader: FetchReader, context: Context) -> Steps[FetchResponse
         else:
             response.responses.append(FetchableTopicResponse(topic=topic, partitions=answers))
         yield
+
     while reader.found:
         wanted, _ = reader.found.pop()
         wanted.answer = None  # a subscription keeps no records
@@ -72,6 +75,7 @@ def _report_errors(reader: FetchReader, errors: FetchErrors, context: Context) -
     """Count the errors, and name the current leader where that helps. Returns the addresses of those leaders."""
     may_hide = context.connection.is_librdkafka and errors.hold_ms <= MAX_HIDING_HOLD_MS
     errors.answered()
+
     leaders: set[int] = set()
     for wanted, data in reader.found:
         if data.error_code:
@@ -85,9 +89,12 @@ def _report_errors(reader: FetchReader, errors: FetchErrors, context: Context) -
             if may_hide and has_only_rotated(context, wanted, leader.epoch):
                 data.error_code = 0
         yield
+
+    if not leaders:
+        return []
     return [
         NodeEndpoint(node_id=address.node_id, host=address.host, port=address.port, rack=address.rack)
-        for address in (addresses_of(leaders, context) if leaders else ())
+        for address in addresses_of(leaders, context)
     ]
 
 

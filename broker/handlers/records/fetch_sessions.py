@@ -10,7 +10,6 @@ import random
 from collections import Counter, OrderedDict
 from collections.abc import Iterable
 from dataclasses import dataclass
-from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.handlers.records.subscription import PartitionKey, Subscription, TopicKey, WantedPartition
@@ -62,6 +61,7 @@ class FetchSession:
             or data.high_watermark != requested.sent_high_watermark
             or data.log_start_offset != requested.sent_log_start_offset
         )
+
         if is_news:
             requested.sent_high_watermark = -1 if data.error_code else data.high_watermark
             requested.sent_log_start_offset = data.log_start_offset
@@ -149,12 +149,22 @@ class FetchSessions:
         """A session for these partitions; None when there is no room for one."""
         if subscription.has_illegal_name or not self._make_room(len(subscription), now_s, owner):
             return None
+
         session_id = self._random.randint(1, MAX_EPOCH)
         while session_id in self._sessions:
             session_id = self._random.randint(1, MAX_EPOCH)
+
         subscription.invalidate()  # the first response reports every partition
         subscription.by_topic = {}
-        session = FetchSession(session_id, 1, uses_topic_ids, subscription, now_s, owner, principal)
+        session = FetchSession(
+            id=session_id,
+            next_epoch=1,
+            uses_topic_ids=uses_topic_ids,
+            subscription=subscription,
+            last_used_s=now_s,
+            owner=owner,
+            principal=principal,
+        )
         self._sessions[session_id] = session
         self._held[owner] += 1
         self._resize(session, len(subscription))
@@ -186,9 +196,11 @@ class FetchSessions:
         if session.is_changing or session.subscription.is_in_use:
             self.close(session_id)
             raise FetchSessionIdNotFound(f"fetch session {session_id} was still in use on another connection")
+
         yield from self._change(session, changed, forgotten)
         if self._sessions.get(session_id) is not session:
             raise FetchSessionIdNotFound(f"fetch session {session_id} was closed meanwhile")
+
         self._resize(session, len(session.subscription))
         if self._partitions > MAX_CACHED_PARTITIONS or session.subscription.has_illegal_name:
             self.close(session_id)  # the client must start over with a full fetch
@@ -196,6 +208,7 @@ class FetchSessions:
         if not session.size:
             self.close(session_id)
             return None
+
         session.next_epoch = 1 if epoch == MAX_EPOCH else epoch + 1
         session.last_used_s = now_s
         self._sessions.move_to_end(session_id)
@@ -238,17 +251,22 @@ class FetchSessions:
         session.size = size
 
     def _make_room(self, partitions: int, now_s: float, owner: str) -> bool:
-        for oldest in list(islice(self._sessions.values(), EVICTED_EACH_TIME)):
-            if now_s - oldest.last_used_s >= EVICT_AFTER_S:
-                self.close(oldest.id)
-        while self._sessions and (
-            len(self._sessions) >= self._max_sessions or self._partitions + partitions > MAX_CACHED_PARTITIONS
-        ):
+        """Evict long-idle sessions, and those of the largest owner if that is needed. Returns whether one more fits."""
+        evicted = 0
+        while self._sessions:
+            is_full = len(self._sessions) >= self._max_sessions or self._partitions + partitions > MAX_CACHED_PARTITIONS
             oldest = next(iter(self._sessions.values()))
-            if now_s - oldest.last_used_s < EVICT_AFTER_S:
-                greediest, held = self._held.most_common(1)[0]
+            is_idle = now_s - oldest.last_used_s >= EVICT_AFTER_S
+
+            if is_idle and (is_full or evicted < EVICTED_EACH_TIME):
+                self.close(oldest.id)
+            elif is_full:
+                largest_owner, held = self._held.most_common(1)[0]
                 if self._held[owner] + 1 + partitions >= held:
                     return False
-                oldest = next(session for session in self._sessions.values() if session.owner == greediest)
-            self.close(oldest.id)
+                self.close(next(session.id for session in self._sessions.values() if session.owner == largest_owner))
+            else:
+                break
+            evicted += 1
+
         return self._max_sessions > 0 and partitions <= MAX_CACHED_PARTITIONS

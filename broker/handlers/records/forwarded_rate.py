@@ -20,7 +20,8 @@ class ForwardedRate:
     def add(self, size_bytes: int, now_s: float) -> bool:
         """Count forwarded bytes, and return whether the client is busy."""
         if now_s - self._since_s > BUSY_S:
-            self._bytes, self._since_s = 0, now_s
+            self._bytes = 0
+            self._since_s = now_s
         self._bytes += size_bytes
         if self._bytes > BUSY_BYTES:
             self.busy_until_s = now_s + BUSY_S

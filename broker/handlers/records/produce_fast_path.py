@@ -116,6 +116,7 @@ class ProduceFastPath:
         self._context = context
         self._metrics = context.node.metrics
         self._now_ms = context.node.clock.now_ms
+
         self._origin = origin_of(request, route.version)
         self._led = led = context.node.led
         self._led_topics: dict[Any, dict[int, Partition]] = led.by_name if topic.name else led.by_id
@@ -125,12 +126,14 @@ class ProduceFastPath:
         self._timeout_s = longest_wait_s(request.timeout_ms)
         self._topic = TopicProduceData(name=topic.name, topic_id=topic.topic_id)
         self._form = ResponseTemplate(route, self._topic) if request.acks else None
+
         is_flexible = route.version in schema_of(ProduceRequest).flexible
         self._suffix_bytes = len(FLEXIBLE_SUFFIX) if is_flexible else 0
         self._size_at = _size_at(request, context, route)
         self._unpacked_bytes = self._size_at + SIZE_BYTES
         prefix_bytes = self._size_at - FRAME_START_BYTES - INDEX_BYTES
         self._unpack = struct.Struct(f">4si{prefix_bytes}si{'4s' if is_flexible else 'i'}").unpack_from
+
         self._head = self._prefix = b""
         self._last_size = b""
         self._batch_bytes = self._batch_at = 0
@@ -164,12 +167,14 @@ class ProduceFastPath:
         head, self.correlation_id, prefix, index, batch_size = self._unpack(view, start)
         if prefix != self._prefix or head != self._head:
             return None
+
         try:
             partition = self._led_topics[self._topic_key][index]
         except KeyError:
             return None
         if not partition.takes_directly or (self._led.hand_overs.forwarded and self._led.must_wait(self._sender)):
             return None
+
         suffix_bytes = self._suffix_bytes
         if suffix_bytes:
             if batch_size != self._last_size:
@@ -184,6 +189,7 @@ class ProduceFastPath:
             batch_end = batch_at + batch_size
             if batch_end != end:
                 return None
+
         try:
             base_offset, end_offset, log_append_time_ms, is_acknowledged = partition.append_fields(
                 view[batch_at:batch_end], self._now_ms(), self._sender, with_ticket or self._origin
@@ -200,9 +206,11 @@ class ProduceFastPath:
             if not self._acks:
                 report_dropped(records_in(view[batch_at:batch_end]), partition.topic, str(error), self._context)
             return self._refused(partition, error)
+
         metrics = self._metrics
         metrics.entries_appended += end_offset - base_offset
         metrics.bytes_appended += batch_end - batch_at
+
         form = self._form
         if form is None:
             return NO_RESPONSE
@@ -218,6 +226,7 @@ class ProduceFastPath:
         )
         if is_acknowledged:
             return response
+
         unsynced = _Unsynced(self, partition, response, end - start, self._context.connection.last_request_at)
         self.outgoing.hold(unsynced)
         if not self._is_watched:
@@ -230,7 +239,8 @@ class ProduceFastPath:
 
     def refusal_frame(self, partition: Partition, error: KafkaError, correlation_id: int) -> list[bytes]:
         """The response for a batch that was appended, but can't be acknowledged."""
-        route, response = self.route, self._refused(partition, error)
+        route = self.route
+        response = self._refused(partition, error)
         assert isinstance(response, ProduceResponse), "with acks=0, no response waits for a sync"
         body = codec(ProduceResponse, route.version).encode(response)
         return [route.pack_header(route.prefix_bytes + len(body), correlation_id), body]
@@ -297,6 +307,7 @@ def _size_at(request: ProduceRequest, context: Context, route: Route) -> int:
         topic_data=[TopicProduceData(name=topic.name, topic_id=topic.topic_id, partition_data=[data])],
     )
     body_bytes = len(codec(ProduceRequest, route.version).encode(short))
+
     is_flexible = route.version in schema_of(ProduceRequest).flexible
     client_id_bytes = len((context.client_id or "").encode())
     header_bytes = HEADER_START_BYTES + client_id_bytes + route.header_tail_bytes

@@ -49,10 +49,19 @@ WITH_LEADER_HINT = frozenset({ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER})
 WHILE_A_NODE_IS_DOWN = frozenset({ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER, *UNKNOWN_OUTCOMES})
 #: Errors for which Kafka omits the log start offset: disk errors, and those found before the log is reached.
 WITHOUT_LOG_START = (
-    CorruptMessage, InvalidTopic, KafkaStorageError, MessageTooLarge, NotLeaderOrFollower, NotOneBatch,
-    UnknownTopicOrPartition, ConcurrentTransactions, InvalidProducerIdMapping, TransactionAbortable,
-    TransactionalIdAuthorizationFailed, FencedTransaction,
-)  # fmt: skip
+    CorruptMessage,
+    InvalidTopic,
+    KafkaStorageError,
+    MessageTooLarge,
+    NotLeaderOrFollower,
+    NotOneBatch,
+    UnknownTopicOrPartition,
+    ConcurrentTransactions,
+    InvalidProducerIdMapping,
+    TransactionAbortable,
+    TransactionalIdAuthorizationFailed,
+    FencedTransaction,
+)
 
 
 def refuse_unread(part: PartitionProduceResponse, code: ErrorCode) -> None:
@@ -84,17 +93,21 @@ def finished(response: ProduceResponse, acks: int, context: Context) -> ProduceR
     """Return the response once every partition has a result. With acks=0, send nothing, or close after an error."""
     if has_error(response):
         parts = [part for topic in response.responses for part in topic.partition_responses]
-        for part in parts if context.api_version < FIRST_VERSION_WITH_ABORTABLE else ():
-            if part.error_code == ErrorCode.TRANSACTION_ABORTABLE:
-                part.error_code = int(ErrorCode.INVALID_TXN_STATE)
+        if context.api_version < FIRST_VERSION_WITH_ABORTABLE:
+            for part in parts:
+                if part.error_code == ErrorCode.TRANSACTION_ABORTABLE:
+                    part.error_code = int(ErrorCode.INVALID_TXN_STATE)
+
         codes = Counter([part.error_code for part in parts])
         for code, count in codes.items():
             if code:
                 context.node.metrics.count_error(PRODUCE_KEY, code, count)
+
         if context.api_version >= FIRST_PRODUCE_WITH_LEADERS:
             add_leader_hints(response, context)
         if not acks and not (codes.keys() <= WHILE_A_NODE_IS_DOWN and context.is_gateway):
             return CLOSE_CONNECTION
+
     return response if acks else NO_RESPONSE
 
 
@@ -106,6 +119,7 @@ def add_leader_hints(response: ProduceResponse, context: Context) -> None:
     """
     if context.is_gateway:
         return
+
     leaders = set()
     for topic in response.responses:
         for part in topic.partition_responses:
@@ -115,6 +129,7 @@ def add_leader_hints(response: ProduceResponse, context: Context) -> None:
                     continue
                 part.current_leader = LeaderIdAndEpoch(leader_id=leader.node_id, leader_epoch=leader.epoch)
                 leaders.add(leader.node_id)
+
     if leaders:
         response.node_endpoints = [
             NodeEndpoint(node_id=address.node_id, host=address.host, port=address.port, rack=address.rack)

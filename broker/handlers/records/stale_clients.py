@@ -46,6 +46,7 @@ async def forward_refused(request: Any, refused: Sequence[tuple[Entry, Any]], co
     ]
     if not asked or not context.node.reads().has_room(context):
         return
+
     context.node.metrics.forwarded[type(request).__name__.removesuffix("Request"),] += 1
     results = await context.node.reads().ask_leaders(request, [entry for entry, _ in asked], context)
     async for (key, _), answer in context.slicer.each(asked):
@@ -61,6 +62,7 @@ def stands_in(context: Context, topic: TopicKey, index: int) -> bool:
         return False
     if node.led.moves.is_redirecting or not node.store.resources.lease.is_valid:
         return False
+
     partition = known.partitions[index]
     return (
         node.led.moves.has_led(known.id, index)

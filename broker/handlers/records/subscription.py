@@ -129,6 +129,7 @@ class Subscription:
                 by_topic.setdefault(key, []).extend(matched)
                 named += matched
             yield
+
         ranks = dict(zip(named, count())) if len(named) <= PARTITIONS_PER_STEP else (yield from _ranked(named))
         yield
         if len(ranks) < len(named):  # as in Kafka, a duplicate has the place of its first entry, and the last one wins
@@ -140,12 +141,16 @@ class Subscription:
             for key, matched in by_topic.items():
                 by_topic[key] = list((yield from _ranked(matched)))
                 yield
+
         if len(ranks) < len(self._ranks):
             for wanted in list(filterfalse(ranks.__contains__, self._ranks)):
                 self.remove((wanted.topic, wanted.index))
                 yield
+
         assert len(ranks) == len(self.partitions), "each partition has a rank"
-        self.by_topic, self._ranks, self._next_rank = by_topic, ranks, count(len(ranks))
+        self.by_topic = by_topic
+        self._ranks = ranks
+        self._next_rank = count(len(ranks))
 
     def _key_of(self, topic: FetchTopic) -> TopicKey:
         return topic.topic_id if self.version >= FIRST_VERSION_WITH_IDS else topic.topic
@@ -174,6 +179,7 @@ class Subscription:
         elif asked != (wanted.fetch_offset, wanted.max_bytes, wanted.current_leader_epoch, wanted.last_fetched_epoch):
             wanted.fetch_offset, wanted.max_bytes, wanted.current_leader_epoch, wanted.last_fetched_epoch = asked
             self._due[wanted] = None
+
         self._set_row(wanted, row)
         return wanted
 

@@ -33,13 +33,13 @@ def refuse_unknown(context: Context) -> Unanswered:
 def filter_of(requested: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
     """The filter in a request. Raises ValueError for an undefined type, operation or permission."""
     return AclFilter(
-        ResourceType(requested.resource_type_filter),
-        requested.resource_name_filter,
-        PatternType(requested.pattern_type_filter),
-        requested.principal_filter,
-        requested.host_filter,
-        Operation(requested.operation),
-        Permission(requested.permission_type),
+        resource_type=ResourceType(requested.resource_type_filter),
+        name=requested.resource_name_filter,
+        pattern_type=PatternType(requested.pattern_type_filter),
+        principal=requested.principal_filter,
+        host=requested.host_filter,
+        operation=Operation(requested.operation),
+        permission=Permission(requested.permission_type),
     )
 
 

@@ -34,7 +34,8 @@ def topic_with(image: ClusterImage, name: str, index: int) -> TopicImage:
 
 def refuse(outcome: Outcome, error: KafkaError) -> None:
     """Put the error into the response."""
-    outcome.error_code, outcome.error_message = error.code, str(error)
+    outcome.error_code = error.code
+    outcome.error_message = str(error)
 
 
 async def carry_out(changes: list[tuple[Change, Outcome]], timeout_ms: int, context: Context) -> None:
@@ -51,6 +52,6 @@ async def carry_out(changes: list[tuple[Change, Outcome]], timeout_ms: int, cont
             refuse(outcome, error)
 
     for batch in batches(changes, CHANGES_AT_ONCE):
-        await asyncio.gather(*(make(*each) for each in batch))
+        await asyncio.gather(*(make(*planned) for planned in batch))
     if changes:
         await context.node.proposer.others_have_applied()

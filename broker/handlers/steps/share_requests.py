@@ -24,7 +24,9 @@ T = TypeVar("T")
 ShareRequest = ShareFetchRequest | ShareAcknowledgeRequest
 Outcomes = dict[PartitionKey, KafkaError | None]
 
-BATCH_OPTIMIZED, RECORD_LIMIT = ACQUIRE_MODES = 0, 1
+BATCH_OPTIMIZED = 0
+RECORD_LIMIT = 1
+ACQUIRE_MODES = (BATCH_OPTIMIZED, RECORD_LIMIT)
 NEEDS = (
     Whole(lambda request, context: context.access.refusal(READ, GROUP, request.group_id or "")),
     in_handler("READ on each topic, each time that it is read or acknowledged"),
@@ -34,13 +36,17 @@ NEEDS = (
 def session_of(request: ShareRequest, sessions: Sessions[T], context: Context) -> Steps[MemberSession[T]]:
     """Check a request, and open or update its session. Closing a session is left to the caller. Raises KafkaError."""
     context.require_feature(Feature.SHARE_GROUPS)
-    group_id, member_id, epoch = request.group_id, request.member_id, request.share_session_epoch
+    group_id = request.group_id
+    member_id = request.member_id
+    epoch = request.share_session_epoch
     if isinstance(request, ShareAcknowledgeRequest):
         return sessions.advance(group_id, member_id, epoch)
+
     if request.share_acquire_mode not in ACQUIRE_MODES:
         raise InvalidRequest(f"there is no acquire mode {request.share_acquire_mode}")
     if request.is_renew_ack and (request.max_wait_ms or request.min_bytes or request.max_bytes or request.max_records):
         raise InvalidRequest("a fetch that renews locks can't ask for records, or wait")
+
     if epoch == OPENING_EPOCH:
         for _, batches in entries_of(request):
             if batches:
@@ -50,10 +56,13 @@ def session_of(request: ShareRequest, sessions: Sessions[T], context: Context) -
         context.connection.activity.note_group(group_id or "")
     else:
         session = sessions.advance(group_id, member_id, epoch)
-    for key, _ in entries_of(request) if epoch != CLOSING_EPOCH else ():
-        sessions.add(session, key)
-        note_read(context.connection.activity, context.node.image, key[0])
-        yield
+
+    if epoch != CLOSING_EPOCH:
+        for key, _ in entries_of(request):
+            sessions.add(session, key)
+            note_read(context.connection.activity, context.node.image, key[0])
+            yield
+
     for topic in request.forgotten_topics_data:
         for index in topic.partitions:
             sessions.forget(session, (topic.topic_id, index))
@@ -65,8 +74,8 @@ def entries_of(request: ShareRequest) -> Iterable[tuple[PartitionKey, list[Any]]
     """Each partition in a request, with its acknowledgements."""
     topics: list[Any] = request.topics
     for topic in topics:
-        for each in topic.partitions:
-            yield (topic.topic_id, each.partition_index), each.acknowledgement_batches
+        for partition in topic.partitions:
+            yield (topic.topic_id, partition.partition_index), partition.acknowledgement_batches
 
 
 def check_readable(key: PartitionKey, context: Context) -> None:
@@ -92,16 +101,19 @@ def _apply(
 ) -> Steps[
     tuple[MemberSession[FetchingMember], Outcomes, list[tuple[PartitionKey, asyncio.Future[KafkaError | None]]]]
 ]:
-    deliveries, connection = context.node.shares(), context.connection
+    deliveries = context.node.shares()
+    connection = context.connection
     is_opening = request.share_session_epoch == OPENING_EPOCH
     try:
         session = yield from session_of(request, deliveries.sessions, context)
     finally:
         if is_opening:
             connection.when_closed(partial(deliveries.connection_closed, connection))
+
     member = session.own
     if member.fetch is not None:  # an earlier fetch still waits, on another connection
         member.fetch.end()
+
     outcomes: Outcomes = {}
     pending = []
     for key, batches in entries_of(request):
@@ -112,6 +124,7 @@ def _apply(
             except KafkaError as error:
                 outcomes[key] = error.with_traceback(None)
         yield
+
     if request.share_session_epoch == CLOSING_EPOCH:
         deliveries.close(session)
     elif is_opening or member.may_have_spare or getattr(request, "forgotten_topics_data", None):
