@@ -37,13 +37,15 @@ class LiveRecords:
         """Add a record. A tombstone (a record without a value) deletes its key, in open transactions too."""
         if value is None:
             self._by_offset.pop(self._latest.pop(key, -1), None)
-            for each in self._producers.pop(key, ()):
-                del self._by_offset[self._pending[each].pop(key)]
+            for pending_id in self._producers.pop(key, ()):
+                del self._by_offset[self._pending[pending_id].pop(key)]
             return
+
         latest = self._latest
         if producer_id != NO_PRODUCER_ID:
             latest = self._pending.setdefault(producer_id, {})
             self._producers.setdefault(key, set()).add(producer_id)
+
         self._by_offset.pop(latest.get(key, -1), None)
         latest[key] = offset
         self._by_offset[offset] = key, value, producer_id
@@ -67,7 +69,8 @@ class LiveRecords:
 
     def packed(self, part_bytes: int) -> Steps[list[bytes]]:
         """All records, cut into parts of at most this size. There is at least one part."""
-        parts, rest = [], bytearray()
+        parts = []
+        rest = bytearray()
         for offset, key, value, producer_id in self:
             rest += _ENTRY.pack(offset, producer_id, len(key), len(value)) + key + value
             while len(rest) > part_bytes:
@@ -80,16 +83,19 @@ class LiveRecords:
         """Add what `packed` has returned."""
         rest = b""
         for part in parts:
-            data, at = rest + part, 0
+            data = rest + part
+            at = 0
             while at + _ENTRY.size <= len(data):
                 offset, producer_id, key_bytes, value_bytes = _ENTRY.unpack_from(data, at)
                 value_at = at + _ENTRY.size + key_bytes
                 if value_at + value_bytes > len(data):
                     break
-                self.add(
-                    offset, data[at + _ENTRY.size : value_at], data[value_at : value_at + value_bytes], producer_id
-                )
+
+                key = data[at + _ENTRY.size : value_at]
+                value = data[value_at : value_at + value_bytes]
+                self.add(offset, key, value, producer_id)
                 at = value_at + value_bytes
                 yield
             rest = data[at:]
+
         assert not rest, "the parts of a snapshot end with a record"

@@ -49,8 +49,8 @@ class RecordTable:
     """The kinds of records in one topic. If several have the same key class, the last one is written."""
 
     def __init__(self, *types: RecordType) -> None:
-        self._by_number = {each.number: each for each in types}
-        self._by_key = {each.key: each for each in types}
+        self._by_number = {kind.number: kind for kind in types}
+        self._by_key = {kind.key: kind for kind in types}
 
     def encode(self, record: StateRecord, timestamp_ms: int, offset: int) -> Record:
         """The record to append. Raises UnencodableMessage."""
@@ -80,6 +80,7 @@ class RecordTable:
         """Decode a record. Raises UnknownRecord."""
         if record.key is None:
             raise UnknownRecord("a record without a key")
+
         try:
             (number,) = _PREFIX.unpack_from(record.key)
             kind = self._by_number.get(number)
@@ -88,6 +89,7 @@ class RecordTable:
             key = _decoded(kind.key, 0, record.key)
             if record.value is None:
                 return StateRecord(key, None)
+
             (version,) = _PREFIX.unpack_from(record.value)
             if version not in schema_of(kind.value).versions:
                 raise UnknownRecord(f"a value of version {version}")

@@ -100,15 +100,18 @@ class Shards(Generic[S]):
         self._deadlines = deadlines
         self._on_loaded = on_loaded
         self._send_marker = send_marker
+
         self._tasks = Tasks(log.logger)
         self._alarms = Alarms(self.now_ms, self._ring, parts.slicer)
         self._paused_before_s: dict[str, float] = {}
         """For each key with an alarm: how long this process had paused in all when the alarm was set."""
+
         self._topic_id = b""
         self._segments: dict[int, OpenSegment] = {}
         """The open segment of each partition that has a tenure."""
         self._tenures: dict[int, _Tenure[S]] = {}
         self._one_loaded = asyncio.Event()
+
         self._ahead_ms = self._clock.now_ms() - int(self._clock.monotonic() * 1000)
         self._logged_jump_ms = 0
         self._is_stopped = False
@@ -137,20 +140,24 @@ class Shards(Generic[S]):
         """The shards' clock. It starts at the wall clock time, and is monotonic from then on."""
         return int(self._clock.monotonic() * 1000) + self._ahead_ms
 
-    def check_clock(self) -> int:
-        """Return how far the wall clock has jumped away from the shards' clock, or 0. Each jump is logged once."""
+    def clock_jump_ms(self) -> int:
+        """How far the wall clock has jumped away from the shards' clock, or 0 if the two are close."""
         jump_ms = self._clock.now_ms() - self.now_ms()
-        if abs(jump_ms) <= AHEAD_MS:
+        return jump_ms if abs(jump_ms) > AHEAD_MS else 0
+
+    def log_clock_jump(self) -> None:
+        """Warn if the wall clock has jumped. Each jump is logged once."""
+        jump_ms = self.clock_jump_ms()
+        if not jump_ms:
             self._logged_jump_ms = 0
-            return 0
-        if abs(jump_ms - self._logged_jump_ms) > AHEAD_MS:
+        elif abs(jump_ms - self._logged_jump_ms) > AHEAD_MS:
             self._logged_jump_ms = jump_ms
             self.log.logger.warning(
                 "the clock has jumped by %+d s, but the coordinator of %s keeps the time that it started with, so what "
                 "it stores may expire early or late. Correct the clock, or restart this node if the clock is right now",
-                round(jump_ms / 1000), self.log.name,
-            )  # fmt: skip
-        return jump_ms
+                round(jump_ms / 1000),
+                self.log.name,
+            )
 
     def time_ms(self, monotonic_s: float) -> float:
         """Convert a time of the monotonic clock to the shards' clock."""
@@ -265,7 +272,9 @@ class Shards(Generic[S]):
                 self._slicer.work_off(partial(self._step, effect, shard))
 
     def _write(self, write: Write, shard: S, tenure: _Tenure[S]) -> None:
-        token, bucket, is_settled = object(), -1, False
+        token = object()
+        bucket = -1
+        is_settled = False
 
         def settled(outcome: int | KafkaError) -> None:
             nonlocal is_settled
@@ -273,6 +282,7 @@ class Shards(Generic[S]):
             self._deadlines.remove(token, bucket)
             if not self.is_current(shard):
                 return
+
             if isinstance(outcome, UnknownOutcome):
                 self.log.logger.info(
                     "loading %s/%d again after a failed write: %s", self.log.name, shard.index, outcome
@@ -327,7 +337,8 @@ class Shards(Generic[S]):
 
         The shards' clock can't simply skip such pauses, because its times are stored in the log.
         """
-        shard, pause_ms = self.find(key), int((self._awake.paused_s() - self._paused_before_s.pop(key)) * 1000)
+        shard = self.find(key)
+        pause_ms = int((self._awake.paused_s() - self._paused_before_s.pop(key)) * 1000)
         if shard is not None:
             if pause_ms:
                 shard.postpone(key, Pause(pause_ms, now_ms))
@@ -340,9 +351,13 @@ class Shards(Generic[S]):
         A partition that it still leads is loaded again, unless its open segment ``continues`` the previous one.
         """
         topic = self.log.topic
-        topic_id, before, after = b"" if topic is None else topic.id, self._segments, self.log.led_segments
+        topic_id = b"" if topic is None else topic.id
+        before = self._segments
+        after = self.log.led_segments
         both = before.keys() & after.keys() if topic_id == self._topic_id else set()
-        self._topic_id, self._segments = topic_id, after
+        self._topic_id = topic_id
+        self._segments = after
+
         kept = {index for index in both if continues(before[index], after[index])}
         for index in before.keys() - kept:
             self._drop(index)
@@ -368,10 +383,12 @@ class Shards(Generic[S]):
 
     def _end(self, tenure: _Tenure[S]) -> None:
         tenure.is_over = True
-        sendings, tenure.sendings = tenure.sendings, {}
+        sendings = tenure.sendings
+        tenure.sendings = {}
         for sending in sendings.values():
             sending.cancel()
-        waiting, tenure.waiting = tenure.waiting, {}
+        waiting = tenure.waiting
+        tenure.waiting = {}
         for deferred, response in waiting.items():
             deferred.resolve(response)
 
@@ -401,6 +418,7 @@ class Shards(Generic[S]):
                     self._wake_waiters()
                     self._snapshot_if_due(tenure)
                     return
+
             await self._slicer.run(shard.unload())
             await asyncio.sleep(0 if tenure.is_over else backoff.advance_s())
             level = logging.ERROR

@@ -79,7 +79,8 @@ class Snapshots:
     async def load(self) -> LiveRecords:
         """Read the partition to its end. Raises KafkaError."""
         stored = await self._read(None)
-        self._start_offset, self._snapshot_bytes = stored.start_offset, stored.snapshot_bytes
+        self._start_offset = stored.start_offset
+        self._snapshot_bytes = stored.snapshot_bytes
         self._tail_from_bytes = self._log.written_bytes[self._index] - stored.tail_bytes
         return stored.records
 
@@ -105,15 +106,21 @@ class Snapshots:
 
         Raises KafkaError. A retry waits until the tail grows again.
         """
-        self._tail_from_bytes, self._start_offset = self._log.written_bytes[self._index], None
+        self._tail_from_bytes = self._log.written_bytes[self._index]
+        self._start_offset = None
+
         partition = self._log.open(self._index)
-        start_offset, leader_epoch = partition.high_watermark, partition.leader_epoch
+        start_offset = partition.high_watermark
+        leader_epoch = partition.leader_epoch
         stored = await self._read(start_offset)
+
         part_bytes = min(PART_BYTES, max(partition.config.max_message_bytes // 2, 1))
         parts = await self._slicer.run(stored.records.packed(part_bytes))
         self._snapshot_bytes = sum(map(len, parts))
+
         for number in sorted(stored.part_numbers.difference(range(len(parts)))):
             await self._append(number, None)  # delete a leftover part of a larger snapshot
+
         head = _VALUE.pack(0, start_offset, leader_epoch, len(parts))
         for number, part in enumerate(parts):
             await self._append(number, head + part)
@@ -143,20 +150,24 @@ class Snapshots:
 
     async def _find(self, end_offset: int) -> _Snapshot | None:
         """The latest snapshot whose last part was written, searching backwards."""
-        found, span = None, FIRST_SEARCH_OFFSETS
+        found = None
+        span = FIRST_SEARCH_OFFSETS
         while found is None and end_offset > self._log.open(self._index).log_start_offset:
             async for batch in self._log.read(self._index, end_offset - span, end_offset):
                 if (part := _part_in(batch)) is not None and part[0] == part[1].part_count - 1:
                     found = part[1]
-            end_offset, span = end_offset - span, 2 * span
+            end_offset = end_offset - span
+            span = 2 * span
         return found
 
     async def _read_from(self, snapshot: _Snapshot, end_offset: int | None) -> Stored | None:
         """Read a snapshot and its tail. None if any record is missing, since it may have been a tombstone or marker."""
-        stored, next_offset = Stored(start_offset=snapshot.start_offset), snapshot.start_offset
+        stored = Stored(start_offset=snapshot.start_offset)
+        next_offset = snapshot.start_offset
         parts: list[bytes] = []
         early: list[RecordBatch] | None = []
         """The batches before the snapshot's last part. They are applied once the snapshot is complete."""
+
         async for batch in self._log.read(self._index, next_offset, end_offset):
             header = batch.header
             if header.base_offset != next_offset or header.record_count != header.last_offset_delta + 1:
@@ -165,19 +176,22 @@ class Snapshots:
             if early is None:
                 await self._add(batch, stored)
                 continue
+
             early.append(batch)
             if (part := _part_in(batch)) is not None and part[:2] == (len(parts), snapshot):
                 parts.append(part[2])
             if len(parts) == snapshot.part_count:
                 stored.snapshot_bytes = sum(map(len, parts))
                 await self._slicer.run(stored.records.add_packed(parts))
-                async for each in self._slicer.each(early):
-                    await self._add(each, stored)
+                async for early_batch in self._slicer.each(early):
+                    await self._add(early_batch, stored)
                 early = None
+
         return stored if early is None else None
 
     async def _add(self, batch: RecordBatch, stored: Stored) -> None:
-        header, records = batch.header, batch.records
+        header = batch.header
+        records = batch.records
         if records and (number := _part_number(records[0])) is not None and not header.is_control:
             (stored.part_numbers.discard if records[0].value is None else stored.part_numbers.add)(number)
             return

@@ -109,7 +109,7 @@ class StateLog:
     def led_segments(self) -> dict[int, OpenSegment]:
         """The open segment of each partition that this node leads, according to the image."""
         partitions = [] if self.topic is None else self.topic.partitions
-        return {index: each.open for index, each in enumerate(partitions) if self._led.leads(each)}
+        return {index: partition.open for index, partition in enumerate(partitions) if self._led.leads(partition)}
 
     def is_empty(self, index: int) -> bool:
         """Whether a partition that this node leads has no records. The check creates no files."""
@@ -161,9 +161,11 @@ class StateLog:
         """Create the topic unless it exists. Raises CoordinatorNotAvailable."""
         if self.topic is not None:
             return
+
         async with self._making:
             if self.topic is not None:
                 return
+
             configs = [
                 CreatableTopicConfig(name="cleanup.policy", value="compact"),
                 CreatableTopicConfig(name="compression.type", value="producer"),
@@ -177,6 +179,7 @@ class StateLog:
                 replication_factor=DEFAULT_COUNT,
                 configs=configs,
             )
+
             try:
                 command: CreateTopic = TopicPlanner(self._image, self._parts.settings).plan(requested, new_topic_id())
                 await self._parts.proposer.propose(command)
@@ -257,15 +260,18 @@ class StateLog:
                 if self._declared.is_durable:
                     await _durable(partition)
                 return
+
             data = _read_piece(partition, offset) if offset < partition.high_watermark else None
             if data is None:
                 await wait_for_change(partition)
                 continue
+
             async for batch in self._parts.slicer.each(_batches(partition, offset, data)):
                 if end_offset is not None and batch.header.base_offset >= end_offset:
                     return
                 yield batch
                 offset = max(offset, batch.header.last_offset + 1)
+
         raise NotCoordinator(f"this node no longer leads {self.name}/{index}")
 
 
@@ -276,6 +282,7 @@ def _read_piece(partition: Partition, offset: int) -> bytes | None:
         return None
     if not isinstance(region, FileRegion):
         return region  # another node still holds that segment
+
     handle = region.handle
     try:
         return partition.resources.files.pread(handle.fd, region.size, region.position)

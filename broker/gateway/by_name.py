@@ -83,7 +83,8 @@ async def forward_offset_commit(
     request: offset_commit.OffsetCommitRequest, context: GatewayContext
 ) -> offset_commit.OffsetCommitResponse:
     """Forward OffsetCommit, which has an error code for each partition."""
-    topic, partition = offset_commit.OffsetCommitResponseTopic, offset_commit.OffsetCommitResponsePartition
+    topic = offset_commit.OffsetCommitResponseTopic
+    partition = offset_commit.OffsetCommitResponsePartition
     response: offset_commit.OffsetCommitResponse = await forward_commit(request, context, topic, partition)
     return response
 
@@ -95,12 +96,13 @@ async def forward_commit(
     response = await ask_coordinator(request, context, OFFSETS_TOPIC, request.group_id, needs_client=needs_client)
     if not isinstance(response, NoResponse):
         return response
+
     code = ErrorCode.COORDINATOR_NOT_AVAILABLE if response.was_sent else NO_COORDINATOR
     topics = []
     async for topic in context.slicer.each(request.topics):
         failed = [
-            partition_class(partition_index=each.partition_index, error_code=code)
-            async for each in context.slicer.each(topic.partitions)
+            partition_class(partition_index=partition.partition_index, error_code=code)
+            async for partition in context.slicer.each(topic.partitions)
         ]
         topics.append(topic_class(name=topic.name, topic_id=topic.topic_id, partitions=failed))
     return _response_class(request)(topics=topics)
@@ -110,9 +112,10 @@ async def forward_offset_fetch(request: offset_fetch.OffsetFetchRequest, context
     """Forward OffsetFetch. Version 1 has error codes only for partitions, and later versions list several groups."""
     if context.api_version >= FIRST_OFFSET_FETCH_WITH_GROUPS:
         image = context.node.image
-        partitions = (state_partition(image, OFFSETS_TOPIC, each.group_id) for each in request.groups)
+        partitions = (state_partition(image, OFFSETS_TOPIC, group.group_id) for group in request.groups)
         await context.node.failovers.wait(filter(None, partitions))
         return response_or_close(request, await _OFFSETS_OF_GROUPS.forward(request, context), context)
+
     response = await forward_to_coordinator(request, context)
     if context.api_version == 1 and response.error_code:
         async for topic in context.slicer.each(request.topics or ()):
@@ -170,23 +173,30 @@ class Split(NamedTuple):
 
     async def forward(self, request: Any, context: GatewayContext) -> Any:
         """Ask each node about its items. The results are in request order."""
-        each, (key_of, owner, failure) = context.slicer.each, self.subject
+        slicer = context.slicer
+        key_of, owner, failure = self.subject
         response_class = _response_class(request)
-        (result_class,) = (it.type.element for it in schema_of(response_class).fields if it.name == self.results)
+        (result_class,) = (
+            field.type.element for field in schema_of(response_class).fields if field.name == self.results
+        )
+
         results: dict[Hashable, list[Any]] = {}
         by_node: dict[int, list[Any]] = {}
-        async for item in each(getattr(request, self.items)):
+        async for item in slicer.each(getattr(request, self.items)):
             results[key_of(item)] = []
             by_node.setdefault(owner(key_of(item), context), []).append(item)
+
         requests = {node_id: changed(request, **{self.items: portion}) for node_id, portion in by_node.items()}
         for node_id, response in (await context.ask_each(requests)).items():
             if isinstance(response, NoResponse):
                 found = (result_class(**failure(key_of(item), response.reason)) for item in by_node[node_id])
             else:
                 found = getattr(response, self.results)
-            async for result in each(found):
+            async for result in slicer.each(found):
                 results[key_of(result)].append(result)
-        return response_class(**{self.results: [result async for same in each(results.values()) for result in same]})
+
+        merged = [result async for same in slicer.each(results.values()) for result in same]
+        return response_class(**{self.results: merged})
 
 
 _OFFSETS_OF_GROUPS = Split("groups", "groups", _GROUPS)
@@ -219,7 +229,8 @@ async def forward_describe_log_dirs(request: Any, context: GatewayContext) -> De
     merged = DescribeLogDirsResponse()
     for node_id, response in (await ask_all(request, context)).items():
         offline = [DescribeLogDirsResult(error_code=ErrorCode.KAFKA_STORAGE_ERROR)]
-        for result in offline if isinstance(response, NoResponse) else response.results:
+        results = offline if isinstance(response, NoResponse) else response.results
+        for result in results:
             result.log_dir = f"node-{node_id}:{result.log_dir}"
             merged.results.append(result)
     return merged
@@ -227,23 +238,26 @@ async def forward_describe_log_dirs(request: Any, context: GatewayContext) -> De
 
 async def forward_alter_replica_log_dirs(request: Any, context: GatewayContext) -> Any:
     """Send each directory to the node that its prefix names. This node refuses directories without such a prefix."""
-    node, each = context.node, context.slicer.each
+    node = context.node
+    slicer = context.slicer
     by_prefix = {f"node-{node_id}": node_id for node_id in node.image.nodes}
     by_node: dict[int, list[Any]] = {}
-    async for folder in each(request.dirs):
+    async for folder in slicer.each(request.dirs):
         prefix, _, path = folder.path.partition(":")
         named = changed(folder, path=path if prefix in by_prefix else "")
         by_node.setdefault(by_prefix.get(prefix, node.me.node_id), []).append(named)
+
     outcomes: Outcomes = {}
     requests = {node_id: changed(request, dirs=portion) for node_id, portion in by_node.items()}
     for node_id, response in (await context.ask_each(requests)).items():
         if isinstance(response, NoResponse):  # DescribeLogDirs shows such a directory as offline
-            async for topic in each(topic for folder in by_node[node_id] for topic in folder.topics):
+            async for topic in slicer.each(topic for folder in by_node[node_id] for topic in folder.topics):
                 outcomes.setdefault(topic.name, {}).update(
                     dict.fromkeys(topic.partitions, ErrorCode.KAFKA_STORAGE_ERROR)
                 )
             continue
-        async for result in each(response.results):
-            async for part in each(result.partitions):
+        async for result in slicer.each(response.results):
+            async for part in slicer.each(result.partitions):
                 outcomes.setdefault(result.topic_name, {})[part.partition_index] = part.error_code
+
     return await response_with(outcomes, context)

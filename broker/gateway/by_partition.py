@@ -42,7 +42,8 @@ class Scatter:
 
     async def ask(self, request: Any, entries: Iterable[Entry]) -> None:
         """Get a result for each entry. ``request`` has the fields that are the same for all nodes."""
-        run, upstreams = self._context.slicer.run, self._context.links.upstreams
+        run = self._context.slicer.run
+        upstreams = self._context.links.upstreams
         for pause_s in (*RETRY_PAUSES_S, None):
             by_node = await run(self.by_leader(entries))
             requests = {node_id: await run(self.request(request, portion)) for node_id, portion in by_node.items()}
@@ -51,6 +52,7 @@ class Scatter:
                 moved += await run(self.merge(node_id, by_node[node_id], response))
             if not moved or pause_s is None:
                 return
+
             upstreams.retries += len(moved)
             entries = moved
             await self._context.node.failovers.wait(filter(None, (upstreams.partition(*key) for key, _ in moved)))
@@ -90,7 +92,8 @@ class Scatter:
 
     def _merge_failure(self, node_id: int, portion: list[Entry]) -> Steps[list[Entry]]:
         """Mark an unreachable node's entries as failed. Return those to retry, because their leader is changing."""
-        upstreams, moved = self._context.links.upstreams, []
+        upstreams = self._context.links.upstreams
+        moved = []
         for entry in portion:
             key = entry[0]
             self.results[key] = self._shape.failure(key[1], ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -131,7 +134,7 @@ def _named(cls: type) -> Callable[[str, list[Any]], Any]:
 
 def _entries(message: Any) -> Iterable[Entry]:
     """The entries of a message whose fields have the usual names."""
-    return (((topic.name, each.partition_index), each) for topic in message.topics for each in topic.partitions)
+    return (((topic.name, part.partition_index), part) for topic in message.topics for part in topic.partitions)
 
 
 def unfenced(entries: Iterable[Entry]) -> Iterable[Entry]:
@@ -142,7 +145,7 @@ def unfenced(entries: Iterable[Entry]) -> Iterable[Entry]:
 
 
 def _epoch_entries(message: Any) -> Iterable[Entry]:
-    return (((topic.topic, each.partition), each) for topic in message.topics for each in topic.partitions)
+    return (((topic.topic, part.partition), part) for topic in message.topics for part in topic.partitions)
 
 
 LIST_OFFSETS = Shape(

@@ -67,17 +67,20 @@ class ForwardingContext(Context):
         except LongMessage:
             await self.slicer.run(form.request.encode_in_steps(request, parts))
             parts = [b"".join(parts)]
+
         pending = PendingResponse(self.account)
         self.links.to(node_id).send(parts, pending)
         frame = await pending
         if isinstance(frame, NoResponse):
             return frame
+
         try:
             return form.response.decode(frame, form.body_at, SHORT_ELEMENTS)[0]
         except TooManyElements:
             steps = form.response.decode_in_steps(frame, form.body_at)
         if is_fetch or len(frame) <= LARGEST_POOLED_BYTES:  # a fetch has already limited its response with max_bytes
             return (await self.slicer.run(steps))[0]
+
         memory = self.connection.memory
         if memory.used_bytes > memory.max_bytes * LARGE_RESPONSES_FRACTION:
             return NoResponse("the gateway has no memory for such a large response now", was_sent=True)
@@ -91,7 +94,7 @@ class ForwardingContext(Context):
         """Ask several nodes at once. Both dictionaries have node ids as keys."""
         if len(requests) == 1:
             return {node_id: await self.ask(node_id, request) for node_id, request in requests.items()}
-        responses = await asyncio.gather(*(self.ask(*each) for each in requests.items()))
+        responses = await asyncio.gather(*(self.ask(node_id, request) for node_id, request in requests.items()))
         return dict(zip(requests, responses, strict=True))
 
 
@@ -111,8 +114,10 @@ class GatewayContext(ForwardingContext):
         via = _VIA.search(self.client_id or "")
         if via and 0 < int(via[3]) <= MAX_PORT:
             return via[1] or via[2], int(via[3])
-        connection, settings = self.connection, self.node.settings
-        advertised, of_node = settings.gateway_advertised_listener, settings.advertised_listener
+        connection = self.connection
+        settings = self.node.settings
+        advertised = settings.gateway_advertised_listener
+        of_node = settings.advertised_listener
         if advertised is not None and (not is_loopback(advertised.host) or connection.is_on_this_machine):
             return advertised.host, advertised.port
         comes_from_host = connection.is_on_this_machine and not is_loopback(connection.peer_host)

@@ -107,8 +107,10 @@ class ForwardedFetch:
         self._until_s = self._now_s() + min(request.max_wait_ms, MAX_WAIT_MS) / 1000
 
     async def answer(self) -> FetchResponse:
-        run, scatter = self._context.slicer.run, self._scatter
+        run = self._context.slicer.run
+        scatter = self._scatter
         by_node = await run(scatter.by_leader(self._entries()))
+
         # a single leader can do the waiting itself, which saves a round trip
         has_one_leader = [len(portion) for portion in by_node.values()] == [len(self._partitions)]
         is_done = has_one_leader and await self._wait(by_node)
@@ -119,12 +121,14 @@ class ForwardedFetch:
                 break
             by_node = await run(scatter.by_leader(self._entries()))
             is_done = await self._wait(by_node)
+
         return await run(self._response())
 
     def _entries(self) -> Iterable[Entry]:
         """Yield each partition's request, without the leader epoch: the client isn't told of new epochs."""
         for requested in self._partitions:
-            key, in_place = (requested.topic, requested.index), self._last_fetched_epoch
+            key = (requested.topic, requested.index)
+            in_place = self._last_fetched_epoch
             partition = FetchPartition(
                 partition=requested.index,
                 fetch_offset=requested.fetch_offset,
@@ -162,27 +166,33 @@ class ForwardedFetch:
 
     async def _wait(self, by_node: dict[int, list[Entry]]) -> bool:
         """Let the leaders wait for records, until the first one answers. False if all partitions must be read again."""
-        run, scatter = self._context.slicer.run, self._scatter
+        run = self._context.slicer.run
+        scatter = self._scatter
         wait_ms = max(0, round((self._until_s - self._now_s()) * 1000))
         if scatter.unreachable:
             wait_ms = min(wait_ms, ERROR_WAIT_MS)
         request = self._for_nodes(len(by_node), wait_ms)
+
         reachable = by_node.keys() - scatter.unreachable
         if not reachable:
             await asyncio.sleep(min(wait_ms, ERROR_WAIT_MS) / 1000)
             return True
+
         await self._drop_records()
         requests = {node_id: await run(scatter.request(request, by_node[node_id])) for node_id in reachable}
         for node_id, response in (await self._first_responses(requests)).items():
             if await run(scatter.merge(node_id, by_node[node_id], response)) or node_id in scatter.unreachable:
                 return False
+
         self._until_s = 0.0
         return len(requests) == 1 or request.min_bytes <= 1  # otherwise, other nodes may have records
 
     async def _first_responses(self, requests: dict[int, FetchRequest]) -> dict[int, Any]:
         if len(requests) == 1:
             return await self._context.ask_each(requests)
-        asking = {asyncio.create_task(self._context.ask(*each)): each[0] for each in requests.items()}
+        asking = {
+            asyncio.create_task(self._context.ask(node_id, request)): node_id for node_id, request in requests.items()
+        }
         try:
             done, _ = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -206,9 +216,11 @@ class ForwardedFetch:
             if session is None or session.must_report(requested, data, self._is_full):
                 reported.append((key, data))
             yield
+
         account = self._context.account
         account.hold(max(0, account.held_bytes - dropped_bytes))
+
         topics = yield from by_topic(
-            reported, lambda key, each: FetchableTopicResponse(**_name_or_id(key), partitions=each)
+            reported, lambda key, partitions: FetchableTopicResponse(**_name_or_id(key), partitions=partitions)
         )
         return FetchResponse(session_id=NO_SESSION if session is None else session.id, responses=topics)

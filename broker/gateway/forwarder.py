@@ -51,7 +51,8 @@ class Forwarder:
 
     def change_limits(self, limits: ConnectionLimits) -> None:
         """Apply the node's limits."""
-        self._limits, self.response_memory.max_bytes = limits, limits.buffered_bytes
+        self._limits = limits
+        self.response_memory.max_bytes = limits.buffered_bytes
 
     @property
     def max_clients(self) -> int | None:

@@ -190,15 +190,19 @@ class Link(asyncio.BufferedProtocol):
         if self.failure is not None:
             self._give_up(done, NoResponse(self.failure, was_sent=False))
             return
+
         self._upstream.forwarded += 1
-        size, unsent = sum(map(len, parts)), self._unsent
+        size = sum(map(len, parts))
+        unsent = self._unsent
         self.unanswered.append(done)
+
         if self._is_confirmed and not unsent:
             if len(self.unanswered) == 1 and size <= JOINED_BYTES:
                 assert self._transport is not None
                 self._transport.write(b"".join((_SIZE.pack(size), *parts)))
                 return
             self._loop.call_soon(self._flush)  # the client is pipelining, so more may follow in this loop iteration
+
         unsent.append(_SIZE.pack(size))
         unsent.extend(parts)
 
@@ -206,6 +210,7 @@ class Link(asyncio.BufferedProtocol):
         """Close the connection, and fail the requests that have no answer."""
         if self.failure is not None:
             return
+
         self.failure = f"the gateway can't reach node {self._upstream.node_id}: {reason}"
         self._upstream.links.discard(self)
         self._upstream.tokens.withdraw(self._token)
@@ -213,6 +218,7 @@ class Link(asyncio.BufferedProtocol):
             self._transport.abort()
         elif self._connecting is not None:
             self._connecting.cancel()
+
         self._unsent.clear()
         self._reader.skip()
         while self.unanswered:
@@ -240,9 +246,11 @@ class Link(asyncio.BufferedProtocol):
         if self.failure is not None:
             self._transport.abort()
             return
+
         peer = transport.get_extra_info("peername")
         if peer and is_loopback(peer[0]):
             system.send_unpaced(transport.get_extra_info("socket"))
+
         # Containers swap addresses, so this address may belong to another cluster by now (KIP-1242).
         request = ApiVersionsRequest(
             client_software_name=GATEWAY_CLIENT_ID,
@@ -252,7 +260,8 @@ class Link(asyncio.BufferedProtocol):
         )
         if self._client is not None:
             self._token = self._upstream.tokens.issue(self._upstream.node_id, channel_binding(transport), self._client)
-            request.gateway_id, request.gateway_token = self._upstream.gateway_id, self._token
+            request.gateway_id = self._upstream.gateway_id
+            request.gateway_token = self._token
         self._transport.write(encode_request(request, FIRST_VERSION_WITH_EXPECTATIONS, client_id=GATEWAY_CLIENT_ID))
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -266,7 +275,9 @@ class Link(asyncio.BufferedProtocol):
         self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        unsent, transport, budget = self._unsent, self._transport, MAX_SENT_PER_ITERATION_BYTES
+        unsent = self._unsent
+        transport = self._transport
+        budget = MAX_SENT_PER_ITERATION_BYTES
         assert transport is not None
         while unsent and not self._is_paused and not transport.is_closing():
             if budget <= 0:
@@ -283,7 +294,8 @@ class Link(asyncio.BufferedProtocol):
             if len(large) > MAX_SENT_PER_ITERATION_BYTES:
                 unsent.appendleft(large[MAX_SENT_PER_ITERATION_BYTES:])
             return large[:MAX_SENT_PER_ITERATION_BYTES]
-        small, size = [], 0
+        small = []
+        size = 0
         while unsent and size < 4 * JOINED_BYTES and len(unsent[0]) <= JOINED_BYTES:
             size += len(unsent[0])
             small.append(unsent.popleft())
@@ -308,6 +320,7 @@ class Link(asyncio.BufferedProtocol):
             if self._is_confirmed:
                 raise
             self._fail(NOT_THE_NODE)
+
         if self._reader.announced_bytes > MAX_UNCOUNTED_BYTES and (pending := self._pending()) is not None:
             self._wait_for_memory(pending)
 
@@ -342,7 +355,8 @@ class Link(asyncio.BufferedProtocol):
         elif code:
             self._fail(NOT_THE_NODE)
         else:
-            self._is_confirmed, self._reader.max_bytes = True, MAX_RESPONSE_BYTES
+            self._is_confirmed = True
+            self._reader.max_bytes = MAX_RESPONSE_BYTES
             self._flush()
 
 

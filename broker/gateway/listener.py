@@ -101,17 +101,31 @@ class Gateway(Listener):
         """``node_ports`` are the node's ordinary ports. ``metrics`` are separate, so that no request counts twice."""
         self._node = replace(node, shared_work=SharedWork())  # a copy has its own fetch sessions and cached answers
         self._forwarder = Forwarder(node, node_ports, encryption, limits)
-        self.upstreams, self.response_memory = self._forwarder.upstreams, self._forwarder.response_memory
+        self.upstreams = self._forwarder.upstreams
+        self.response_memory = self._forwarder.response_memory
         self._all_limits = limits
         self._share_sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, Relayed)
         self._newest_connections = NewestConnections()
         new_route = partial(checked_route, node, _route)
         self.handling = Dispatcher(
-            HANDLER_MODULES, self._context, node.clock, metrics, node.slicer, new_route, SLOW_IMPORTS
+            modules=HANDLER_MODULES,
+            new_context=self._context,
+            clock=node.clock,
+            metrics=metrics,
+            slicer=node.slicer,
+            new_route=new_route,
+            slow_imports=SLOW_IMPORTS,
         )
         max_frame_bytes = node.settings.socket_request_max_bytes
         super().__init__(
-            self.handling, limits, max_frame_bytes, node.clock, metrics, node.slicer, node.awake, node.logins
+            dispatcher=self.handling,
+            limits=limits,
+            max_frame_bytes=max_frame_bytes,
+            clock=node.clock,
+            metrics=metrics,
+            slicer=node.slicer,
+            awake=node.awake,
+            logins=node.logins,
         )
 
     async def accept(self) -> None:
@@ -150,10 +164,14 @@ class Gateway(Listener):
 
     def readings(self) -> dict[catalogue.Metric, Reading]:
         """The values of the gateway's metrics."""
-        own, nodes, batches = self.metrics, self.upstreams.by_id.values(), self._node.led.hand_overs
-        forwarded, failures = batches.requests.copy(), batches.failures.copy()
-        forwarded.update({each.node_id: each.forwarded for each in nodes})
-        failures.update({each.node_id: each.failures for each in nodes})
+        own = self.metrics
+        nodes = self.upstreams.by_id.values()
+        batches = self._node.led.hand_overs
+        forwarded = batches.requests.copy()
+        failures = batches.failures.copy()
+        forwarded.update({upstream.node_id: upstream.forwarded for upstream in nodes})
+        failures.update({upstream.node_id: upstream.failures for upstream in nodes})
+
         return {
             catalogue.GATEWAY_CONNECTIONS: len(self.connections),
             catalogue.GATEWAY_ACCEPTED: own.connections_opened,

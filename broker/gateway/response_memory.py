@@ -54,7 +54,8 @@ class Account:
         """Release all of the client's memory, and cancel its waiting reservations."""
         self.hold(0)
         self.memory.accounts.pop(self, None)
-        self._unsent_bytes, self._unsent_at_s = 0, float("-inf")
+        self._unsent_bytes = 0
+        self._unsent_at_s = float("-inf")
         while self.waiting:
             self.waiting.popleft()[1].cancel()
 
@@ -69,7 +70,8 @@ class Account:
         """Whether the client has read nothing of its response for too long."""
         if not self.connection.outgoing.is_paused or now_s - self._unsent_at_s < SHORT_MEMORY_TIMEOUT_S:
             return False
-        before, self._unsent_bytes = self._unsent_bytes, self.connection.outgoing.unsent_bytes
+        before = self._unsent_bytes
+        self._unsent_bytes = self.connection.outgoing.unsent_bytes
         self._unsent_at_s = now_s
         return self._unsent_bytes == before
 
@@ -89,7 +91,7 @@ class ResponseMemory:
 
     def release_sent(self) -> int:
         """Release the memory of responses that have been sent. Returns how much is still in use."""
-        for account in [each for each in self.accounts if each.is_done]:
+        for account in [account for account in self.accounts if account.is_done]:
             account.release()
         return self.used_bytes
 
@@ -107,12 +109,16 @@ class ResponseMemory:
     def _check(self) -> None:
         self.is_short = False
         self.release_sent()
-        unread = [each for each in self.accounts if not each.is_collecting]
+
+        unread = [account for account in self.accounts if not account.is_collecting]
         # Requests that each hold only part of their memory could deadlock, so the oldest may exceed the limit.
-        is_read_enough = sum(each.held_bytes for each in unread) <= self.max_bytes * UNREAD_FRACTION
-        collecting = (each for each in self.accounts if each.is_collecting)
-        if all(self._grant(each, may_exceed=is_read_enough and not place) for place, each in enumerate(collecting)):
+        is_read_enough = sum(account.held_bytes for account in unread) <= self.max_bytes * UNREAD_FRACTION
+        collecting = (account for account in self.accounts if account.is_collecting)
+        if all(
+            self._grant(account, may_exceed=is_read_enough and not place) for place, account in enumerate(collecting)
+        ):
             return
+
         self.check_after(CHECK_S)
         if not is_read_enough:
             now_s = self._awake.monotonic()

@@ -50,7 +50,9 @@ WAIT_PER_LEADER_MS = 50
 async def forward(request: ShareRequest, context: GatewayContext) -> Any:
     """Forward a ShareFetch or ShareAcknowledge request."""
     is_fetch = isinstance(request, share_fetch.ShareFetchRequest)
-    sessions, connection = context.share_sessions, context.connection
+    sessions = context.share_sessions
+    connection = context.connection
+
     try:
         try:
             session = await context.slicer.run(session_of(request, sessions, context))
@@ -61,6 +63,7 @@ async def forward(request: ShareRequest, context: GatewayContext) -> Any:
     except KafkaError as error:
         response = share_fetch.ShareFetchResponse if is_fetch else share_acknowledge.ShareAcknowledgeResponse
         return response(error_code=error.code, error_message=str(error))
+
     if request.share_session_epoch == CLOSING_EPOCH:
         sessions.close(session)
     return await _Relay(request, session, context).answer()
@@ -103,9 +106,12 @@ class _Relay:
 
     def _route(self) -> Steps[None]:
         """Find each partition's leader."""
-        nodes, upstreams, led = self._session.own.nodes, self._context.links.upstreams, self._context.node.led
-        for node_id in [node_id for node_id, each in nodes.items() if not self._is_open(node_id, each)]:
+        nodes = self._session.own.nodes
+        upstreams = self._context.links.upstreams
+        led = self._context.node.led
+        for node_id in [node_id for node_id, session in nodes.items() if not self._is_open(node_id, session)]:
             del nodes[node_id]
+
         for key, batches in entries_of(self._request):
             if batches:
                 segment = upstreams.open_segment(*key)
@@ -116,7 +122,10 @@ class _Relay:
                 else:
                     self._verdicts[segment.leader].setdefault(key, []).extend(batches)
             yield
-        for key in list(self._session.partitions) if self._acquires else ():
+
+        if not self._acquires:
+            return
+        for key in list(self._session.partitions):
             segment = upstreams.open_segment(*key)
             if segment is None:
                 self._fail(key, led.why_not_led(*key))
@@ -128,14 +137,20 @@ class _Relay:
         return session.link.failure is None and session.link is self._context.links.to(node_id)
 
     async def _acquire(self) -> None:
-        request, now_s, own = self._request, asyncio.get_running_loop().time, self._session.own
+        request = self._request
+        now_s = asyncio.get_running_loop().time
+        own = self._session.own
         wait_ms = min(request.max_wait_ms, MAX_WAIT_MS) if request.min_bytes > 0 else 0
         until_s = now_s() + wait_ms / 1000
+
         leaders = sorted(self._wanted)
-        has_changes = [node_id for node_id, each in own.nodes.items() if each.partitions and node_id not in leaders]
+        has_changes = [
+            node_id for node_id, session in own.nodes.items() if session.partitions and node_id not in leaders
+        ]
         others = dict.fromkeys([*self._verdicts, *has_changes], 0)
         if self._results:
             wait_ms = 0
+
         if not (request.share_acquire_mode == RECORD_LIMIT and 0 < request.max_records < len(leaders)):
             await self._ask(others | self._divide(leaders), wait_ms)
         else:
@@ -147,16 +162,19 @@ class _Relay:
                 chosen = [leaders[(own.shift + place) % len(leaders)] for place in range(request.max_records)]
                 own.shift += len(chosen)
                 await self._ask(others | dict.fromkeys(chosen, 1), leader_wait_ms)
-                asked, others = asked + len(chosen), {}
+                asked = asked + len(chosen)
+                others = {}
                 if self._has_news or self._session.is_closed:
                     break
+
         if not self._has_news and (self._has_failed or not leaders):
             pause_s = min(until_s - now_s(), ERROR_WAIT_MS / 1000) if self._has_failed else until_s - now_s()
             await asyncio.sleep(min(pause_s, 1.0))
 
     def _divide(self, leaders: list[int]) -> dict[int, int]:
         """Divide ``max_records`` among the leaders. The remainder goes to different leaders each time."""
-        total, own = max(self._request.max_records, 0), self._session.own
+        total = max(self._request.max_records, 0)
+        own = self._session.own
         own.shift += 1
         count = len(leaders)
         shares = {node_id: (total + (own.shift + place) % count) // count for place, node_id in enumerate(leaders)}
@@ -165,30 +183,40 @@ class _Relay:
     async def _ask(self, max_records: dict[int, int], wait_ms: int) -> None:
         """Send a request to each node in ``max_records``, and merge all responses."""
         if len(max_records) == 1:
-            await self._ask_node(*next(iter(max_records.items())), wait_ms)
+            node_id, count = next(iter(max_records.items()))
+            await self._ask_node(node_id, count, wait_ms)
             return
-        asking = {asyncio.create_task(self._ask_node(*each, wait_ms)): each[0] for each in max_records.items()}
+
+        asking = {
+            asyncio.create_task(self._ask_node(node_id, count, wait_ms)): node_id
+            for node_id, count in max_records.items()
+        }
         waiting = set(asking)
         try:
             while waiting and not self._has_news:
                 _, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-            for task in waiting if wait_ms > 0 else ():  # a node ends a forwarded fetch when another request follows
-                link = self._context.links.to(asking[task])
-                link.send([header(API_VERSIONS_KEY, 0, GATEWAY_CLIENT_ID)], lambda _: None)
+            if wait_ms > 0:
+                for task in waiting:  # a node ends a forwarded fetch when another request follows
+                    link = self._context.links.to(asking[task])
+                    link.send([header(API_VERSIONS_KEY, 0, GATEWAY_CLIENT_ID)], lambda _: None)
             await asyncio.gather(*asking)
         finally:
             for task in asking:
                 task.cancel()
 
     async def _ask_node(self, node_id: int, max_records: int, wait_ms: int) -> None:
-        run, nodes = self._context.slicer.run, self._session.own.nodes
+        run = self._context.slicer.run
+        nodes = self._session.own.nodes
         session = nodes.get(node_id)
         if session is None:
             session = nodes[node_id] = NodeSession(self._context.links.to(node_id))
+
         verdicts = self._verdicts.pop(node_id, {})
         request = await run(self._request_for(node_id, session, verdicts))
         if self._acquires:
-            request.max_records, request.max_wait_ms = max_records, wait_ms if max_records else 0
+            request.max_records = max_records
+            request.max_wait_ms = wait_ms if max_records else 0
+
         response = await self._context.ask(node_id, request)
         if isinstance(response, NoResponse) or response.error_code:
             nodes.pop(node_id, None)
@@ -208,10 +236,12 @@ class _Relay:
             session.partitions = wanted
             limits = request.max_bytes, self._context.bytes_per_client(), MAX_RESPONSE_BYTES
             request.max_bytes = -(-min(limits) // max(len(self._wanted), 1))
+
         new_topic: Any = share_fetch.FetchTopic if self._is_fetch else share_acknowledge.AcknowledgeTopic
         new_partition: Any = share_fetch.FetchPartition if self._is_fetch else share_acknowledge.AcknowledgePartition
         entries = (
-            (key, new_partition(partition_index=key[1], acknowledgement_batches=each)) for key, each in named.items()
+            (key, new_partition(partition_index=key[1], acknowledgement_batches=batches))
+            for key, batches in named.items()
         )
         request.topics = yield from by_topic(entries, _with_id(new_topic))
         return request
@@ -220,9 +250,11 @@ class _Relay:
         for topic in response.responses:
             for data in topic.partitions:
                 result = self._result((topic.topic_id, data.partition_index))
-                result.error_code, result.error_message = data.error_code, data.error_message
+                result.error_code = data.error_code
+                result.error_message = data.error_message
                 if self._is_fetch:
-                    result.records, result.acquired_records = data.records, data.acquired_records
+                    result.records = data.records
+                    result.acquired_records = data.acquired_records
                     if data.acknowledge_error_code:
                         result.acknowledge_error_code = data.acknowledge_error_code
                         result.acknowledge_error_message = data.acknowledge_error_message
@@ -251,26 +283,35 @@ class _Relay:
         """Answer a partition's acknowledgements with an error."""
         result = self._result(key)
         if self._is_fetch:
-            result.acknowledge_error_code, result.acknowledge_error_message = error.code, str(error)
+            result.acknowledge_error_code = error.code
+            result.acknowledge_error_message = str(error)
         else:
-            result.error_code, result.error_message = error.code, str(error)
+            result.error_code = error.code
+            result.error_message = str(error)
 
     def _fail(self, key: PartitionKey, error: KafkaError) -> None:
         result = self._result(key)
-        result.error_code, result.error_message, self._has_failed = error.code, str(error), True
+        result.error_code = error.code
+        result.error_message = str(error)
+        self._has_failed = True
 
     def _response(self) -> Steps[Any]:
-        for key in list(self._session.partitions) if self._request.share_session_epoch == OPENING_EPOCH else ():
-            self._result(key)
-            yield
+        if self._request.share_session_epoch == OPENING_EPOCH:
+            for key in list(self._session.partitions):
+                self._result(key)
+                yield
+
         for result in self._results.values():
             if NotLeaderOrFollower.code in (result.error_code, getattr(result, "acknowledge_error_code", 0)):
                 result.current_leader = self._messages.LeaderIdAndEpoch(leader_id=-1, leader_epoch=-1)  # no hint
             yield
-        node, messages = self._context.node, self._messages
+
+        node = self._context.node
+        messages = self._messages
         configs = node.image.group_configs.get(self._session.group_id, {})
         new_topic = messages.ShareFetchableTopicResponse if self._is_fetch else messages.ShareAcknowledgeTopicResponse
-        return (messages.ShareFetchResponse if self._is_fetch else messages.ShareAcknowledgeResponse)(
+        new_response = messages.ShareFetchResponse if self._is_fetch else messages.ShareAcknowledgeResponse
+        return new_response(
             acquisition_lock_timeout_ms=group_configs.number("share.record.lock.duration.ms", configs, node.settings),
             responses=(yield from by_topic(self._results.items(), _with_id(new_topic))),
         )

@@ -30,7 +30,10 @@ class StaleReads(Forwarder):
 
     async def fetch(self, request: FetchRequest, plan: FetchPlan, context: Context) -> FetchResponse:
         """See `Reads.fetch`."""
-        wanted = {(each.topic, each.index): each async for each in context.slicer.each(plan.subscription.in_order())}
+        wanted = {
+            (partition.topic, partition.index): partition
+            async for partition in context.slicer.each(plan.subscription.in_order())
+        }
 
         def refusal(key: PartitionKey) -> ErrorCode | None:
             """Check the client's epoch before each attempt: a failover may truncate the log while the fetch waits."""
@@ -43,7 +46,7 @@ class StaleReads(Forwarder):
             lambda forwarding: ForwardedFetch(request, plan, forwarding, refusal, last_fetched_epoch).answer(), context
         )
         count_forwarded(
-            context, sum(len(each.records or b"") for topic in response.responses for each in topic.partitions)
+            context, sum(len(data.records or b"") for topic in response.responses for data in topic.partitions)
         )
         return response
 
@@ -68,10 +71,17 @@ class StaleReads(Forwarder):
         links, account = self.admit(connection)
         if connection.is_closing or context.node.is_ending_waits:
             self.forget(connection)
+
         forwarding = ForwardingContext(
-            context.node, connection, context.api_version, context.client_id,
-            links=links, account=account, bytes_per_client=self.bytes_per_client,
-        )  # fmt: skip
+            context.node,
+            connection,
+            context.api_version,
+            context.client_id,
+            links=links,
+            account=account,
+            bytes_per_client=self.bytes_per_client,
+        )
+
         context.node.waiting_fetches.add(links)
         try:
             return await collect(forward, forwarding)

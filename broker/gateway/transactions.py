@@ -76,10 +76,11 @@ async def forward_add_partitions(
         request, context, TRANSACTIONS_TOPIC, key
     )
     if not isinstance(response, NoResponse):
-        results = (each for topic in response.results_by_topic_v3_and_below for each in topic.results_by_partition)
+        results = (result for topic in response.results_by_topic_v3_and_below for result in topic.results_by_partition)
         if (first := next(results, None)) is not None and not first.partition_error_code:  # all succeed or none
             context.newest_connections.record(request.v3_and_below_producer_id, context.connection.opened_at)
         return response
+
     refused = adding.AddPartitionsToTxnResponse(error_code=NO_COORDINATOR)
     async for topic in context.slicer.each(request.v3_and_below_topics):
         failed = [
@@ -109,13 +110,15 @@ async def forward_txn_offset_commit(
     topic = txn_offset_commit.TxnOffsetCommitResponseTopic
     partition = txn_offset_commit.TxnOffsetCommitResponsePartition
     may_be_late = context.api_version < FIRST_VERSION_THAT_ADDS
-    key, opened_at = (request.producer_id, hash(request.group_id)), context.connection.opened_at
+    key = (request.producer_id, hash(request.group_id))
+    opened_at = context.connection.opened_at
     if may_be_late and context.newest_connections.is_old(key, opened_at):
         return CLOSE_CONNECTION
+
     response: txn_offset_commit.TxnOffsetCommitResponse = await forward_commit(
         request, context, topic, partition, needs_client=True
     )
-    if may_be_late and any(not each.error_code for answered in response.topics for each in answered.partitions):
+    if may_be_late and any(not part.error_code for answered in response.topics for part in answered.partitions):
         context.newest_connections.record(key, opened_at)
     return response
 
@@ -144,10 +147,10 @@ class _MarkerScatter(Scatter):
 _MARKER = Shape(
     lambda name, indexes: markers.WritableTxnMarkerTopic(name=name, partition_indexes=indexes),
     lambda response: (
-        ((topic.name, each.partition_index), each)
+        ((topic.name, part.partition_index), part)
         for marker in response.markers
         for topic in marker.topics
-        for each in topic.partitions
+        for part in topic.partitions
     ),
     lambda index, code: markers.WritableTxnMarkerPartitionResult(partition_index=index, error_code=code),
 )
@@ -163,6 +166,7 @@ async def forward_write_txn_markers(
         await scatter.ask(
             marker, (((topic.name, index), index) for topic in marker.topics for index in topic.partition_indexes)
         )
+
         topics = by_topic(
             scatter.results.items(),
             lambda name, results: markers.WritableTxnMarkerTopicResult(name=name, partitions=results),

@@ -41,7 +41,7 @@ class Upstreams:
         self._protocol = node.settings.gateway_protocol
         self._prefers_tls = prefers_tls
         self._own_addresses = {port.key: _on_this_machine(port.address) for port in own_ports}
-        self._tls = encryption.dialer(port.name for port in sorted(own_ports, key=lambda each: self._rank(each.key)))
+        self._tls = encryption.dialer(port.name for port in sorted(own_ports, key=lambda port: self._rank(port.key)))
 
     def open_segment(self, topic: TopicKey, index: int) -> OpenSegment | None:
         """Return the partition's open segment, which names its leader, or None if there is no such partition."""
@@ -63,7 +63,8 @@ class Upstreams:
         upstream = self.by_id.get(node_id)
         if upstream is None:
             upstream = self.by_id[node_id] = Upstream(node_id, self._node)
-        link, reason = Link(upstream, client), self._why_down(upstream)
+        link = Link(upstream, client)
+        reason = self._why_down(upstream)
         if reason is None:
             self._open(link, node_id)
         else:
@@ -89,14 +90,17 @@ class Upstreams:
             self._check(self.by_id[command.node_id])
 
     def _check(self, upstream: Upstream) -> None:
-        is_live, owes_responses = self._node.image.is_live(upstream.node_id), upstream.owes_responses
+        is_live = self._node.image.is_live(upstream.node_id)
+        owes_responses = upstream.owes_responses
         is_awaited = is_live and (owes_responses or upstream.silent_checks >= MAX_SILENT_CHECKS)
         upstream.silent_checks = upstream.silent_checks + 1 if is_awaited else 0
+
         reason = self._why_down(upstream)
         if reason is not None and (owes_responses or not is_live):
             if owes_responses:
                 upstream.report(reason)
             upstream.close_links(reason)
+
         if upstream.silent_checks % CHECKS_PER_PROBE:
             return
         if upstream.probe is not None:
@@ -127,10 +131,10 @@ class Upstreams:
     def _listener(self, node_id: int) -> tuple[str, HostPort]:
         """The key and address of the listener that links to this node use."""
         if node_id == self._node.me.node_id:
-            return min(self._own_addresses.items(), key=lambda each: self._rank(each[0]))
+            return min(self._own_addresses.items(), key=lambda named: self._rank(named[0]))
         node = self._node.image.nodes[node_id]
         addresses = {key: node.listeners.get(network_key(key)) or node.listeners[key] for key in listener_keys(node)}
-        return min(addresses.items(), key=lambda each: (is_loopback(each[1][0]), self._rank(each[0])))
+        return min(addresses.items(), key=lambda named: (is_loopback(named[1][0]), self._rank(named[0])))
 
     def _rank(self, key: str) -> tuple[bool, bool, bool]:
         """A sort key that puts the preferred listener first.

@@ -129,12 +129,13 @@ class CommittedOffsets:
             self._shards.act(shard)
             # hold ids, not groups: freeing many groups at once would block the loop
             group_ids = list(shard.groups)
-            expired = (shard.expired(each, retention_ms, now_ms()) for each in group_ids)
+            expired = (shard.expired(group_id, retention_ms, now_ms()) for group_id in group_ids)
             async for group_id, count in self._slicer.each((await self._remove_old(shard, expired)).items()):
-                name, cause = shortened(group_id), f"offsets.retention.minutes is {retention_ms // 60_000}"
+                name = shortened(group_id)
+                cause = f"offsets.retention.minutes is {retention_ms // 60_000}"
                 if self._expiries.admits(name):
                     logger.info("unused offsets of group %s have expired: %s", name, cause, extra={"partitions": count})
-            await self._remove_old(shard, ([Removal(each, None)] for each in group_ids))
+            await self._remove_old(shard, ([Removal(group_id, None)] for group_id in group_ids))
 
     def sweep(self, shards: Iterable[GroupShard]) -> None:
         """Hide the offsets of deleted topics now, and remove them in the background."""
@@ -167,12 +168,13 @@ class CommittedOffsets:
                     batch = []
             if not self._shards.is_current(shard):
                 return removed
+
         removed.update(await self._remove_unchanged(shard, batch))
         return removed
 
     async def _remove_unchanged(self, shard: GroupShard, removals: Sequence[Removal]) -> list[str]:
         """Return the group of each removal that was stored."""
-        unchanged = [each for each in removals if shard.is_as_it_was(each)]
+        unchanged = [removal for removal in removals if shard.is_as_it_was(removal)]
         try:
             await self._remove(shard, unchanged)
         except KafkaError as error:
@@ -180,7 +182,7 @@ class CommittedOffsets:
             if self._shards.is_current(shard):
                 logger.warning("deleted or expired offsets couldn't be removed: %s", error)
         await self._slicer.next()
-        return [each.group_id for each in unchanged]
+        return [removal.group_id for removal in unchanged]
 
     async def _remove(self, shard: GroupShard, removals: Sequence[Removal]) -> None:
         async for batch in self._slicer.each(batches(removals, REMOVALS_PER_BATCH)):

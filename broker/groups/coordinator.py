@@ -72,6 +72,7 @@ class GroupCoordinator:
         self._settings = settings = parts.settings
         self._clock = parts.clock
         self._slicer = parts.slicer
+
         self.history = Rebalances(self.now_ms)
         self._limits = GroupLimits(
             min_session_ms=settings.group_min_session_timeout_ms,
@@ -82,22 +83,25 @@ class GroupCoordinator:
             memory=GroupsMemory(settings.max_groups_bytes),
             report=self.history.record,
         )
+
         self.rules = ConsumerRules(
             parts.image,
             settings,
             may_see,
             delay_s=lambda: LAGS_PER_ANSWER * parts.awake.usual_lag_s + parts.disk.usual_sync_s,
         )
+
         topic = StateTopic(
-            OFFSETS_TOPIC,
-            GROUP_RECORDS,
-            settings.offsets_topic_num_partitions,
-            settings.offsets_topic_segment_bytes,
-            logger,
+            name=OFFSETS_TOPIC,
+            records=GROUP_RECORDS,
+            partitions=settings.offsets_topic_num_partitions,
+            segment_bytes=settings.offsets_topic_segment_bytes,
+            logger=logger,
         )
         self.shards = Shards(StateLog(topic, parts, led), self._new_shard, parts, deadlines, self._loaded)
         self.committed: CommittedOffsets = CommittedOffsets(self.shards, parts.slicer)
         self.shares: ShareGroups = ShareGroups(self.shards, parts.slicer, tell_leaders)
+
         self._tasks = Tasks(logger)
         self.rebalances = 0
         """The number of rebalances completed since startup."""
@@ -170,6 +174,7 @@ class GroupCoordinator:
         """
         if request.group_id:
             self._limits.check_session_timeout(request.session_timeout_ms)
+
         group = self.group_of_members(request.group_id)
         if isinstance(group, ShareGroup):
             raise InconsistentGroupProtocol(f"{request.group_id} is a share group")
@@ -180,6 +185,7 @@ class GroupCoordinator:
             raise InconsistentGroupProtocol("group.consumer.migration.policy keeps classic members out of this group")
         if group is not None or request.member_id:
             return group
+
         check_group_id(request.group_id)
         self._limits.memory.check(client_host, bytes_of_group(request.group_id))
         return self.shard(request.group_id).make(request.group_id, client_host, self.now_ms())
@@ -228,11 +234,13 @@ class GroupCoordinator:
             codes = group.leave(identities, self.now_ms())
             self.act(group)
             return codes
+
         if not isinstance(group, ConsumerGroup):
             return [ErrorCode.UNKNOWN_MEMBER_ID] * len(identities)
         to = self.waiting(group_id, NotCoordinator("this node no longer coordinates the group"))
         classic_requests.leave(group, identities, to, self.now_ms())
         self.act(group)
+
         outcome: list[int] | KafkaError = await to.wait()
         if isinstance(outcome, KafkaError):
             raise outcome
@@ -288,12 +296,15 @@ class GroupCoordinator:
     async def expire_offsets(self) -> None:
         """Remove the offsets that have expired, and groups without members that have none left (KIP-211)."""
         retention_ms = self._settings.offsets_retention_minutes * MS_PER_MINUTE
-        self.shards.check_clock()
+        self.shards.log_clock_jump()
         await self.committed.expire(retention_ms, self._clock.now_ms)
 
     async def store_silent_members(self) -> None:
         """Store the deadlines of members with overdue heartbeats, for the next coordinator."""
-        for shard in self.shards.loaded if self._image.supports(Feature.COORDINATOR_SNAPSHOTS) else ():
+        if not self._image.supports(Feature.COORDINATOR_SNAPSHOTS):
+            return
+
+        for shard in self.shards.loaded:
             await self._slicer.run(shard.silent.check(self.now_ms()))
             self.shards.act(shard)
 
@@ -320,11 +331,13 @@ class GroupCoordinator:
             self.rules.topics.add(change.result_as(TopicImage).name)
         elif change.affects_everything or isinstance(command, ChangeAcls):  # patterns may find other topics now
             self.rules.topics.add_unknown()
+
         self.shards.follow(change)
         if isinstance(command, CreateTopic):
             for shard in self.shards.loaded:
                 for group in map(shard.groups.get, shard.silent.with_members):
                     if isinstance(group, ShareGroup):
                         group.topic_created(command.name, command.topic_id)
+
         if change.affects_everything or isinstance(command, DeleteTopic):
             self._sweep(self.shards.loaded)

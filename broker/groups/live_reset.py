@@ -38,6 +38,7 @@ async def check_live_reset(shards: Shards[GroupShard], slicer: TimeSlicer, group
     group = shard.groups.get(group_id)
     if group is None or not group.members:
         return
+
     if group.group_type == "share":
         raise NonEmptyGroup("it is a share group, whose members must stop first")
     member = next(iter(group.members.values()))
@@ -45,6 +46,7 @@ async def check_live_reset(shards: Shards[GroupShard], slicer: TimeSlicer, group
         raise NonEmptyGroup(
             f"member {member.member_id} at {member.client_host} isn't a consumer: its protocol is {group.protocol_type}"
         )
+
     if found := await slicer.run(_unchecked_committer(shard, group)):
         client_id, member_id, host = found
         raise NonEmptyGroup(
@@ -55,19 +57,27 @@ async def check_live_reset(shards: Shards[GroupShard], slicer: TimeSlicer, group
 
 def _unchecked_committer(shard: GroupShard, group: Group) -> Steps[tuple[str, str, str] | None]:
     """Find a client that has lately committed in a transaction without naming a member, and its likely member."""
-    held = [*(list(each.values()) for each in shard.offsets.of(group.group_id).values())]
+    held = [list(partitions.values()) for partitions in shard.offsets.of(group.group_id).values()]
     held.append(shard.pending.offsets_of(group.group_id))
-    newest_ms, unchecked = -1, None
+
+    newest_ms = -1
+    unchecked = None
     for offsets in held:
-        for each in offsets:
-            newest_ms = max(newest_ms, each.commit_ms)
-            if each.unchecked_client is not None and (unchecked is None or each.commit_ms > unchecked.commit_ms):
-                unchecked = each
+        for committed in offsets:
+            newest_ms = max(newest_ms, committed.commit_ms)
+            if committed.unchecked_client is not None and (
+                unchecked is None or committed.commit_ms > unchecked.commit_ms
+            ):
+                unchecked = committed
             yield
     if unchecked is None or unchecked.commit_ms < newest_ms - RECENT_COMMIT_MS or not group.members:
         return None
-    client_id, host = unchecked.unchecked_client or "", unchecked.owner.partition(" ")[0]
-    member = max(group.members.values(), key=lambda each: (each.client_host == host, each.client_id == client_id))
+
+    client_id = unchecked.unchecked_client or ""
+    host = unchecked.owner.partition(" ")[0]
+    member = max(
+        group.members.values(), key=lambda candidate: (candidate.client_host == host, candidate.client_id == client_id)
+    )
     return client_id, member.member_id, member.client_host
 
 

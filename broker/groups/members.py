@@ -108,6 +108,7 @@ def topics_of(metadata: bytes) -> list[str] | None:
     (version,) = struct.unpack_from(">h", metadata)
     if version < 0:
         return None
+
     try:
         # later versions only add fields at the end, which Kafka ignores here too
         subscription, _ = codec(ConsumerProtocolSubscription, 0).decode(memoryview(metadata), 2)
@@ -136,7 +137,10 @@ class GroupsMemory(FairBudget):
         """
         if self.has_room(owner, more_bytes):
             return
-        held_mb, used_mb, all_mb = self.held_by(owner) >> 20, self.used >> 20, self.capacity >> 20
+
+        held_mb = self.held_by(owner) >> 20
+        used_mb = self.used >> 20
+        all_mb = self.capacity >> 20
         if not self._has_warned:
             self._has_warned = True
             logger.warning(

@@ -89,7 +89,10 @@ class Offsets:
         """The change in memory use if these are set. It may be negative."""
         held = self.of(group_id)
         growth = sum(map(bytes_of_offset, committed.values()))
-        for topic, partition in committed if held else ():
+        if not held:
+            return growth
+
+        for topic, partition in committed:
             present = held.get(topic, {}).get(partition)
             if present is not None:
                 growth -= bytes_of_offset(present)
@@ -133,9 +136,13 @@ def bytes_of_offset(committed: CommittedOffset) -> int:
 
 
 def expired(
-    partitions: Mapping[int, CommittedOffset], *, empty_since_ms: int | None, retention_ms: int, now_ms: int,
+    partitions: Mapping[int, CommittedOffset],
+    *,
+    empty_since_ms: int | None,
+    retention_ms: int,
+    now_ms: int,
     dated: Callable[[int], int] = int,
-) -> list[int]:  # fmt: skip
+) -> list[int]:
     """The partitions with expired offsets, in a topic that has no subscribers (KIP-211).
 
     The retention counts from the commit, or from ``empty_since_ms``, when the group lost its last member, whichever is
@@ -147,7 +154,7 @@ def expired(
             return committed.expire_ms
         return max(dated(committed.commit_ms), dated(empty_since_ms or 0)) + retention_ms
 
-    return [index for index, each in partitions.items() if now_ms >= end_ms(each)]
+    return [index for index, committed in partitions.items() if now_ms >= end_ms(committed)]
 
 
 def offset_record(group_id: str, key: TopicPartition, committed: CommittedOffset) -> StateRecord:

@@ -52,7 +52,9 @@ class PendingOffsets:
 
     def offsets_of(self, group_id: str) -> list[CommittedOffset]:
         """A group's pending offsets."""
-        return [each.committed for rivals in self._by_group.get(group_id, {}).values() for each in rivals.values()]
+        return [
+            pending.committed for rivals in self._by_group.get(group_id, {}).values() for pending in rivals.values()
+        ]
 
     def add(self, producer_id: int, group_id: str, key: TopicPartition, committed: CommittedOffset) -> None:
         """Apply a transaction's stored commit."""
@@ -79,15 +81,19 @@ class PendingOffsets:
             rivals = self._by_group.get(group_id, {}).get(key, {})
             if producer_id not in rivals:
                 continue  # it was removed between two steps
-            for other_id, other in rivals.items() if is_commit else ():
-                if other_id == producer_id:
-                    break
-                other.is_overtaken = True
+
+            if is_commit:
+                for other_id, other in rivals.items():
+                    if other_id == producer_id:
+                        break
+                    other.is_overtaken = True
+
             pending = self._pop(producer_id, group_id, key)
             yield group_id, key, pending.committed if is_commit and not pending.is_overtaken else None
 
     def _pop(self, producer_id: int, group_id: str, key: TopicPartition) -> _Pending:
-        keys, own = self._by_group[group_id], self._by_producer[producer_id]
+        keys = self._by_group[group_id]
+        own = self._by_producer[producer_id]
         pending = keys[key].pop(producer_id)
         own.remove((group_id, key))
         if not keys[key]:

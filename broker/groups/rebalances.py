@@ -16,9 +16,11 @@ from walrusmq.runtime.log_budget import LogBudget, shortened
 logger = logging.getLogger("walrusmq.groups")
 
 #: The limits on the log's lines in one period of `LogBudget.summed`.
-LINES, LINES_PER_GROUP = 50, 10
+LINES = 50
+LINES_PER_GROUP = 10
 #: The limits on the history. Groups without members are forgotten first.
-MAX_GROUPS, KEPT_PER_GROUP = 2000, 10
+MAX_GROUPS = 2000
+KEPT_PER_GROUP = 10
 #: The limit on explanations that wait for their change, and on a group's remembered newcomers.
 MAX_NOTES = MAX_NEWCOMERS = 100
 #: A group is restless after this many *rounds*, in each of which a member has come and gone again. A start, a rolling
@@ -67,9 +69,11 @@ class History:
             has_timed_out = cause in _TIMEOUTS or "poll" in note or self.newcomers.get(event.member_id, False)
             longest_ms = TIMED_OUT_ROUND_MS if has_timed_out else ROUND_MS
             if self.last_round is None or event.time_ms - self.last_round.time_ms > longest_ms:
-                self.rounds, self.first_round_ms = 0, event.time_ms
+                self.rounds = 0
+                self.first_round_ms = event.time_ms
             if not self.rounds or event.member_id in self.newcomers:
-                self.rounds, self.last_round = self.rounds + 1, event
+                self.rounds += 1
+                self.last_round = event
                 self.newcomers.clear()
         if cause in (Cause.JOINED, Cause.NEW_SUBSCRIPTION) and self.rounds and len(self.newcomers) < MAX_NEWCOMERS:
             self.newcomers[event.member_id] = note == CAME_BACK
@@ -100,7 +104,9 @@ class Rebalances:
     def client_ids(self, group_id: str) -> set[str]:
         """The client ids of the members that have caused a group's last rebalances."""
         history = self.of(group_id)
-        return {each.client_id for each in (history.last if history else ()) if each.member_id}
+        if not history:
+            return set()
+        return {rebalance.client_id for rebalance in history.last if rebalance.member_id}
 
     def histories(self) -> list[tuple[str, History]]:
         """All that are remembered, at most `MAX_GROUPS`."""
@@ -120,20 +126,26 @@ class Rebalances:
         group_id, cause, member, members = change
         event = Rebalance(time_ms=self._now_ms(), reason=cause.value, members=members)
         if member is not None:
-            event.member_id, event.client_id = shortened(member.member_id), shortened(member.client_id)
+            event.member_id = shortened(member.member_id)
+            event.client_id = shortened(member.client_id)
             event.client_host = member.client_host.removeprefix("/")
+
         name = shortened(group_id)
         causes, note = self._notes.pop((name, event.member_id), ((), ""))
-        if note := note if cause in causes else "":
+        if cause not in causes:
+            note = ""
+        if note:
             event.reason += f" ({note})"
+
         history = self._history_for(change, event.time_ms)
         history.last = [*history.last[1 - KEPT_PER_GROUP :], event]
         history.count(cause, event, note)
+
         if self.lines.admits(name):
             level = logging.WARNING if cause in _TIMEOUTS else logging.INFO
-            fields: dict[str, object] = {"members": members} | (
-                {"member": event.member_id} if member is not None else {}
-            )
+            fields: dict[str, object] = {"members": members}
+            if member is not None:
+                fields["member"] = event.member_id
             logger.log(level, "group %s rebalances: %s", name, sentence(event), extra=fields)
 
     def _history_for(self, change: Change, now_ms: int) -> History:
@@ -144,10 +156,14 @@ class Rebalances:
                 history = History(now_ms)
             elif now_ms - history.last[-1].time_ms > RESTART_MS:
                 history.active_since_ms = now_ms
+
         if change.cause is Cause.RESET:
-            history.active_since_ms, history.rounds = now_ms, 0
+            history.active_since_ms = now_ms
+            history.rounds = 0
+
         if len(self._living) + len(self._empty) >= MAX_GROUPS:
             oldest = self._empty or self._living
             del oldest[next(iter(oldest))]
-        (self._living if change.members else self._empty)[change.group_id] = history
+        histories = self._living if change.members else self._empty
+        histories[change.group_id] = history
         return history

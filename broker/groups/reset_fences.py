@@ -99,12 +99,15 @@ class ResetFences:
         self, group: Group, former: Collection[str], written: Callable[[KafkaError | None], None], now_ms: int
     ) -> None:
         """Store a fence for a group's members, its ``former`` client ids, and those that an earlier fence waits for."""
-        group_id, count = group.group_id, max(len(group.members), 1 if former else 0)
+        group_id = group.group_id
+        count = max(len(group.members), 1 if former else 0)
         client_ids = {*former, *(member.client_id for member in group.members.values())}
-        checksums, is_for_all = [*map(_checksum, islice(group.members, MAX_MEMBER_IDS))], False
+        checksums = [*map(_checksum, islice(group.members, MAX_MEMBER_IDS))]
+        is_for_all = False
         if self.stands(group_id, now_ms):
             earlier = self._fences[group_id]
-            count, is_for_all = max(count, earlier.members), not earlier.client_ids
+            count = max(count, earlier.members)
+            is_for_all = not earlier.client_ids
             client_ids.update(earlier.client_ids)
             checksums = [*dict.fromkeys(checksums + earlier.member_checksums)][:MAX_MEMBER_IDS]
         if not count:

@@ -152,10 +152,12 @@ class GroupShard:
             elif self._has_offsets(group_id):
                 self.make(group_id, "", now_ms)
             yield
+
         yield from self.silent.loaded(now_ms)
         for group_id in list(self.silent.with_members):
             self.collect(self.groups[group_id])
             yield
+
         while self._stored:  # freed one by one: all at once would take long
             self._stored.popitem()
             yield
@@ -208,12 +210,14 @@ class GroupShard:
         present = self.groups.get(group_id)
         if isinstance(present, ConsumerGroup):
             return present
+
         if present is not None and not isinstance(present, ClassicGroup):
             raise GroupIdNotFound(f"Group {group_id} is not a consumer group.")
         if present is not None and present.has_members and not self.rules.may_upgrade:
             raise GroupIdNotFound(f"{group_id} is a classic group, and group.consumer.migration.policy keeps it one")
         if present is not None and present.is_storing:
             raise CoordinatorLoadInProgress(f"group {group_id} is being stored")
+
         check_group_id(group_id)
         self.limits.memory.check(owner, bytes_of_group(group_id) + CONSUMER_GROUP_BYTES)
         return self._make_consumer_group(group_id, owner, present)
@@ -239,7 +243,15 @@ class GroupShard:
 
     def _make_consumer_group(self, group_id: str, owner: str, predecessor: ClassicGroup | None = None) -> ConsumerGroup:
         """Add a consumer group. Its classic predecessor stays intact, to be restored if the new group isn't stored."""
-        group = ConsumerGroup(group_id, self.limits, self.rules, owner, self._give_way, self.rebalanced, predecessor)
+        group = ConsumerGroup(
+            group_id=group_id,
+            limits=self.limits,
+            rules=self.rules,
+            owner=owner,
+            give_way=self._give_way,
+            rebalanced=self.rebalanced,
+            predecessor=predecessor,
+        )
         self.groups[group_id] = group
         return group
 
@@ -273,6 +285,7 @@ class GroupShard:
                     self.effects.append(Write(records, partial(self._tell, group, written), late))
                 case Work(steps):
                     self.effects.append(Work(self._work(group, steps)))
+
         self.fences.follow(group)
         if group.next_deadline_ms is not None:
             self.silent.with_members.add(group.group_id)
@@ -284,7 +297,7 @@ class GroupShard:
         if not self.may_be_stale:
             return held
         present = {
-            topic: {index: each for index, each in partitions.items() if not self._is_stale(topic, each)}
+            topic: {index: committed for index, committed in partitions.items() if not self._is_stale(topic, committed)}
             for topic, partitions in held.items()
         }
         return {topic: partitions for topic, partitions in present.items() if partitions}
@@ -300,6 +313,7 @@ class GroupShard:
         if group_id not in self.groups:
             check_group_id(group_id)
             growth_bytes += bytes_of_group(group_id)
+
         try:
             if growth_bytes:
                 self.limits.memory.check(_owner_of(committed), growth_bytes)
@@ -331,10 +345,12 @@ class GroupShard:
             self.limits.memory.give_back(owner, growth_bytes)
             _subtract(self._reserved, owner, growth_bytes)
             _subtract(self._commits_in_flight, group_id, 1)
+
             if isinstance(outcome, KafkaError):
                 refusal = InvalidCommitOffsetSize(str(outcome)) if outcome.code in TOO_LARGE else outcome
                 self.effects.append(Reply(to, refusal))
                 return
+
             if group_id not in self.groups:
                 self.make(group_id, owner, now_ms)
             for key, value in committed.items():
@@ -394,14 +410,18 @@ class GroupShard:
                 records += self.groups[group_id].tombstones()
 
         def written(outcome: int | KafkaError, _: int) -> None:
-            for group_id, key, _present in () if isinstance(outcome, KafkaError) else removals:
+            if isinstance(outcome, KafkaError):
+                self.effects.append(Reply(to, outcome))
+                return
+
+            for group_id, key, _present in removals:
                 group = self.groups.get(group_id)
                 if key is not None:
                     self._remove_offset(group_id, key)
                 elif group is not None and not group.has_members and not self._has_offsets(group_id):
                     self._forget(group)
                     self.fences.lift(group_id)
-            self.effects.append(Reply(to, outcome if isinstance(outcome, KafkaError) else None))
+            self.effects.append(Reply(to, None))
 
         self.effects.append(Write(records, written, partial(self._answer, to)) if records else Reply(to, None))
 

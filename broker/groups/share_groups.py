@@ -71,7 +71,8 @@ class ShareGroups:
     def change(self, group_id: str, changes: Iterable[tuple[PartitionId, Claim | Update, Changed]]) -> None:
         """Store changes from partition leaders, in one batch if they fit. A callback may run before this returns."""
         try:
-            shard, group = self._shards.of(group_id), self.group(group_id)
+            shard = self._shards.of(group_id)
+            group = self.group(group_id)
         except KafkaError as error:
             for _, _, changed in changes:
                 changed(error)
@@ -128,7 +129,7 @@ class ShareGroups:
 
     async def _sweep_group(self, shard: GroupShard, group: ShareGroup) -> None:
         try:
-            for topic_id in [each for each in group.states.by_topic if each not in shard.image.topics]:
+            for topic_id in [known_id for known_id in group.states.by_topic if known_id not in shard.image.topics]:
                 await self.remove_topic(group.group_id, topic_id)
         except KafkaError as error:
             if self._shards.is_current(shard) and shard.groups.get(group.group_id) is group:

@@ -162,7 +162,7 @@ class ShareStore:
             )
             await self._ask_leader(node_id, request, self.void)
 
-        await asyncio.gather(*(tell(*each) for each in self._by_leader(states).items()))
+        await asyncio.gather(*(tell(leader, led) for leader, led in self._by_leader(states).items()))
 
     async def ends(self, partitions: Iterable[PartitionId], group_id: str = "") -> dict[PartitionId, Ends]:
         """Ask the leaders where partitions begin and end. Partitions whose leader doesn't answer are left out."""
@@ -170,7 +170,9 @@ class ShareStore:
         silent: set[int] = set()
 
         async def ask(node_id: int, some: list[PartitionId]) -> None:
-            request = DescribeEndsRequest(topic_ids=[each[0] for each in some], indexes=[each[1] for each in some])
+            request = DescribeEndsRequest(
+                topic_ids=[topic_id for topic_id, _ in some], indexes=[index for _, index in some]
+            )
             request.group_id = group_id
             response = await self._ask_leader(node_id, request, self.describe_ends)
             if response is None:
@@ -181,22 +183,26 @@ class ShareStore:
             found.update((partition, ends) for partition, ends in answers if ends.high_watermark != UNKNOWN)
 
         async for batch in self._slicer.each(batches(list(partitions), MAX_PARTITIONS)):
-            await asyncio.gather(*(ask(*each) for each in self._by_leader(batch).items() if each[0] not in silent))
+            by_leader = self._by_leader(batch)
+            await asyncio.gather(*(ask(leader, led) for leader, led in by_leader.items() if leader not in silent))
         return found
 
     async def change(self, request: ChangeShareStatesRequest) -> ChangeShareStatesResponse:
         """As the coordinator, store the claims and updates of a leader on another node."""
-        if any(each.is_claim for each in request.changes):
+        if any(change.is_claim for change in request.changes):
             await self._cluster.has_applied(request.applied_index)
+
         by_group: dict[str, list[tuple[PartitionId, Claim | Update, Changed]]] = defaultdict(list)
         outcomes: list[asyncio.Future[ShareState | KafkaError]] = []
-        for each in request.changes:
+        for requested in request.changes:
             outcomes.append(asyncio.get_running_loop().create_future())
-            partition = each.topic_id, each.partition
-            by_group[each.group_id].append((partition, _change_in(each), partial(_settle, outcomes[-1])))
+            partition = requested.topic_id, requested.partition
+            by_group[requested.group_id].append((partition, _change_in(requested), partial(_settle, outcomes[-1])))
+
         for group_id, changes in by_group.items():
             self._coordinator().shares.change(group_id, changes)
-        answers = [_answer(each, await outcome) for each, outcome in zip(request.changes, outcomes, strict=True)]
+
+        answers = [_answer(change, await outcome) for change, outcome in zip(request.changes, outcomes, strict=True)]
         return ChangeShareStatesResponse(answers=answers)
 
     async def void(self, request: VoidShareStatesRequest) -> VoidShareStatesResponse:
@@ -214,7 +220,8 @@ class ShareStore:
             response.log_start_offsets.append(UNKNOWN if partition is None else partition.log_start_offset)
             response.high_watermarks.append(UNKNOWN if partition is None else partition.high_watermark)
             if request.group_id:
-                queues, key = self._queues(), ShareKey(request.group_id, topic_id, index)
+                queues = self._queues()
+                key = ShareKey(request.group_id, topic_id, index)
                 response.in_flight.append(0 if queues is None else queues.count_locked(key))
         return response
 
@@ -227,10 +234,13 @@ class ShareStore:
         """Send one batch of a group's changes to its coordinator. Returns whether more are waiting."""
         if not self._gathered:
             return False
+
         group_id = next(iter(self._gathered))
         changes = self._gathered.pop(group_id)
         if len(changes) > MAX_CHANGES:
-            changes, self._gathered[group_id] = changes[:MAX_CHANGES], changes[MAX_CHANGES:]
+            self._gathered[group_id] = changes[MAX_CHANGES:]
+            changes = changes[:MAX_CHANGES]
+
         try:
             node_id = self._coordinator_of(group_id)
         except KafkaError as error:
@@ -294,7 +304,8 @@ def _settle(future: asyncio.Future[ShareState | KafkaError], outcome: ShareState
 def _message(group_id: str, partition: PartitionId, change: Claim | Update) -> ShareStateChange:
     message = ShareStateChange(group_id=group_id, topic_id=partition[0], partition=partition[1])
     if isinstance(change, Claim):
-        message.is_claim, message.leader_epoch = True, change.leader_epoch
+        message.is_claim = True
+        message.leader_epoch = change.leader_epoch
     else:
         message.state_epoch, message.sequence, message.start_offset, message.runs = change
     return message

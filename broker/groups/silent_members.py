@@ -42,7 +42,7 @@ class SilentMembers:
     def replay(self, value: SilentMembersValue | None) -> None:
         """Apply the stored record."""
         members = () if value is None else value.members
-        self._stored = {(each.group_id, each.member_id): each.deadline_ms for each in members}
+        self._stored = {(member.group_id, member.member_id): member.deadline_ms for member in members}
 
     def loaded(self, now_ms: int) -> Steps[None]:
         """Restore the stored deadlines, but leave each member enough time for one heartbeat."""
@@ -70,11 +70,14 @@ class SilentMembers:
                     add = heapq.heappush if len(silent) < MAX_MEMBERS else heapq.heappushpop
                     add(silent, (-deadline_ms, group_id, member_id))
                 yield
-        deadlines, size_bytes = {}, 0
+
+        deadlines = {}
+        size_bytes = 0
         for negative_ms, group_id, member_id in sorted(silent, reverse=True):
             size_bytes += MEMBER_BYTES + len((group_id + member_id).encode("utf-8", "surrogatepass"))
             if size_bytes <= self._max_bytes:
                 deadlines[group_id, member_id] = -negative_ms
+
         if deadlines != self._stored and not self._is_writing:
             self._write(deadlines)
 

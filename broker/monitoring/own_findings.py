@@ -58,7 +58,7 @@ def certificates(node: Subject) -> Iterator[Finding]:
 def clock_jump(node: Subject) -> Iterator[Finding]:
     """Report coordinators that keep the time that they started with, although the clock has been set since."""
     coordinators = [coordinator for coordinator in (node.groups, node.transactions) if coordinator is not None]
-    jump_ms = max((coordinator.shards.check_clock() for coordinator in coordinators), key=abs, default=0)
+    jump_ms = max((coordinator.shards.clock_jump_ms() for coordinator in coordinators), key=abs, default=0)
     if not jump_ms:
         return
 

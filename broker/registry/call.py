@@ -103,7 +103,8 @@ class Call:
             what = f"the topic '{topic_of(subject)}'"
             refusal = self.access.refusal(operation, ResourceType.TOPIC, topic_of(subject))
         else:
-            what, refusal = "the cluster", self.access.refusal(operation, ResourceType.CLUSTER)
+            what = "the cluster"
+            refusal = self.access.refusal(operation, ResourceType.CLUSTER)
         if refusal is not None:
             raise Refused(Code.FORBIDDEN, f"User is denied operation: this needs {operation.name} on {what}.")
 
@@ -120,16 +121,17 @@ class Call:
 
         Indirect references count too.
         """
-        return [each async for each in self.slicer.each(list(versions)) if await self._is_imported(each)]
+        return [version async for version in self.slicer.each(list(versions)) if await self._is_imported(version)]
 
     async def _is_imported(self, version: Version) -> bool:
-        waiting, reached = [version], {version}
+        waiting = [version]
+        reached = {version}
         async for target in self.slicer.each(waiting):
             if target is not version and self.sees(target.subject):
                 return True
             if target not in self._not_imported:
                 users = self.shard.referrers.get((target.subject, target.number), ())
-                waiting += [each for each in users if each not in reached]
+                waiting += [user for user in users if user not in reached]
                 reached.update(users)
         self._not_imported |= reached
         return False

@@ -20,10 +20,11 @@ RESERVED_PROPERTY = "confluent:reserved"
 
 def checked_versions(call: Call, subject: str, content: Content) -> list[Version]:
     """Return the versions that a new version must be compatible with, the newest first."""
-    config, versions = call.shard.config(subject), call.shard.versions(subject)[::-1]
+    config = call.shard.config(subject)
+    versions = call.shard.versions(subject)[::-1]
     if group := config.get("compatibilityGroup"):
         own = content.properties.get(group)
-        versions = [each for each in versions if each.content.properties.get(group) == own]
+        versions = [version for version in versions if version.content.properties.get(group) == own]
     return versions if config["compatibilityLevel"].endswith("_TRANSITIVE") else versions[:1]
 
 
@@ -33,8 +34,12 @@ async def incompatibilities(call: Call, subject: str, content: Content, versions
     new = source_of(call.shard, split(subject)[0], content)
     if reasons := await _misused_reserved_fields(call, subject, content, new):
         return reasons[:MAX_PROBLEMS]
-    for version in versions if level != "NONE" else ():
-        old, name = source_of(call.shard, version.context, version.content), f"version {version.number}"
+    if level == "NONE":
+        return []
+
+    for version in versions:
+        old = source_of(call.shard, version.context, version.content)
+        name = f"version {version.number}"
         reasons = []
         if old.schema_type != content.schema_type:
             change = f"{name} is {old.schema_type}, and the new schema is {content.schema_type}"
@@ -42,17 +47,19 @@ async def incompatibilities(call: Call, subject: str, content: Content, versions
         else:
             if not level.startswith("FORWARD"):
                 problems = await call.parser.run(Sources.problems, new, old)
-                reasons += [_worded(each, f"The new schema can't read data of {name}") for each in problems]
+                reasons += [_worded(problem, f"The new schema can't read data of {name}") for problem in problems]
             if not level.startswith("BACKWARD"):
                 problems = await call.parser.run(Sources.problems, old, new)
-                reasons += [_worded(each, f"Readers with {name} can't read the new data") for each in problems]
+                reasons += [_worded(problem, f"Readers with {name} can't read the new data") for problem in problems]
+
         if reasons:
             return [*reasons[:MAX_PROBLEMS], f"The compatibility level is {level}."]
     return []
 
 
 def _worded(problem: Problem, direction: str) -> str:
-    reason, way_out = problem.reason.rstrip("."), problem.way_out.rstrip(".")
+    reason = problem.reason.rstrip(".")
+    way_out = problem.way_out.rstrip(".")
     return f"{direction}: {problem.field}: {reason} ({problem.rule}). {way_out[:1].upper()}{way_out[1:]}."
 
 
@@ -63,7 +70,8 @@ async def _misused_reserved_fields(call: Call, subject: str, content: Content, s
     """
     if call.shard.config(subject).get("validateFields") is not True:
         return []
-    latest, reserved = call.shard.latest(subject), _reserved(content)
+    latest = call.shard.latest(subject)
+    reserved = _reserved(content)
     dropped = _reserved(latest.content) - reserved if latest else ()
     used = reserved & await call.parser.run(Sources.field_names, source)
     return [

@@ -32,13 +32,16 @@ async def set_config(call: Call, given: str = GLOBAL) -> Json:
 
     The level is called ``compatibility`` here, and ``compatibilityLevel`` when it is stored or read.
     """
-    scope, fields = _changeable(call, given), call.fields()
+    scope = _changeable(call, given)
+    fields = call.fields()
     changed = {name: _checked(name, value) for name, value in fields.items() if value is not None}
     changed = {name: value for name, value in changed.items() if value is not None}
+
     if changed.get("alias"):  # an alias redirects clients, so it needs the right on its target too
         call.require(Operation.ALTER_CONFIGS, within(split(scope)[0], changed["alias"]))
     call.require_writable(scope)
     call.require_room()
+
     before = _renamed(call.shard.configs.get(scope, {}), "compatibilityLevel", "compatibility")
     after = {name: value for name, value in before.items() if fields.get(name, value) is not None} | changed
     if after:
@@ -67,18 +70,21 @@ async def mode(call: Call, given: str = GLOBAL) -> Json:
 
 
 async def set_mode(call: Call, given: str = GLOBAL) -> Json:
-    shard, scope = call.shard, _changeable(call, given)
+    shard = call.shard
+    scope = _changeable(call, given)
     wanted = str(call.fields().get("mode")).upper()
     if wanted not in MODES:
         raise Refused(Code.INVALID_MODE, f"Invalid mode. Valid values are {', '.join(MODES)}.")
     call.require_room()
+
     if wanted == "IMPORT":
         call.require(Operation.ALTER_CONFIGS, GLOBAL)  # an import chooses ids, which all subjects share
         if shard.mode(scope) != "IMPORT" and not call.flag("force"):
             versions = shard.in_scope(scope)
-            if not all(each.is_deleted for each in versions):
+            if not all(version.is_deleted for version in versions):
                 raise Refused(Code.NOT_PERMITTED, "Cannot import since found existing subjects. Set force=true.")
             call.changes += shard.removal_of(_unused(call, versions))
+
     call.changes.append(subject_record(MODE, scope, {"mode": wanted}))
     return {"mode": wanted}
 
@@ -103,7 +109,10 @@ def _unused(call: Call, versions: list[Version]) -> list[Version]:
     going = dict.fromkeys(versions)
     referrers = call.shard.referrers
     staying = [
-        user for each in versions for user in referrers.get((each.subject, each.number), ()) if user not in going
+        user
+        for version in versions
+        for user in referrers.get((version.subject, version.number), ())
+        if user not in going
     ]
     while staying:
         for place in staying.pop().targets:
@@ -133,14 +142,17 @@ def _checked(name: str, value: Any) -> Any:
         if str(value).upper() not in LEVELS:
             raise Refused(Code.INVALID_LEVEL, f"Invalid compatibility level. Valid values are {', '.join(LEVELS)}.")
         return value.upper()
+
     if name == "compatibilityPolicy":
         if str(value).upper() != "STRICT":
             raise Refused(Code.INVALID_LEVEL, "Invalid compatibility policy. This registry has only STRICT.")
         return value.upper()
+
     if name in ("defaultMetadata", "overrideMetadata"):
         return checked_metadata(value)
     if name in ("defaultRuleSet", "overrideRuleSet"):
         return checked_rules(value)
+
     if name in _PLAIN_FIELDS and not isinstance(value, _PLAIN_FIELDS[name]):
         raise Refused(
             Code.UNPROCESSABLE, f"{name} must be {'a string' if _PLAIN_FIELDS[name] is str else 'a boolean'}."

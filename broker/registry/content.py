@@ -41,18 +41,20 @@ class Content(NamedTuple):
     @classmethod
     def of(cls, fields: Json) -> Content:
         """Build the content from the JSON of a request or of a stored record. Raises Refused."""
-        schema_type, text = fields.get("schemaType") or "AVRO", fields.get("schema") or ""
+        schema_type = fields.get("schemaType") or "AVRO"
+        text = fields.get("schema") or ""
         if not isinstance(schema_type, str) or not isinstance(text, str):
             raise Refused(Code.INVALID_SCHEMA, "Invalid schema: schema and schemaType must be strings.")
         if not (fields.get("references") or "metadata" in fields or "ruleSet" in fields):
             return cls(schema_type, text)
-        metadata, rules = checked_metadata(fields.get("metadata")), checked_rules(fields.get("ruleSet"))
+        metadata = checked_metadata(fields.get("metadata"))
+        rules = checked_rules(fields.get("ruleSet"))
         return cls(schema_type, text, _references(fields.get("references") or []), packed(metadata), packed(rules))
 
     def fields(self) -> Json:
         """The reverse of `of`."""
         optional = {
-            "references": [each._asdict() for each in self.references],
+            "references": [reference._asdict() for reference in self.references],
             "metadata": unpacked(self.metadata),
             "ruleSet": unpacked(self.rules),
         }
@@ -67,7 +69,7 @@ class Content(NamedTuple):
     @property
     def size(self) -> int:
         """About how many bytes it takes."""
-        names = sum(len(each.name) + len(each.subject) for each in self.references)
+        names = sum(len(reference.name) + len(reference.subject) for reference in self.references)
         return len(self.text) + len(self.metadata) + len(self.rules) + names
 
     def guid(self) -> str:
@@ -81,7 +83,8 @@ class Content(NamedTuple):
         return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
 
     def _annotations(self) -> str:
-        metadata, rules = unpacked(self.metadata), unpacked(self.rules)
+        metadata = unpacked(self.metadata)
+        rules = unpacked(self.rules)
         parts = [metadata.get(name) for name in ("tags", "properties", "sensitive")]
         for rule in (rule for name in _RULE_LISTS for rule in rules.get(name, ())):
             parts += [*map(rule.get, _RULE_FIELDS), "\1" if rule.get("disabled") else "\0"]
@@ -103,7 +106,8 @@ def checked_metadata(given: Any) -> Json:
     if given is None:
         return {}
     if isinstance(given, dict):
-        tags, properties = given.get("tags") or {}, _texts_by_name(given.get("properties") or {})
+        tags = given.get("tags") or {}
+        properties = _texts_by_name(given.get("properties") or {})
         sensitive = given.get("sensitive") or []
         if isinstance(tags, dict) and properties is not None and all(map(_is_texts, [sensitive, *tags.values()])):
             tags = {path: sorted(set(names)) for path, names in tags.items()}
@@ -119,8 +123,8 @@ def checked_rules(given: Any) -> Json:
         return {}
     if not isinstance(given, dict) or not all(isinstance(given.get(name) or [], list) for name in _RULE_LISTS):
         raise Refused(Code.INVALID_RULES, f"A rule set has the lists {', '.join(_RULE_LISTS)}.")
-    rules: Json = {name: [_rule(each) for each in given[name]] for name in _RULE_LISTS if given.get(name)}
-    if any(len({rule["name"] for rule in each}) < len(each) for each in rules.values()):
+    rules: Json = {name: [_rule(rule) for rule in given[name]] for name in _RULE_LISTS if given.get(name)}
+    if any(len({rule["name"] for rule in listed}) < len(listed) for listed in rules.values()):
         raise Refused(Code.INVALID_RULES, "Two rules have the same name.")
     if rules and isinstance(given.get("enableAt"), str):
         rules["enableAt"] = given["enableAt"]
@@ -152,8 +156,8 @@ def is_number(value: Any, lowest: int = 1) -> bool:
 
 
 def _references(given: Any) -> tuple[Reference, ...]:
-    if isinstance(given, list) and len(given) <= MAX_REFERENCES and all(isinstance(each, dict) for each in given):
-        found = tuple(Reference(*map(each.get, Reference._fields)) for each in given)
+    if isinstance(given, list) and len(given) <= MAX_REFERENCES and all(isinstance(item, dict) for item in given):
+        found = tuple(Reference(*map(item.get, Reference._fields)) for item in given)
         if all(_is_texts([name, subject]) and is_number(version, LATEST) for name, subject, version in found):
             return found
     why = f"references is a list of at most {MAX_REFERENCES} objects, each with a name, a subject and a version number"
@@ -163,7 +167,8 @@ def _references(given: Any) -> tuple[Reference, ...]:
 def _rule(given: Any) -> Json:
     if isinstance(given, dict) and given.get("name"):
         rule = {name: given[name] for name in _RULE_FIELDS if given.get(name) not in (None, [], {})}
-        tags, params = rule.pop("tags", []), _texts_by_name(rule.pop("params", {}))
+        tags = rule.pop("tags", [])
+        params = _texts_by_name(rule.pop("params", {}))
         if _is_texts(tags) and params is not None and _is_texts(list(rule.values())):
             rule |= {name: part for name, part in (("tags", sorted(set(tags))), ("params", params)) if part}
             return {**rule, "disabled": given.get("disabled") is True}
@@ -171,19 +176,20 @@ def _rule(given: Any) -> Json:
 
 
 def _is_texts(value: Any) -> bool:
-    return isinstance(value, list) and all(isinstance(each, str) for each in value)
+    return isinstance(value, list) and all(isinstance(item, str) for item in value)
 
 
 def _texts_by_name(value: Any) -> dict[str, str] | None:
     """Convert the values of a flat JSON object to strings. Returns None for anything but such an object."""
-    if not isinstance(value, dict) or any(isinstance(each, dict | list) for each in value.values()):
+    if not isinstance(value, dict) or any(isinstance(item, dict | list) for item in value.values()):
         return None
-    return {name: each if isinstance(each, str) else json.dumps(each) for name, each in value.items()}
+    return {name: item if isinstance(item, str) else json.dumps(item) for name, item in value.items()}
 
 
 def _strings(value: Any) -> Iterator[str]:
     if isinstance(value, str):
         yield value
     elif value is not None:
-        for each in value.items() if isinstance(value, dict) else value:
-            yield from _strings(each)
+        items = value.items() if isinstance(value, dict) else value
+        for item in items:
+            yield from _strings(item)

@@ -37,14 +37,16 @@ logger = logging.getLogger("walrusmq.registry")
 ANSWER_TIMEOUT_S = 25.0
 REQUEST_TIMEOUT_S = 28.0
 #: The pauses between the attempts to reach the leader.
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.1
+FIRST_PAUSE_S = 0.005
+LONGEST_PAUSE_S = 0.1
 FORMER_LEADER_S = 0.5
 """How long a request still waits for a node that is no longer the leader. Its answer may be on the way."""
 MAX_ANSWER_BYTES = 8 << 20
 MAX_LISTS_AT_ONCE = 4
 """How many list responses may be encoded at once. Each may grow to `MAX_ANSWER_BYTES`."""
 #: Long bodies are throttled to a tenth of the event loop's time. Each MiB takes about 30 ms, with its response.
-LONG_BODY_BYTES, LONG_BODY_BYTES_PER_S = 16 << 10, 3 << 20
+LONG_BODY_BYTES = 16 << 10
+LONG_BODY_BYTES_PER_S = 3 << 20
 MAX_BATCH_RECORDS = 200
 SEGMENT_BYTES = 16 << 20
 
@@ -96,7 +98,9 @@ class Registry:
 
     async def ask(self, request: AskRegistryRequest) -> AskRegistryResponse:
         """Have the leader answer. This waits through a failover. Each failure becomes a response."""
-        backoff, problem = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S), "the leader is too slow"
+        backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
+        problem = "the leader is too slow"
+
         try:
             route_of(request.method, request.target)
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
@@ -123,6 +127,7 @@ class Registry:
         try:
             route = route_of(request.method, request.target)
             await self.shards.wait_for_load(SCHEMAS_TOPIC)
+
             async with asyncio.timeout(ANSWER_TIMEOUT_S):
                 if len(request.body) > LONG_BODY_BYTES:
                     await self._long_bodies.spend(len(request.body))
@@ -144,8 +149,10 @@ class Registry:
         if leader != self._parts.me.node_id and not self._image.supports(Feature.REGISTRY_FORWARDING):
             why = f"Node {leader} leads {SCHEMAS_TOPIC}. It can be asked once all nodes run this release."
             raise Refused(Code.FORWARDING_FAILED, why)
+
         timeout_ms = (ANSWER_TIMEOUT_S + 2) * 1000
-        cluster, patience = self._services.cluster, asyncio.timeout(None)
+        cluster = self._services.cluster
+        patience = asyncio.timeout(None)
         try:
             async with patience:
                 if leader != self._parts.me.node_id:
@@ -170,11 +177,18 @@ class Registry:
             raise Refused(Code.STORE_FAILED, why)
 
     async def _answer(self, request: AskRegistryRequest, route: Route) -> AskRegistryResponse:
-        shard, access = self.shards.at(0), self._services.access_of(request.principal, request.host)
+        shard = self.shards.at(0)
+        access = self._services.access_of(request.principal, request.host)
         call = Call(
-            shard, self._parser, self._parts.slicer, access, self._parts.me.cluster_id, route.query,
-            bytes(request.body), route.context,
-        )  # fmt: skip
+            shard=shard,
+            parser=self._parser,
+            slicer=self._parts.slicer,
+            access=access,
+            cluster_id=self._parts.me.cluster_id,
+            query=route.query,
+            body=bytes(request.body),
+            context=route.context,
+        )
         body = await self._encoded(await route.answer(call, *route.arguments))
         assert route.may_change or not call.changes, "changes are made under the lock"
         for batch in batches(call.changes, MAX_BATCH_RECORDS):
@@ -184,12 +198,14 @@ class Registry:
     async def _store(self, request: AskRegistryRequest, shard: RegistryShard, batch: list[StateRecord]) -> None:
         if self.shards.at(0) is not shard:
             raise NotCoordinator(f"{SCHEMAS_TOPIC} has been loaded again")
+
         outcome = self.shards.waiting(shard, UnknownOutcome("the leader has changed"))
         self._has_settled.clear()
         outcome.when_done(lambda _: self._has_settled.set())
         shard.store(batch, outcome)
         self.shards.act(shard)
         await self._has_settled.wait()
+
         error: KafkaError | None = outcome.response
         if error is None:
             return
@@ -204,10 +220,11 @@ class Registry:
     async def _encoded(self, answer: Any) -> bytes:
         if not isinstance(answer, list):
             return answer.encode() if isinstance(answer, Text) else _json(answer)
-        parts, size = [], 0
+        parts = []
+        size = 0
         async with self._encoding:
-            async for each in self._parts.slicer.each(answer):
-                parts.append(_json(each))
+            async for item in self._parts.slicer.each(answer):
+                parts.append(_json(item))
                 size += len(parts[-1]) + 1
                 if size > MAX_ANSWER_BYTES:
                     why = f"The answer is longer than {MAX_ANSWER_BYTES} bytes. Ask for parts, with offset and limit."

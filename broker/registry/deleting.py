@@ -18,10 +18,14 @@ MAX_NAMED_REFERRERS = 10
 
 
 async def delete_subject(call: Call, given: str) -> list[int]:
-    shard, subject, is_permanent = call.shard, call.subject(given, Operation.DELETE), call.flag("permanent")
-    stored, live = shard.versions(subject, deleted=True), shard.versions(subject)
+    shard = call.shard
+    subject = call.subject(given, Operation.DELETE)
+    is_permanent = call.flag("permanent")
+    stored = shard.versions(subject, deleted=True)
+    live = shard.versions(subject)
     if not stored:
         raise no_subject(subject)
+
     call.require_writable(subject)
     if is_permanent and live:
         why = f"Subject '{subject}' was not deleted first before being permanently deleted"
@@ -30,18 +34,21 @@ async def delete_subject(call: Call, given: str) -> list[int]:
         why = f"Subject '{subject}' was soft deleted. Set permanent=true to delete permanently"
         raise Refused(Code.SUBJECT_IS_DELETED, why)
     _refuse_if_referred_to(call, live or stored)
+
     if is_permanent:
         call.changes += shard.removal_of(stored) + shard.removal(DELETE_SUBJECT, subject)
         call.changes += shard.removal(CONFIG, subject) + shard.removal(MODE, subject)
     else:
         call.changes.append(subject_record(DELETE_SUBJECT, subject, {"version": stored[-1].number}))
-    return [each.number for each in live or stored]
+    return [version.number for version in live or stored]
 
 
 async def delete_version(call: Call, given: str, number: str) -> int:
-    subject, is_permanent = call.subject(given, Operation.DELETE), call.flag("permanent")
+    subject = call.subject(given, Operation.DELETE)
+    is_permanent = call.flag("permanent")
     is_latest_live = version_number(number) == LATEST and not (is_permanent and call.shard.latest(subject) is None)
     found = call.version(subject, number, deleted=not is_latest_live)
+
     call.require_writable(subject)
     name = f"Subject '{subject}' Version {found.number}"
     if is_permanent and not found.is_deleted:
@@ -49,6 +56,7 @@ async def delete_version(call: Call, given: str, number: str) -> int:
     if found.is_deleted and not is_permanent:
         raise Refused(Code.VERSION_IS_DELETED, f"{name} was soft deleted. Set permanent=true to delete permanently")
     _refuse_if_referred_to(call, [found])
+
     if is_permanent:
         call.changes += call.shard.removal_of([found])
     else:
@@ -64,11 +72,16 @@ def _refuse_if_referred_to(call: Call, versions: Sequence[Version]) -> None:
     going = set(versions)
     for target in versions:
         referrers = call.shard.referrers.get((target.subject, target.number), ())
-        staying = [each for each in referrers if each not in going and (target.is_deleted or not each.is_deleted)]
+        staying = [
+            referrer
+            for referrer in referrers
+            if referrer not in going and (target.is_deleted or not referrer.is_deleted)
+        ]
         if staying:
-            ids = sorted({each.id for each in staying})[:MAX_NAMED_REFERRERS]
+            ids = sorted({referrer.id for referrer in staying})[:MAX_NAMED_REFERRERS]
+            how = ", permanently" if target.is_deleted else ""
             raise Refused(
                 Code.IS_REFERRED_TO,
                 f"One or more references exist to the schema: version {target.number} of '{target.subject}' is used "
-                f"by the ids {ids}. Delete those first{', permanently' * target.is_deleted}.",
+                f"by the ids {ids}. Delete those first{how}.",
             )

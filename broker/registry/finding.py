@@ -40,11 +40,11 @@ async def with_text(call: Call, versions: Sequence[Version], content: Content) -
     Nothing is parsed, so this finds even schemas that we can't parse.
     """
     found = None
-    async for each in call.slicer.each(reversed(versions)):
-        if each.content == content:
-            return each
-        if found is None and each.content.text == content.text and _may_match(content, each):
-            found = each
+    async for version in call.slicer.each(reversed(versions)):
+        if version.content == content:
+            return version
+        if found is None and version.content.text == content.text and _may_match(content, version):
+            found = version
     return found
 
 
@@ -52,18 +52,21 @@ async def in_any_spelling(call: Call, versions: Sequence[Version], content: Cont
     """Find the latest version that is equivalent to this canonical content. An exact match of the text comes first."""
     if found := await with_text(call, versions, content):
         return found
+
     wanted = None
-    async for each in call.slicer.each(reversed(versions[-MAX_COMPARED_VERSIONS:])):
-        if not _may_match(content, each, may_be_resolved=content.schema_type == "AVRO"):
+    async for version in call.slicer.each(reversed(versions[-MAX_COMPARED_VERSIONS:])):
+        if not _may_match(content, version, may_be_resolved=content.schema_type == "AVRO"):
             continue
-        normalize = normalizes(call, each.subject)
-        wanted = wanted or await _identity(call, each.context, content, normalize)
+
+        normalize = normalizes(call, version.subject)
+        wanted = wanted or await _identity(call, version.context, content, normalize)
         if not wanted:
             return None
-        if normalize not in each.digests:
-            each.digests[normalize] = await _identity(call, each.context, each.content, normalize)
-        if each.digests[normalize] == wanted:
-            return each
+
+        if normalize not in version.digests:
+            version.digests[normalize] = await _identity(call, version.context, version.content, normalize)
+        if version.digests[normalize] == wanted:
+            return version
     return None
 
 
@@ -102,4 +105,4 @@ def _may_match(asked: Content, version: Version, *, may_be_resolved: bool = Fals
     if asked.metadata in ("", stored.metadata):
         return True
     implied = {"properties": {VERSION_PROPERTY: str(version.number)}}  # Either side may leave this out.
-    return len({packed(merged_metadata(implied, unpacked(each.metadata))) for each in (asked, stored)}) == 1
+    return len({packed(merged_metadata(implied, unpacked(content.metadata))) for content in (asked, stored)}) == 1

@@ -50,6 +50,7 @@ def source_of(shard: RegistryShard, context: str, content: Content, *, is_new: b
         if depth > MAX_DEPTH or len(found) > MAX_REFERENCES or links > MAX_LINKS or size > MAX_SOURCE_BYTES:
             limits = f"{MAX_REFERENCES} schemas, {MAX_LINKS} links, {MAX_DEPTH} levels and {MAX_SOURCE_BYTES} bytes"
             raise Refused(Code.INVALID_SCHEMA, f"Invalid schema: its references are limited to {limits}.")
+
         references = {}
         for name, subject, number in content.references:
             target = shard.version(within(context, subject), number)
@@ -58,9 +59,11 @@ def source_of(shard: RegistryShard, context: str, content: Content, *, is_new: b
             if target.content.schema_type != content.schema_type:
                 why = f"it is {content.schema_type}, but its reference '{name}' is {target.content.schema_type}"
                 raise Refused(Code.INVALID_SCHEMA, f"Invalid schema: {why}.")
+
             if target not in found:
                 found[target] = gather(target.context, target.content, depth + 1)
             references[name] = found[target]
+
         return Source(content.schema_type, content.text, references, size - size_before, is_new and not depth)
 
     return gather(context, content, 0)
@@ -126,7 +129,8 @@ class Parser:
         """
         try:
             if self._process is None:
-                self._process, self._sources = WorkerProcess(Sources), Sources()
+                self._process = WorkerProcess(Sources)
+                self._sources = Sources()
                 self._check_running()  # `stop` may just have found no process to kill
             return self._process.call(method, *arguments)
         except WorkerLost as error:
@@ -134,16 +138,19 @@ class Parser:
             self._check_running()
             if isinstance(error, WorkerNotStarted):
                 raise
+
             logger.warning("The process that parses schemas failed: %s.", error)
             if attempts == 1 or isinstance(error, WorkerTooSlow):
                 raise Refused(Code.STORE_FAILED, f"The process that parses schemas failed: {error}.") from None
+
         return self._call_process(method, arguments, attempts - 1)
 
     def _needs_process(self, arguments: tuple[Any, ...]) -> bool:
         now_s = perf_counter()
         if int(now_s) != self._second:
-            self._second, self._bytes_in_second = int(now_s), 0
-        self._bytes_in_second += sum(each.size_bytes for each in arguments if isinstance(each, Source))
+            self._second = int(now_s)
+            self._bytes_in_second = 0
+        self._bytes_in_second += sum(argument.size_bytes for argument in arguments if isinstance(argument, Source))
         return self._bytes_in_second > MAX_THREAD_BYTES_PER_S and now_s >= self._may_start_s
 
     def _close_process(self) -> None:

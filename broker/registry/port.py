@@ -38,16 +38,21 @@ class RegistryPort:
     """Listens on ``schema.registry.listen``."""
 
     def __init__(self, parts: NodeParts, services: Services, registry: Registry, address: Address) -> None:
-        settings, logins, credentials = parts.settings, services.logins, parts.encryption.http
+        settings = parts.settings
+        logins = services.logins
+        credentials = parts.encryption.http
+
         self._parts = parts
         self._registry = registry
         self._address = address
         self._scheme = "http" if credentials is None else "https"
+
         is_protected = settings.protection.is_on
         self._guard = PageGuard(settings, parts.lifecycle, logins, parts.encryption.user_of) if is_protected else None
         self._buffered_bytes = 0
         self.responses: Counter[int] = Counter()
         """The number of responses since startup, by HTTP status."""
+
         connections = max(min(MAX_CONNECTIONS, settings.max_open_files // FILES_PER_CONNECTION), 1)
         self._http = HttpServer(
             (address.host, address.port),
@@ -85,11 +90,13 @@ class RegistryPort:
         except Exception:
             logger.exception("%s %s failed", request.method, request.path)
             response = HttpResponse(500, b"The request failed. The node's log says why.")
+
         if response.content_type != MEDIA_TYPE:
             response.body = refusal(response.status, response.body.decode().strip()).body
         accepted = request.headers.get("accept", "")
         wants_plain = "application/json" in accepted and MEDIA_TYPE not in accepted
         response.content_type = "application/json" if wants_plain else MEDIA_TYPE
+
         self.responses[response.status] += 1
         return response
 
@@ -106,6 +113,7 @@ class RegistryPort:
         size = min(int(length), MAX_BODY_BYTES)
         if self._buffered_bytes + size > MAX_BUFFERED_BYTES:
             return HttpResponse(503, b"Too many schemas are on their way.", headers={"Retry-After": "1"})
+
         assert request.read_body is not None, "nothing else reads it"
         self._buffered_bytes += size
         try:
@@ -120,6 +128,7 @@ class RegistryPort:
             )
         finally:
             self._buffered_bytes -= size
+
         is_long = request.method in ("GET", "HEAD") and len(response.body) > SHORT_ANSWER_BYTES
         if is_long and self._http.unsent_bytes + len(response.body) > MAX_BUFFERED_BYTES:
             return HttpResponse(503, b"Too many long answers are on their way.", headers={"Retry-After": "1"})

@@ -37,9 +37,9 @@ async def release(call: Call) -> Json:
 
 
 async def contexts(call: Call) -> list[str]:
-    found = {split(each)[0] async for each in call.slicer.each(list(call.shard.subjects)) if call.sees(each)}
+    found = {split(subject)[0] async for subject in call.slicer.each(list(call.shard.subjects)) if call.sees(subject)}
     prefix = call.parameter("contextPrefix")
-    return call.page(sorted(each for each in {DEFAULT_CONTEXT, *found} if each.startswith(prefix)))
+    return call.page(sorted(context for context in {DEFAULT_CONTEXT, *found} if context.startswith(prefix)))
 
 
 async def subjects(call: Call) -> list[str]:
@@ -58,19 +58,21 @@ async def schemas(call: Call) -> list[Json]:
     async for subject in call.slicer.each(await _with_prefix(call, usual="")):
         versions = call.shard.versions(subject, deleted=call.flag("deleted"))
         found += versions[-1:] if call.flag("latestOnly") else versions
-    return [await call.described(each) async for each in call.slicer.each(call.page(found))]
+    return [await call.described(version) async for version in call.slicer.each(call.page(found))]
 
 
 async def versions(call: Call, given: str) -> list[int]:
-    subject, only_deleted = call.subject(given), _wants_only_deleted(call)
+    subject = call.subject(given)
+    only_deleted = _wants_only_deleted(call)
     found = call.shard.versions(subject, deleted=only_deleted or call.flag("deleted"))
     if not found:
         raise no_subject(subject)
-    return call.page([each.number for each in found if each.is_deleted or not only_deleted])
+    return call.page([version.number for version in found if version.is_deleted or not only_deleted])
 
 
 async def version(call: Call, given: str, number: str) -> Json:
-    subject, deleted = call.resolved(given), call.flag("deleted")
+    subject = call.resolved(given)
+    deleted = call.flag("deleted")
     await call.require_readable(subject, version_number(number), deleted=deleted)
     return await call.described(call.version(subject, number, deleted=deleted))
 
@@ -82,7 +84,9 @@ async def text_of_version(call: Call, given: str, number: str) -> Text:
 async def referrers(call: Call, given: str, number: str) -> list[int]:
     target = call.version(call.subject(given), number, deleted=True)
     found = call.shard.referrers.get((target.subject, target.number), ())
-    return call.page(sorted({each.id for each in found if not each.is_deleted and call.sees(each.subject)}))
+    return call.page(
+        sorted({referrer.id for referrer in found if not referrer.is_deleted and call.sees(referrer.subject)})
+    )
 
 
 async def latest_with_metadata(call: Call, given: str) -> Json:
@@ -91,9 +95,9 @@ async def latest_with_metadata(call: Call, given: str) -> Json:
     found = call.shard.versions(subject, deleted=call.flag("deleted"))
     if not found:
         raise no_subject(subject)
-    async for each in call.slicer.each(reversed(found)):
-        if wanted.items() <= each.content.properties.items():
-            return await call.described(each)
+    async for candidate in call.slicer.each(reversed(found)):
+        if wanted.items() <= candidate.content.properties.items():
+            return await call.described(candidate)
     raise Refused(Code.NO_SCHEMA, "Schema not found")
 
 
@@ -108,11 +112,11 @@ async def text_by_id(call: Call, number: str) -> Text:
 
 
 async def subjects_by_id(call: Call, number: str) -> list[str]:
-    return call.page(sorted({each.subject for each in await _uses(call, number)}))
+    return call.page(sorted({use.subject for use in await _uses(call, number)}))
 
 
 async def versions_by_id(call: Call, number: str) -> list[Json]:
-    places = sorted((each.subject, each.number) for each in await _uses(call, number))
+    places = sorted((use.subject, use.number) for use in await _uses(call, number))
     return [{"subject": subject, "version": version} for subject, version in call.page(places)]
 
 
@@ -121,7 +125,7 @@ async def schema_by_guid(call: Call, guid: str) -> Json:
 
 
 async def ids_by_guid(call: Call, guid: str) -> list[Json]:
-    found = sorted({(each.context, each.id) for each in _with_guid(call, guid) if call.sees(each.subject)})
+    found = sorted({(version.context, version.id) for version in _with_guid(call, guid) if call.sees(version.subject)})
     return [{"context": context, "id": number} for context, number in found]
 
 
@@ -144,13 +148,14 @@ async def _with_prefix(call: Call, usual: str) -> list[str]:
 
 def _with_id(call: Call, given: str) -> Iterable[Version]:
     """Return the versions with this schema id. Deserializers name no context, so other contexts may be searched too."""
-    shard, number = call.shard, integer(given) or 0
+    shard = call.shard
+    number = integer(given) or 0
     context, name = split(within(call.context, call.parameter("subject")))
     found = shard.by_id.get((context, number), {})
     if context == DEFAULT_CONTEXT and (not found or (name and name not in shard.subjects)):
         for other in shard.highest_ids:
             there = shard.by_id.get((other, number), {})
-            if there and (not name or any(split(each.subject)[1] == name for each in there)):
+            if there and (not name or any(split(version.subject)[1] == name for version in there)):
                 return there
     if not found:
         raise Refused(Code.NO_SCHEMA, f"Schema {given} not found")
@@ -166,12 +171,14 @@ def _with_guid(call: Call, guid: str) -> Iterable[Version]:
 async def _uses(call: Call, number: str) -> list[Version]:
     found = _with_id(call, number)
     await _first_seen(call, found)
-    return [each for each in found if call.sees(each.subject) and (call.flag("deleted") or not each.is_deleted)]
+    return [
+        version for version in found if call.sees(version.subject) and (call.flag("deleted") or not version.is_deleted)
+    ]
 
 
 async def _first_seen(call: Call, versions: Iterable[Version]) -> Version:
     """Return the first version that the client may read, directly or through a reference. Raises Refused if none."""
-    found = next((each for each in versions if call.sees(each.subject)), None)
+    found = next((version for version in versions if call.sees(version.subject)), None)
     found = found or next(iter(await call.imported(versions)), None)
     if found is None:
         why = f"this needs {Operation.DESCRIBE.name} on the topic of a subject that has the schema"

@@ -10,8 +10,12 @@ from walrusmq.broker.registry.content import Content, Json
 from walrusmq.broker.registry.names import joined
 from walrusmq.protocol.records.batch import Record
 
-SCHEMA, CONFIG, MODE = "SCHEMA", "CONFIG", "MODE"
-DELETE_SUBJECT, CLEAR_SUBJECT, NOOP = "DELETE_SUBJECT", "CLEAR_SUBJECT", "NOOP"
+SCHEMA = "SCHEMA"
+CONFIG = "CONFIG"
+MODE = "MODE"
+DELETE_SUBJECT = "DELETE_SUBJECT"
+CLEAR_SUBJECT = "CLEAR_SUBJECT"
+NOOP = "NOOP"
 COUNTER = "__walrusmq_highest_id"
 """The subject of the record that keeps the highest id, even after compaction has removed deleted schemas.
 

@@ -39,20 +39,26 @@ from walrusmq.protocol.acls import Operation
 
 async def register(call: Call, given: str) -> Json:
     subject = call.resolved(given)
-    imported, fields = await _find_imported(call, subject, Operation.WRITE), call.fields()
+    imported = await _find_imported(call, subject, Operation.WRITE)
+    fields = call.fields()
     if fields.get("schemaType") == "PROTOBUF" and re.fullmatch(r"[A-Za-z0-9+/]+=*", str(fields.get("schema"))):
         # Answer a Protobuf descriptor with a descriptor. confluent-kafka caches the answer, and its deserializer can't
         # read the text form.
         call.query.setdefault("format", ["serialized"])
     if imported is not None:
         return await call.described(imported)
+
     check_subject(subject)
-    shard, context = call.shard, split(subject)[0]
-    wanted_id, wanted_number = _number(fields, "id"), _number(fields, "version")
+    shard = call.shard
+    context = split(subject)[0]
+    wanted_id = _number(fields, "id")
+    wanted_number = _number(fields, "version")
     if shard.mode(subject) == "IMPORT" and wanted_id > 0:
         return await _import(call, subject, fields, wanted_id, wanted_number)
+
     sent = await _asked(call, subject, fields)
-    known, is_numbered = await _find(call, subject, sent, shard.versions(subject)), wanted_number == LATEST
+    known = await _find(call, subject, sent, shard.versions(subject))
+    is_numbered = wanted_number == LATEST
     if known is None:
         # A generated Protobuf class whose descriptor differs from its .proto file is registered as a new version. The
         # file's version is used instead if the subject is read-only, or if an old schema would become the latest.
@@ -63,11 +69,13 @@ async def register(call: Call, given: str) -> Json:
         if wanted_number in (0, known.number) or (wanted_number == LATEST and known is shard.latest(subject)):
             return await call.described(known)
         is_numbered = True
+
     # Validate strictly only now, so that producers of a schema that is already registered keep working.
     asked = await canonical(call, subject, sent, is_new=True)
     last = shard.latest(subject, deleted=True)
     number = 1 if last is None else last.number + 1
     content = _completed(call, subject, asked, number, is_numbered=is_numbered)
+
     call.require_writable(subject)
     if wanted_id > 0:
         raise Refused(Code.NOT_PERMITTED, f"Subject {subject} is not in import mode, so the registry chooses the id")
@@ -81,17 +89,25 @@ async def register(call: Call, given: str) -> Json:
             f'Schema being registered is incompatible with an earlier schema for subject "{subject}", '
             f"details: [{' '.join(reasons)}]",
         )
+
     twins = list(shard.by_content.get((context, content), ()))
-    schema_id, guid = (twins[0].id, twins[0].guid) if twins else (shard.next_id(context), content.guid())
+    if twins:
+        schema_id = twins[0].id
+        guid = twins[0].guid
+    else:
+        schema_id = shard.next_id(context)
+        guid = content.guid()
     answer = await _add(call, Version(subject, number, schema_id, guid, content, is_deleted=False))
-    replaced = [each for each in twins if each.subject == subject and each.is_deleted]
-    call.changes += shard.removal_of([each for each in replaced if (subject, each.number) not in shard.referrers])
+    replaced = [twin for twin in twins if twin.subject == subject and twin.is_deleted]
+    call.changes += shard.removal_of([twin for twin in replaced if (subject, twin.number) not in shard.referrers])
     return answer
 
 
 async def look_up(call: Call, given: str) -> Json:
-    subject, deleted = call.resolved(given), call.flag("deleted")
-    found, fields = await _find_imported(call, subject, Operation.DESCRIBE), call.fields()
+    subject = call.resolved(given)
+    deleted = call.flag("deleted")
+    found = await _find_imported(call, subject, Operation.DESCRIBE)
+    fields = call.fields()
     if not (versions := call.shard.versions(subject, deleted=deleted)):
         raise no_subject(subject)
     if found is None and Content.of(fields).text.strip():
@@ -104,7 +120,8 @@ async def look_up(call: Call, given: str) -> Json:
 
 async def check(call: Call, given: str, number: str | None = None) -> Json:
     """Check a schema's compatibility with one version, or with all versions that registering it would check."""
-    subject, fields = call.subject(given), call.fields()
+    subject = call.subject(given)
+    fields = call.fields()
     wanted = None if number is None else version_number(number)
     old = call.shard.latest(subject) if wanted in (None, LATEST) else call.shard.version(subject, wanted or 0)
     if wanted not in (None, LATEST) and (old is None or old.is_deleted):
@@ -118,27 +135,41 @@ async def check(call: Call, given: str, number: str | None = None) -> Json:
 
 async def _import(call: Call, subject: str, fields: Json, schema_id: int, number: int) -> Json:
     """Register a schema under a given id. Its text is kept exactly, since records may refer to it by its GUID."""
-    shard, content = call.shard, await _asked(call, subject, fields, deleted=True)
+    shard = call.shard
+    content = await _asked(call, subject, fields, deleted=True)
     printed = await canonical(call, subject, content)
     is_descriptor = content.schema_type == "PROTOBUF" and not {";", "{"} & set(content.text)
     if is_descriptor or call.flag("normalize"):
         content = printed
+
     holders = list(shard.by_id.get((split(subject)[0], schema_id), ()))
     if holders and holders[0].content != content:
         held = holders[0].content
-        is_alike = len({(frozenset(each.references), each.metadata, each.rules) for each in (held, printed)}) == 1
+        is_alike = (
+            len(
+                {
+                    (frozenset(candidate.references), candidate.metadata, candidate.rules)
+                    for candidate in (held, printed)
+                }
+            )
+            == 1
+        )
         if not is_alike or await in_any_spelling(call, holders[:1], printed) is None:
             raise Refused(Code.NOT_PERMITTED, f"Overwrite new schema with id {schema_id} is not permitted.")
         content = held
+
     if number <= 0:
-        own = [each.number for each in holders if each.subject == subject and not each.is_deleted]
+        own = [holder.number for holder in holders if holder.subject == subject and not holder.is_deleted]
         last = shard.latest(subject, deleted=True)
-        number = own[0] if own else 1 if last is None else last.number + 1
+        next_number = 1 if last is None else last.number + 1
+        number = own[0] if own else next_number
+
     old = shard.version(subject, number)
     if old is not None and old.id != schema_id:
         raise Refused(Code.NOT_PERMITTED, f"Version {number} of subject {subject} exists, and has the id {old.id}.")
     if old is not None and not old.is_deleted:
         return await call.described(old)
+
     guid = holders[0].guid if holders else _imported_guid(call, fields, content)
     return await _add(call, Version(subject, number, schema_id, guid, content, is_deleted=False))
 
@@ -178,6 +209,7 @@ async def _asked(call: Call, subject: str, fields: Json, *, deleted: bool = Fals
         if latest is None or not (content.metadata or content.rules):
             raise Refused(Code.INVALID_SCHEMA, "Empty schema")
         return latest.content._replace(metadata=content.metadata, rules=content.rules)
+
     references = []
     for name, given, number in content.references:
         other = within(split(subject)[0], given)
@@ -194,6 +226,7 @@ async def _find(call: Call, subject: str, sent: Content, versions: Sequence[Vers
     exact = await with_text(call, versions, sent) or await with_text(call, versions, _completed(call, subject, sent, 0))
     if exact and not normalizes(call, subject):  # A client that normalizes may number Protobuf's messages differently.
         return exact
+
     try:
         asked = await canonical(call, subject, sent)
     except Refused as refusal:
@@ -202,7 +235,9 @@ async def _find(call: Call, subject: str, sent: Content, versions: Sequence[Vers
         return exact
     if exact and await in_any_spelling(call, [exact], asked):
         return exact
-    found, completed = await in_any_spelling(call, versions, asked), _completed(call, subject, asked, 0)
+
+    found = await in_any_spelling(call, versions, asked)
+    completed = _completed(call, subject, asked, 0)
     return found if found or completed == asked else await in_any_spelling(call, versions, completed)
 
 
@@ -226,8 +261,10 @@ async def _find_imported(call: Call, subject: str, operation: Operation) -> Vers
 
 def _completed(call: Call, subject: str, asked: Content, number: int, *, is_numbered: bool = False) -> Content:
     """Fill in missing metadata and rules from the latest version, and apply the subject's defaults and overrides."""
-    config, latest = call.shard.config(subject), call.shard.latest(subject)
+    config = call.shard.config(subject)
+    latest = call.shard.latest(subject)
     before = asked if latest is None else latest.content
+
     metadata = merged_metadata(
         checked_metadata(config.get("defaultMetadata")),
         unpacked(asked.metadata or before.metadata),
@@ -238,6 +275,7 @@ def _completed(call: Call, subject: str, asked: Content, number: int, *, is_numb
         unpacked(asked.rules or before.rules),
         checked_rules(config.get("overrideRuleSet")),
     )
+
     if number and (is_numbered or VERSION_PROPERTY in metadata.get("properties", ())):
         metadata = merged_metadata(metadata, {"properties": {VERSION_PROPERTY: str(number)}})
     return asked._replace(metadata=packed(metadata), rules=packed(rules))

@@ -65,9 +65,12 @@ def route_of(method: str, target: str) -> Route:
         parts = [unquote(part, errors="strict") for part in path.split("/") if part]
     except UnicodeDecodeError:
         raise Refused(Code.BAD_REQUEST, "The path isn't UTF-8.") from None
+
     context = DEFAULT_CONTEXT
     if len(parts) > 2 and parts[0] == "contexts":
-        context, parts = "." + parts[1].strip(":").removeprefix("."), parts[2:]
+        context = "." + parts[1].strip(":").removeprefix(".")
+        parts = parts[2:]
+
     for pattern, methods in _PATTERNS:
         if len(pattern) == len(parts) and all(word in ("*", part) for word, part in zip(pattern, parts, strict=True)):
             answer = methods.get("GET" if method == "HEAD" else method)
@@ -76,4 +79,5 @@ def route_of(method: str, target: str) -> Route:
             arguments = [part for word, part in zip(pattern, parts, strict=True) if word == "*"]
             may_change = method in ("PUT", "DELETE") or answer is registering.register
             return Route(answer, arguments, context, parse_qs(query, keep_blank_values=True), may_change)
+
     raise Refused(Code.NO_ROUTE, "HTTP 404 Not Found")

@@ -49,7 +49,7 @@ class Version:
     @property
     def targets(self) -> list[tuple[str, int]]:
         """The subjects and versions that it refers to."""
-        return [(within(self.context, each.subject), each.version) for each in self.content.references]
+        return [(within(self.context, reference.subject), reference.version) for reference in self.content.references]
 
 
 Versions = dict[Version, None]
@@ -93,12 +93,12 @@ class RegistryShard:
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
         """List a subject's versions, the oldest first. ``deleted`` includes the soft-deleted ones."""
-        return [each for each in self.subjects.get(subject, {}).values() if deleted or not each.is_deleted]
+        return [version for version in self.subjects.get(subject, {}).values() if deleted or not version.is_deleted]
 
     def latest(self, subject: str, *, deleted: bool = False) -> Version | None:
         """The last of `versions`."""
         newest_first = reversed(self.subjects.get(subject, {}).values())
-        return next((each for each in newest_first if deleted or not each.is_deleted), None)
+        return next((version for version in newest_first if deleted or not version.is_deleted), None)
 
     def config(self, subject: str) -> Json:
         """Return a subject's effective configuration.
@@ -129,8 +129,10 @@ class RegistryShard:
 
     def removal_of(self, versions: Sequence[Version]) -> list[StateRecord]:
         """The records that remove versions permanently. The highest id is stored first, so that it is never reused."""
-        counters = [self._counter(context) for context in sorted({each.context for each in versions})]
-        return counters + [record for each in versions for record in self.removal(SCHEMA, each.subject, each.number)]
+        counters = [self._counter(context) for context in sorted({version.context for version in versions})]
+        return counters + [
+            record for version in versions for record in self.removal(SCHEMA, version.subject, version.number)
+        ]
 
     def store(self, batch: Sequence[StateRecord], to: object) -> None:
         """Write a batch and apply it. The reply is None, or the reason why it wasn't written."""
@@ -148,12 +150,15 @@ class RegistryShard:
     def replay(self, record: StateRecord, offset: int, producer_id: int) -> None:
         """Apply a record. An invalid one raises UnknownRecord, and changes nothing except perhaps the highest id."""
         key = records.decoded(record.key)
-        kind, subject, number = str(key.get("keytype")), key.get("subject") or GLOBAL, key.get("version")
+        kind = str(key.get("keytype"))
+        subject = key.get("subject") or GLOBAL
+        number = key.get("version")
         if not isinstance(subject, str) or (kind == SCHEMA and not is_number(number)):
             raise UnknownRecord("its key has no valid subject or version")
         is_counter = kind == NOOP and split(subject)[1] == COUNTER
         if kind not in (SCHEMA, CONFIG, MODE, DELETE_SUBJECT, CLEAR_SUBJECT) and not is_counter:
             return
+
         value = records.decoded(record.value) if record.value else None  # Karapace's tombstones are empty
         try:
             if kind == SCHEMA:
@@ -164,6 +169,7 @@ class RegistryShard:
                 self._replay_event(kind, subject, value)
         except (Refused, KeyError, OverflowError, TypeError, ValueError) as error:
             raise UnknownRecord(f"its value is invalid: {error}") from None
+
         name = kind, subject, number if kind == SCHEMA else None
         if value is not None:
             self._keys.setdefault(name, set()).add(record.key)
@@ -190,7 +196,8 @@ class RegistryShard:
         """Return the id above which new ids must lie. A restore raises it, and the next write stores that."""
         if self._last_restore() <= self._known_restore:
             return self._floor
-        restore, beyond = self._last_restore(), RESTORE_GAP + max(self._floor, *self.highest_ids.values())
+        restore = self._last_restore()
+        beyond = RESTORE_GAP + max(self._floor, *self.highest_ids.values())
         elapsed = restore - self._known_restore  # two restores of the same backup get different floors
         return restore if restore >= beyond else beyond + elapsed
 
@@ -210,15 +217,18 @@ class RegistryShard:
         ``is_in_turn`` is false for a record from Redpanda whose ``seq`` differs from its offset. It has either lost a
         race between Redpanda's nodes, or was copied to another offset, so it applies only if it conflicts with nothing.
         """
-        old, context = self.version(subject, number), split(subject)[0]
+        old = self.version(subject, number)
+        context = split(subject)[0]
         if value is None:
             self._remove([old] if old else [])
             return
+
         self._raise_highest_id(context, value["id"])
         content = Content.of(value)
         (subject + content.text).encode()  # half a surrogate pair could be neither compared nor deleted
         guid = str(value.get("guid") or content.guid())
         new = Version(subject, number, value["id"], guid, content, value.get("deleted") is True)
+
         holder = next(iter(self.by_id.get((context, new.id), ())), new)
         if not is_in_turn and ((old or new).id != new.id or holder.content != content):
             raise ValueError("another record has taken its id or its version")
@@ -227,11 +237,13 @@ class RegistryShard:
             return
         if old is not None:
             self._remove([old])
+
         versions = self.subjects.setdefault(subject, {})
         is_in_order = number > next(reversed(versions), 0)
         versions[number] = new
         if not is_in_order:
             self.subjects[subject] = dict(sorted(versions.items()))
+
         for index, key in self._places(new):
             index.setdefault(key, {})[new] = None
         self.size_bytes += ENTRY_BYTES + content.size
@@ -247,15 +259,17 @@ class RegistryShard:
             self.size_bytes -= ENTRY_BYTES + len(str(old))
         if value is not None:
             others = ("subject", "offset", "ts")
-            table[subject] = {name: each for name, each in value.items() if each is not None and name not in others}
+            table[subject] = {
+                name: setting for name, setting in value.items() if setting is not None and name not in others
+            }
             self.size_bytes += ENTRY_BYTES + len(str(table[subject]))
 
     def _replay_event(self, kind: str, subject: str, value: Json) -> None:
         if kind == DELETE_SUBJECT:
-            for each in self.versions(subject):
-                each.is_deleted = each.number <= value.get("version", MAX_NUMBER)
+            for version in self.versions(subject):
+                version.is_deleted = version.number <= value.get("version", MAX_NUMBER)
         elif kind == CLEAR_SUBJECT:
-            self._remove([each for each in self.in_scope(subject) if each.is_deleted])
+            self._remove([version for version in self.in_scope(subject) if version.is_deleted])
         else:
             self._raise_highest_id(split(subject)[0], value["id"])
             self._floor = max(self._floor, int(value.get("floor", 0)))
@@ -264,8 +278,8 @@ class RegistryShard:
     def in_scope(self, scope: str) -> list[Version]:
         """All versions of a subject, or of a context."""
         context, name = split(scope)
-        subjects = [scope] if name else [each for each in self.subjects if split(each)[0] == context]
-        return [version for each in subjects for version in self.subjects.get(each, {}).values()]
+        subjects = [scope] if name else [subject for subject in self.subjects if split(subject)[0] == context]
+        return [version for subject in subjects for version in self.subjects.get(subject, {}).values()]
 
     def _remove(self, versions: Iterable[Version]) -> None:
         for version in versions:

@@ -29,6 +29,7 @@ def check_acl(rule: Acl) -> None:
         raise InvalidRequest("a rule's pattern type must be LITERAL or PREFIXED")
     if rule.resource_type is ResourceType.ANY or rule.operation is Operation.ANY or rule.permission is Permission.ANY:
         raise InvalidRequest("ANY is for filters: a rule needs a resource type, an operation and a permission")
+
     if len(rule.name) + len(rule.principal) + len(rule.host) > MAX_ACL_LENGTH:
         raise InvalidRequest(f"a rule's name, principal and host have at most {MAX_ACL_LENGTH} characters together")
     if ":" not in rule.principal:

@@ -48,16 +48,25 @@ _IMPLIED_BY = {
 _CONFIGS = Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS
 OPERATIONS: dict[ResourceType, tuple[Operation, ...]] = {
     ResourceType.TOPIC: (
-        Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE, Operation.ALTER, Operation.DESCRIBE,
+        Operation.READ,
+        Operation.WRITE,
+        Operation.CREATE,
+        Operation.DELETE,
+        Operation.ALTER,
+        Operation.DESCRIBE,
         *_CONFIGS,
     ),
     ResourceType.GROUP: (Operation.READ, Operation.DELETE, Operation.DESCRIBE, *_CONFIGS),
     ResourceType.CLUSTER: (
-        Operation.CREATE, Operation.ALTER, Operation.DESCRIBE, Operation.CLUSTER_ACTION, *_CONFIGS,
+        Operation.CREATE,
+        Operation.ALTER,
+        Operation.DESCRIBE,
+        Operation.CLUSTER_ACTION,
+        *_CONFIGS,
         Operation.IDEMPOTENT_WRITE,
     ),
     ResourceType.TRANSACTIONAL_ID: (Operation.WRITE, Operation.DESCRIBE, Operation.TWO_PHASE_COMMIT),
-}  # fmt: skip
+}
 """The operations that apply to each type of resource."""
 
 _ERRORS: dict[ResourceType, tuple[type[KafkaError], str]] = {
@@ -106,7 +115,9 @@ class Access:
 
     def operations(self, resource_type: ResourceType, name: str = CLUSTER_NAME) -> int:
         """All that the client may do with a resource, with one bit for each operation (KIP-430)."""
-        return sum(1 << each for each in OPERATIONS[resource_type] if self.allows(each, resource_type, name))
+        return sum(
+            1 << operation for operation in OPERATIONS[resource_type] if self.allows(operation, resource_type, name)
+        )
 
 
 UNRESTRICTED = Access()
@@ -166,11 +177,12 @@ class Authorizer:
         def is_overruled(allowing: Acl) -> bool:
             patterns = self._image.acls.covering(kind, allowing.name)
             return any(
-                PatternType.LITERAL is allowing.pattern_type or rule.pattern_type is PatternType.PREFIXED
+                PatternType.LITERAL is allowing.pattern_type
+                or rule.pattern_type is PatternType.PREFIXED
                 or rule.name == WILDCARD
                 for rules in patterns
                 for rule in rules_among(rules, Permission.DENY)
-            )  # fmt: skip
+            )
 
         allowing = rules_among(self._image.acls.by_principal, Permission.ALLOW)
         return self._decide(principal, host, operation, kind, ANY_NAME) or not all(map(is_overruled, allowing))
@@ -200,15 +212,16 @@ class _Restricted(Access):
 
 
 def _rules_for(principal: str, host: str, rules: ByPrincipal) -> Iterator[Acl]:
-    for each in (principal, ALL_USERS):
-        for rule in rules.get(each, ()):
+    for user in (principal, ALL_USERS):
+        for rule in rules.get(user, ()):
             if rule.host in (WILDCARD, host) or _is_within(host, rule.host):
                 yield rule
 
 
 def _is_within(host: str, pattern: str) -> bool:
     """Whether ``host`` matches a rule's address or range. Both are parsed, since Java spells ``::1`` in full."""
-    address, network = _address(host), network_of(pattern)
+    address = _address(host)
+    network = network_of(pattern)
     return address is not None and network is not None and address in network
 
 

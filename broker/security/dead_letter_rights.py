@@ -21,7 +21,9 @@ ANY_OTHER = ("User:", "")
 
 def refusal_of_topic(access: Access, topic: str) -> KafkaError | None:
     """Return an error unless the client may choose this dead-letter topic. It needs READ, WRITE or ALTER_CONFIGS."""
-    if any(access.allows(each, ResourceType.TOPIC, topic) for each in (Operation.READ, Operation.ALTER_CONFIGS)):
+    if any(
+        access.allows(operation, ResourceType.TOPIC, topic) for operation in (Operation.READ, Operation.ALTER_CONFIGS)
+    ):
         return None
     return access.refusal(Operation.WRITE, ResourceType.TOPIC, topic)
 
@@ -38,7 +40,8 @@ def would_gain_copies(authorizer: Authorizer, acls: Acls, group: str, source: st
         *acls.covering(ResourceType.TOPIC, target),
         *acls.covering(ResourceType.TOPIC, source),
     ]
-    rules = [rule for by_principal in patterns for each in by_principal.values() for rule in each]
+    rules = [rule for by_principal in patterns for of_principal in by_principal.values() for rule in of_principal]
+
     for principal, hosts in chain(((rule.principal, rule.host) for rule in rules), [ANY_OTHER]):
         network = network_of(hosts)
         access = authorizer.access(principal, hosts if network is None else str(network.network_address))

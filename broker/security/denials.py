@@ -41,14 +41,18 @@ class Denials:
 
     def __call__(self, principal: str, host: str, operation: Operation, kind: ResourceType, name: str) -> None:
         self._metrics.denials[kind.name.lower(), operation.name.lower()] += 1
-        key, now_s = hash((principal, host, operation, kind, name)), self._monotonic()
+
+        key = hash((principal, host, operation, kind, name))
+        now_s = self._monotonic()
         if key in self._logged_at_s and now_s - self._logged_at_s[key] < REPEAT_S:
             return
         more = self._lines.admit(now_s)
         if more is None:
             return
+
         if len(self._logged_at_s) >= MAX_REMEMBERED:
             self._logged_at_s.clear()
         self._logged_at_s[key] = now_s
+
         resource = kind.name.lower().replace("_", " "), name[:MAX_LOGGED_NAME_LENGTH]
         logger.warning("denied %s on %s %r to %r from %s%s", operation.name, *resource, principal, host, more)

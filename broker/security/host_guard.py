@@ -44,6 +44,6 @@ def is_own_name(host: str, image: ClusterImage) -> bool:
     try:
         ipaddress.ip_address(name)
     except ValueError:
-        known = (each for node in image.nodes.values() for each, _ in node.listeners.values())
-        return any(name == each.lower().removesuffix(".") for each in known)
+        known = (known_host for node in image.nodes.values() for known_host, _ in node.listeners.values())
+        return any(name == known_host.lower().removesuffix(".") for known_host in known)
     return True

@@ -40,13 +40,16 @@ class PageGuard:
         """Serve the page, or return an error response that says why the viewer is refused."""
         if not self._lifecycle.is_serving:  # the node's users and ACLs may be outdated
             return HttpResponse(503, b"The node is starting or stopping.\n", headers={"Retry-After": "1"})
+
         if self._needs_certificate and not self._accepts_certificate(request):
             if request.path != "/metrics" or not self._is_opened_on_purpose:
                 return HttpResponse(403, NEEDS_CERTIFICATE)
             request.sees_names = False
+
         logins = self._logins
         if logins is None:
             return await page(request)
+
         may_send_password = self._has_tls or is_loopback(request.peer) or PLAIN in logins.rules.mechanisms
         if not may_send_password and not logins.accepts_tokens:
             return HttpResponse(403, NEEDS_TLS)

@@ -23,12 +23,17 @@ async def after_login(logins: Logins, page: Page, request: HttpRequest, *, accep
             raise SaslAuthenticationFailed("This page needs a token.")
         request.principal = await _principal(logins, request)
     except SaslAuthenticationFailed as error:
-        schemes = [BASIC] * accepts_passwords + [BEARER] * logins.accepts_tokens
+        schemes = []
+        if accepts_passwords:
+            schemes.append(BASIC)
+        if logins.accepts_tokens:
+            schemes.append(BEARER)
         return HttpResponse(401, f"{error}\n".encode(), headers={"WWW-Authenticate": ", ".join(schemes)})
     except TooManyLogins:
         return HttpResponse(503, b"Too many logins are waiting. Try again later.\n", headers={"Retry-After": "1"})
     finally:
         request.is_logging_in = False
+
     response = await page(request)
     if response.stream is not None:
         response.stream = _while_logged_in(logins, request, response.stream)
@@ -41,6 +46,7 @@ async def _principal(logins: Logins, request: HttpRequest) -> str:
         return await logins.check_token(text.strip(), request.peer)
     if scheme.lower() != "basic" or not logins.accepts_passwords:
         raise SaslAuthenticationFailed("This page needs a login, the same as for Kafka clients.")
+
     try:
         name, colon, password = base64.b64decode(text.strip(), validate=True).decode().partition(":")
     except (binascii.Error, ValueError):

@@ -11,15 +11,24 @@ from walrusmq.protocol.errors import InvalidConfig, InvalidRequest
 #: With the limit on subscriptions, this bounds their memory.
 MAX_VALUE_LENGTH = 4096
 #: Kafka's bounds.
-LEAST_INTERVAL_MS, MOST_INTERVAL_MS = 100, 3_600_000
+LEAST_INTERVAL_MS = 100
+MOST_INTERVAL_MS = 3_600_000
 
-INTERVAL, MATCH, METRICS = "interval.ms", "match", "metrics"
+INTERVAL = "interval.ms"
+MATCH = "match"
+METRICS = "metrics"
 DEFAULTS = {INTERVAL: "300000", MATCH: "", METRICS: ""}
 #: The properties of a client that a pattern in ``match`` may refer to.
-SELECTORS = frozenset({
-    "client_id", "client_instance_id", "client_software_name", "client_software_version", "client_source_address",
-    "client_source_port",
-})  # fmt: skip
+SELECTORS = frozenset(
+    {
+        "client_id",
+        "client_instance_id",
+        "client_software_name",
+        "client_software_version",
+        "client_source_address",
+        "client_source_port",
+    }
+)
 
 _NUMBER = Integer(-MAX_INT32 - 1)
 _MEANING = "One of Kafka's configs for client metrics. It has no effect here."
@@ -31,6 +40,7 @@ def validate(name: str, value: str) -> None:
         raise InvalidRequest(f"Unknown client metrics configuration: {name}")
     if len(value) > MAX_VALUE_LENGTH:
         raise InvalidConfig(f"The value of {name} can have at most {MAX_VALUE_LENGTH} characters")
+
     if name == INTERVAL:
         try:
             interval_ms = _NUMBER.parse(value)
@@ -49,11 +59,22 @@ def describe_subscription(configs: Mapping[str, str]) -> list[ConfigRow]:
     """All configs of a subscription, by name."""
     rows = []
     for name, default in DEFAULTS.items():
-        text, kind = configs.get(name, default), ConfigType.INT if name == INTERVAL else ConfigType.LIST
+        text = configs.get(name, default)
+        kind = ConfigType.INT if name == INTERVAL else ConfigType.LIST
         value = str(_NUMBER.parse(text)) if name == INTERVAL else ",".join(_items(text))
         source = ConfigSource.CLIENT_METRICS if name in configs else ConfigSource.DEFAULT
         synonyms = (Synonym(name, value, source),) if name in configs else ()
-        rows.append(ConfigRow(name, value, source, synonyms, kind, _MEANING, False))
+        rows.append(
+            ConfigRow(
+                name=name,
+                value=value,
+                source=source,
+                synonyms=synonyms,
+                type=kind,
+                documentation=_MEANING,
+                is_read_only=False,
+            )
+        )
     return rows
 
 

@@ -71,6 +71,7 @@ def node_synonyms(name: str, settings: Settings) -> tuple[Synonym, ...]:
     ):
         if name in changed:
             levels.append(Synonym(name, setting.render(changed[name]), source))
+
     if settings.source_at_start(name) is not Source.DEFAULT:
         levels.append(Synonym(name, setting.render(settings.value_at_start(name)), ConfigSource.NODE_AT_START))
     if setting.default is not None:
@@ -84,7 +85,9 @@ def with_defaults(rows: Iterable[ConfigRow], defaults: Mapping[str, int]) -> lis
 
 
 def _with_default(row: ConfigRow, value: str) -> ConfigRow:
-    synonyms = [each._replace(value=value) if each.source is ConfigSource.DEFAULT else each for each in row.synonyms]
+    synonyms = [
+        synonym._replace(value=value) if synonym.source is ConfigSource.DEFAULT else synonym for synonym in row.synonyms
+    ]
     return row._replace(value=value if row.source is ConfigSource.DEFAULT else row.value, synonyms=tuple(synonyms))
 
 
@@ -105,7 +108,7 @@ def describe_node(node_id: int, cluster_id: str, settings: Settings, reached_at:
 
     known = {"node.id": str(node_id), "cluster.id": cluster_id, "max.open.files": str(settings.max_open_files)}
     lists = _listener_lists(settings, reached_at)
-    rows = [_setting_row(each, settings, known.get(name)) for name, each in SETTINGS.items() if name not in lists]
+    rows = [_setting_row(setting, settings, known.get(name)) for name, setting in SETTINGS.items() if name not in lists]
     for name, ours in (("listeners", "listen"), ("advertised.listeners", "advertised.listener")):
         row = _same_as(name if settings.is_given(name) else ours, name, lists[name], ConfigType.LIST, settings)
         rows.append(row._replace(documentation=SETTINGS[name].meaning))
@@ -125,7 +128,15 @@ def describe_node(node_id: int, cluster_id: str, settings: Settings, reached_at:
 def registry_row(url: str) -> ConfigRow:
     """A read-only row with the schema registry's real URL. Our commands use it to find the registry."""
     meaning = "Where this node's schema registry listens."
-    return ConfigRow("schema.registry.listener", url, ConfigSource.DEFAULT, (), ConfigType.STRING, meaning, True)
+    return ConfigRow(
+        name="schema.registry.listener",
+        value=url,
+        source=ConfigSource.DEFAULT,
+        synonyms=(),
+        type=ConfigType.STRING,
+        documentation=meaning,
+        is_read_only=True,
+    )
 
 
 def describe_all_nodes(settings: Settings) -> list[ConfigRow]:
@@ -165,14 +176,16 @@ def _row(
     setting: Setting, settings: Settings, value: str | None, source: ConfigSource, synonyms: tuple[Synonym, ...]
 ) -> ConfigRow:
     if setting.is_secret:
-        value, synonyms = None, tuple(synonym._replace(value=None) for synonym in synonyms)
+        value = None
+        synonyms = tuple(synonym._replace(value=None) for synonym in synonyms)
+
     return ConfigRow(
-        setting.name,
-        value,
-        source,
-        synonyms,
-        setting.type.config_type,
-        setting.meaning,
+        name=setting.name,
+        value=value,
+        source=source,
+        synonyms=synonyms,
+        type=setting.type.config_type,
+        documentation=setting.meaning,
         is_read_only=not settings.can_change(setting.name),
         is_sensitive=setting.is_secret,
     )
@@ -197,10 +210,13 @@ def _same_as(ours: str, kafkas: str, value: str, config_type: ConfigType, settin
 
 def _listener_lists(settings: Settings, reached_at: HostPort) -> dict[str, str]:
     """The values of ``listeners`` and ``advertised.listeners``, with the real ports, as this client sees them."""
-    listening, advertised, ports = [], [], settings.real_ports
-    for each in settings.client_listeners:
-        name, port = PLAINTEXT if each.name == LISTEN else each.name, ports.get(each.name, reached_at[1])
-        listening.append(f"{name}://{Address(each.address.host, port)}")
-        host = reached_at[0] if is_wildcard(each.address) or len(ports) <= 1 else each.address.host
-        advertised.append(f"{name}://{each.advertised or Address(host, port)}")
+    listening = []
+    advertised = []
+    ports = settings.real_ports
+    for listener in settings.client_listeners:
+        name = PLAINTEXT if listener.name == LISTEN else listener.name
+        port = ports.get(listener.name, reached_at[1])
+        listening.append(f"{name}://{Address(listener.address.host, port)}")
+        host = reached_at[0] if is_wildcard(listener.address) or len(ports) <= 1 else listener.address.host
+        advertised.append(f"{name}://{listener.advertised or Address(host, port)}")
     return {"listeners": ",".join(listening), "advertised.listeners": ",".join(advertised)}

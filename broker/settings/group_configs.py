@@ -94,8 +94,10 @@ def check_together(configs: Mapping[str, str], settings: Settings) -> None:
                     f"{name} must be from {least} to {most}: see {_setting_name(name, 'min.')} and "
                     f"{_setting_name(name, 'max.')}"
                 )
+
     for kind in ("consumer", "share"):
-        session, interval = f"{kind}.session.timeout.ms", f"{kind}.heartbeat.interval.ms"
+        session = f"{kind}.session.timeout.ms"
+        interval = f"{kind}.heartbeat.interval.ms"
         is_set = session in configs or interval in configs
         if is_set and number(session, configs, settings) <= number(interval, configs, settings):
             raise InvalidConfig(f"{session} must be greater than {interval}")
@@ -133,8 +135,19 @@ def describe_group(configs: Mapping[str, str], settings: Settings) -> list[Confi
                 Synonym(name, config.type.render(config.type.parse(configs[name])), ConfigSource.GROUP),
                 *synonyms,
             )
+
         _, value, source = synonyms[0]
-        rows.append(ConfigRow(name, value, source, synonyms, config.type.config_type, config.meaning, False))
+        rows.append(
+            ConfigRow(
+                name=name,
+                value=value,
+                source=source,
+                synonyms=synonyms,
+                type=config.type.config_type,
+                documentation=config.meaning,
+                is_read_only=False,
+            )
+        )
     return rows
 
 

@@ -87,21 +87,23 @@ def client_listeners(settings: Settings) -> tuple[ClientListener, ...]:
     named = _named(settings, "listeners")
     if settings.listeners and not named:
         raise SettingError(f"{_quoted(settings, 'listeners')}, which leaves no listener for clients")
+
     is_listen_given = settings.is_given(LISTEN) and LISTEN not in settings.given_as
     if is_listen_given and _is_listen_under_kafkas_name(settings, named):
         del named[PLAINTEXT]
-    is_taken_over = settings.listen.port and any(each.port == settings.listen.port for each in named.values())
+    is_taken_over = settings.listen.port and any(address.port == settings.listen.port for address in named.values())
     addresses = named if named and (is_taken_over or not is_listen_given) else {LISTEN: settings.listen, **named}
+
     protocols = {name: _protocol(settings, name) for name in addresses}
     usual = LISTEN if LISTEN in addresses else PLAINTEXT
     advertised = _advertised(settings, protocols)
     return tuple(
         ClientListener(
-            name,
-            protocol,
-            addresses[name],
-            advertised.get(name),
-            CLIENT_LISTENER if (name, protocol) == (usual, PLAINTEXT) else f"{name}:{protocol}",
+            name=name,
+            protocol=protocol,
+            address=addresses[name],
+            advertised=advertised.get(name),
+            key=CLIENT_LISTENER if (name, protocol) == (usual, PLAINTEXT) else f"{name}:{protocol}",
         )
         for name, protocol in protocols.items()
     )
@@ -110,10 +112,11 @@ def client_listeners(settings: Settings) -> tuple[ClientListener, ...]:
 def follow_listeners(settings: Settings) -> None:
     """Set ``listen`` and ``advertised.listener`` to the main listener's addresses. Raises SettingError."""
     main, *others = settings.client_listeners
-    settings.advertised_by_others = {each.key: each.advertised for each in others}
+    settings.advertised_by_others = {listener.key: listener.advertised for listener in others}
     if main.name != LISTEN:
         settings.listen = main.address
-        settings.sources[LISTEN], settings.given_as[LISTEN] = settings.source("listeners"), "listeners"
+        settings.sources[LISTEN] = settings.source("listeners")
+        settings.given_as[LISTEN] = "listeners"
     if main.advertised != settings.advertised_listener:
         settings.advertised_listener = main.advertised
         settings.sources["advertised.listener"] = settings.source("advertised.listeners")
@@ -124,9 +127,10 @@ def derive_ports(settings: Settings) -> None:
     """Derive unset ports from the main listener's port, so that a second node on a machine needs only one flag."""
     if settings.schema_registry and settings.schema_registry_listen is None:
         settings.schema_registry_listen = settings.listen._replace(port=REGISTRY_PORT)
-    names, main_port = ("internal.listen", "http.listen"), settings.listen.port
+    names = ("internal.listen", "http.listen")
+    main_port = settings.listen.port
     taken = {settings.value(name).port for name in names if settings.is_given(name)}
-    taken |= {each.address.port for each in settings.client_listeners}
+    taken |= {listener.address.port for listener in settings.client_listeners}
     spare = (port for port in count(main_port + len(names) + 1) if port not in taken)
     for distance, name in enumerate(names, 1):
         if not settings.is_given(name):
@@ -137,7 +141,7 @@ def derive_ports(settings: Settings) -> None:
 
 def refuse_shared_addresses(settings: Settings) -> None:
     """Raise SettingError if two ports have the same address."""
-    addresses = [(each.setting, each.address) for each in settings.client_listeners]
+    addresses = [(listener.setting, listener.address) for listener in settings.client_listeners]
     addresses += [(name, settings.value(name)) for name in ("http.listen", "health.listen", "gateway.listen")]
     addresses += [(name, settings.value(name)) for name in ("schema.registry.listen",) if settings.schema_registry]
     owners: dict[Address, str] = {}
@@ -180,12 +184,12 @@ def followed_by_gateway(settings: Settings) -> ClientListener | None:
 
     This is the first named listener that authenticates its clients, or else simply the first named listener.
     """
-    named = [each for each in settings.client_listeners if each.name != LISTEN]
+    named = [listener for listener in settings.client_listeners if listener.name != LISTEN]
     asking = (
-        each
-        for each in named
-        if each.protocol.startswith("SASL")
-        or (each.name != GATEWAY and needs_certificate(settings, each.name, each.protocol))
+        listener
+        for listener in named
+        if listener.protocol.startswith("SASL")
+        or (listener.name != GATEWAY and needs_certificate(settings, listener.name, listener.protocol))
     )
     return next(asking, named[0] if named else None)
 
@@ -193,7 +197,7 @@ def followed_by_gateway(settings: Settings) -> ClientListener | None:
 def client_ports(settings: Settings) -> list[tuple[str, str]]:
     """The name and protocol of each listener, and of the gateway if there is one."""
     gateway = [] if settings.gateway_listen is None else [(GATEWAY, settings.gateway_protocol)]
-    return [(each.name, each.protocol) for each in settings.client_listeners] + gateway
+    return [(listener.name, listener.protocol) for listener in settings.client_listeners] + gateway
 
 
 def is_plain(settings: Settings) -> bool:
@@ -208,6 +212,7 @@ def refuse_incomplete_tls(settings: Settings) -> None:
     ports = client_ports(settings)
     for name in settings.of_listeners.keys() - {override_name(name) for name, _ in ports}:
         raise SettingError(f"there are settings for listener.name.{name.lower()}, but no listener has that name")
+
     make = "`walrusmq certificates` makes the files"
     for name, protocol in ports:
         if not protocol.endswith("SSL"):
@@ -217,6 +222,7 @@ def refuse_incomplete_tls(settings: Settings) -> None:
         checks_clients = tls_setting(settings, name, protocol, "ssl.client.auth") != "none"
         if checks_clients and tls_setting(settings, name, protocol, "ssl.ca.location") is None:
             raise SettingError("ssl.client.auth needs ssl.ca.location: the CA that signs the clients' certificates")
+
     for name, needed in (
         ("http.security.protocol", "ssl.certificate.location"),
         ("security.inter.broker.protocol", "ssl.certificate.location"),
@@ -230,7 +236,8 @@ def _is_listen_under_kafkas_name(settings: Settings, named: dict[str, Address]) 
     """Whether ``listeners`` only repeats the port of ``listen``, and its source has no higher priority."""
     if list(named) != [PLAINTEXT] or _protocol(settings, PLAINTEXT) != PLAINTEXT:
         return False
-    return 0 < settings.listen.port == named[PLAINTEXT].port and _lead(settings, LISTEN, "listeners") >= 0
+    has_same_port = settings.listen.port > 0 and settings.listen.port == named[PLAINTEXT].port
+    return has_same_port and _lead(settings, LISTEN, "listeners") >= 0
 
 
 def _lead(settings: Settings, name: str, other: str) -> int:
@@ -260,7 +267,8 @@ def _advertised(settings: Settings, protocols: dict[str, str]) -> dict[str, Addr
         advertised[LISTEN] = advertised.pop(PLAINTEXT)
     for name in advertised.keys() - protocols.keys():
         raise SettingError(f"{_quoted(settings, 'advertised.listeners')}, but listeners has no {name}")
-    main, lead = next(iter(protocols)), _lead(settings, "advertised.listener", "advertised.listeners")
+    main = next(iter(protocols))
+    lead = _lead(settings, "advertised.listener", "advertised.listeners")
     wins = lead > 0 or (lead == 0 and list(protocols.values()) == [PLAINTEXT])
     if settings.advertised_listener is not None and (wins or main not in advertised):
         advertised[main] = settings.advertised_listener
@@ -283,7 +291,7 @@ def _mapped(settings: Settings, name: str) -> str | None:
     """The protocol that the map gives a name. Entries that don't mention the name aren't checked."""
     protocols: dict[str, str] = {}
     for entry in settings.listener_security_protocol_map.upper().split(","):
-        key, _, protocol = (each.strip() for each in entry.partition(":"))
+        key, _, protocol = (part.strip() for part in entry.partition(":"))
         is_valid = protocol in PROTOCOLS and re.fullmatch(r"[\w-]+", key)
         is_about_name = key == name if is_valid else name in re.findall(r"[\w-]+", entry)
         if is_about_name and (not is_valid or protocols.setdefault(name, protocol) != protocol):

@@ -133,6 +133,7 @@ class Settings(
         environ = environ or {}
         settings = cls(file=settings_file_path(os.fspath(file or environ.get(CONFIG_VARIABLE, ""))))
         properties = settings.file if (settings.file or "").lower().endswith(".properties") else None
+
         if settings.file and not properties:
             settings._adopt_file(settings.file)
         settings._set_all(named(environ, SETTINGS), Source.ENVIRONMENT)
@@ -141,6 +142,7 @@ class Settings(
             names = ", ".join(settings.without_effect)
             settings.notes.append((logging.INFO, f"these Kafka settings have no effect here: {names}"))
         settings._load_kafka_setup(environ, properties)
+
         settings._settle_protection()
         listening.follow_listeners(settings)
         if settings.schema_registry_listen is not None and not settings.is_given("schema.registry"):
@@ -150,6 +152,7 @@ class Settings(
         if settings.restore is not None and settings.remote_storage_url is None:
             settings.remote_storage_url = RestoreUrl.of(settings.restore).root
             settings.sources["remote.storage.url"] = settings.sources["restore"]
+
         settings._refuse_contradictions()
         return settings
 
@@ -192,7 +195,8 @@ class Settings(
 
     def origin(self, name: str) -> str:
         """Where the value came from, in words: the name of the flag, variable or file."""
-        given_name, source = self.given_as.get(name, name), self.source(name)
+        given_name = self.given_as.get(name, name)
+        source = self.source(name)
         source_at_start, where = self._origins.get(given_name, (None, ""))
         return where if source is source_at_start else origin_in_words(given_name, source, self.file)
 
@@ -228,12 +232,15 @@ class Settings(
         self.inherited_configs = ()
         for name, value in self._at_start.items():
             setattr(self, SETTINGS[name].attribute, value)
-        self.for_all_nodes, self.for_this_node = self._changes(for_all_nodes), self._changes(for_this_node)
+
+        self.for_all_nodes = self._changes(for_all_nodes)
+        self.for_this_node = self._changes(for_this_node)
         changed = {
             name: value
             for name, value in (self.for_all_nodes | self.for_this_node).items()
             if name in SETTINGS and SETTINGS[name].is_changeable
         }
+
         self._at_start = {name: self.value(name) for name in changed}
         for name, value in changed.items():
             setattr(self, SETTINGS[name].attribute, value)
@@ -262,7 +269,7 @@ class Settings(
         """Add Kafka's properties and variables, and our container image's defaults. Our own settings have priority."""
         is_in_image = is_switched_on(environ, IMAGE_VARIABLE)
         reads_variables = is_switched_on(environ, SWITCH_VARIABLE, default=is_in_image)
-        has_unread = not reads_variables and any(each.startswith("KAFKA_") for each in environ)
+        has_unread = not reads_variables and any(variable.startswith("KAFKA_") for variable in environ)
         if not (properties or is_in_image or reads_variables or has_unread):
             return
         from walrusmq.kafka_images.settings.translation import translate, unread_variables
@@ -327,7 +334,8 @@ class Settings(
             if is_blank_guard(given_name, text):
                 self._blanks[given_name] = source, text
                 continue
-            folder, loser = self.data_dir, self.origin("data.dir")
+            folder = self.data_dir
+            loser = self.origin("data.dir")
             is_rival = given_name == "data.dir" and self.sources.get("data.dir") is source
             self._set(given_name, text, source, origin_in_words(given_name, source, self.file))
             if is_rival and self.data_dir != folder:
@@ -339,6 +347,7 @@ class Settings(
             if (value := read_value(SETTINGS[override[2]], given_name, text, source, where)) is not UNSET:
                 self.of_listeners.setdefault(listening.override_name(override[1]), {})[override[2]] = value
             return
+
         name = KAFKAS_NAMES.get(given_name, given_name)
         try:
             setting = find_setting(name)
@@ -348,11 +357,14 @@ class Settings(
             raise unknown_setting(name, asked, SETTINGS, self.file) from None
         if (value := read_value(setting, given_name, text, source, where)) is UNSET:
             return
+
         if name in SETTINGS:
             setattr(self, setting.attribute, value)
         else:
             self.without_effect[name] = value
-        self.sources[name], self._origins[given_name] = source, (source, where)
+
+        self.sources[name] = source
+        self._origins[given_name] = (source, where)
         if name == given_name:
             self.given_as.pop(name, None)
         else:

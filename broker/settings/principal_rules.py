@@ -34,7 +34,8 @@ class PrincipalRules:
     def __init__(self, text: str) -> None:
         """Raises ValueError."""
         self._rules: list[_Rule | None] = []
-        text, position = text.strip() or "DEFAULT", 0
+        text = text.strip() or "DEFAULT"
+        position = 0
         while position < len(text):
             found = _RULE.match(text, position)
             if found is None:

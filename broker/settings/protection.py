@@ -85,9 +85,10 @@ def is_blank_guard(name: str, text: str) -> bool:
 
 def protection_of(settings: Settings) -> Protection:
     """Raises SettingError if the listeners can't be read."""
-    ports = [(each.name, each.protocol, each.address) for each in settings.client_listeners]
+    ports = [(listener.name, listener.protocol, listener.address) for listener in settings.client_listeners]
     if settings.gateway_listen is not None:
         ports.append((GATEWAY, settings.gateway_protocol, settings.gateway_listen))
+
     return Protection(
         tuple(
             ClientPort(
@@ -103,6 +104,7 @@ def refuse_ignored_checks(settings: Settings, protection: Protection) -> None:
     """Raise SettingError if a setting names custom Java code that would authenticate clients or name their users."""
     accepts_tokens = protection.has_logins and TOKEN_MECHANISM in mechanisms_in(settings.value(MECHANISMS))
     has_tls = any(protocol.endswith("SSL") for _, protocol in listening.client_ports(settings))
+
     for matters, table in (
         (accepts_tokens, _CHECKS_TOKENS),
         (has_tls, _CHECKS_CERTIFICATES),
@@ -125,16 +127,18 @@ def refuse_open_default(settings: Settings, blanks: Collection[str], *, is_defau
     is_blank = "listeners" in blanks
     if settings.listeners or not is_default or (is_loopback(settings.listen.host) and not is_blank):
         return
+
     asks = {
         PROTOCOL_MAP: maps_to_protection(settings.listener_security_protocol_map),
         "ssl.client.auth": settings.value("ssl.client.auth") == "required",
         **dict.fromkeys(("first.user", MECHANISMS, "ssl.certificate.location"), is_blank),
     }
-    for name in (name for name, does in asks.items() if does and settings.is_given(name) and settings.value(name)):
-        raise SettingError(
-            f"{name} ({settings.origin(name)}) asks for TLS or logins, but no listener has them: set listeners"
-            f"{', which is empty' if is_blank else ''}. For a port that is open to all, set {LISTEN}"
-        )
+    for name, is_asking in asks.items():
+        if is_asking and settings.is_given(name) and settings.value(name):
+            raise SettingError(
+                f"{name} ({settings.origin(name)}) asks for TLS or logins, but no listener has them: set listeners"
+                f"{', which is empty' if is_blank else ''}. For a port that is open to all, set {LISTEN}"
+            )
 
 
 def maps_to_protection(protocol_map: str) -> bool:

@@ -47,8 +47,10 @@ def read_settings_file(path: str) -> list[tuple[str, str]]:
         why = error.strerror if isinstance(error, OSError) else error
         named = path if path.isprintable() and len(path) <= MAX_SHOWN_CHARACTERS else shown(path)
         raise SettingError(f"can't read the settings file {named}: {why}") from error
+
     _check_size(lines, path)
     _refuse_env_file(lines, path)
+
     try:
         items = list(_flat(_parse(lines), "", path))
     except tomllib.TOMLDecodeError as error:
@@ -57,6 +59,7 @@ def read_settings_file(path: str) -> list[tuple[str, str]]:
         raise SettingError(f"the settings file {path} has lists or tables that are nested too deeply") from None
     except ValueError:  # from int()
         raise SettingError(f"the settings file {path} has a number with too many digits") from None
+
     seen: dict[str, str] = {}
     for name, text in items:
         if seen.setdefault(name, text) != text:
@@ -81,7 +84,7 @@ def _refuse_env_file(lines: list[str], path: str) -> None:
     if path.endswith(".toml") or not entries or not _VARIABLE.match(entries[0]):
         return
     is_named_so = "env" in PurePath(path).name.lower().split(".")
-    if is_named_so or any(each.startswith(("export", ENVIRONMENT_PREFIX, "KAFKA_")) for each in entries):
+    if is_named_so or any(entry.startswith(("export", ENVIRONMENT_PREFIX, "KAFKA_")) for entry in entries):
         raise SettingError(
             f"can't read the settings file {path}: it has environment variables, and a settings file is TOML or "
             "Kafka's .properties. Load the variables first (in a shell: set -a; . ./FILE; set +a), "
@@ -121,7 +124,8 @@ def _advice(error: tomllib.TOMLDecodeError, lines: list[str]) -> str:
     place = re.search(r"\(at line ([0-9]+), column [0-9]+\)\Z", str(error))
     if place is None:
         return ""
-    *before, line = (each.strip(" \t") for each in lines[: int(place[1])])
+
+    *before, line = (text.strip(" \t") for text in lines[: int(place[1])])
     if str(error).startswith(("Cannot overwrite", "Cannot declare")):
         key = _key(line)
         for other in filter(None, map(_key, before)):
@@ -130,6 +134,7 @@ def _advice(error: tomllib.TOMLDecodeError, lines: list[str]) -> str:
             if key.startswith(f"{other}.") or other.startswith(f"{key}."):
                 return f': a key that begins with another key needs quotes, as in "{max(key, other, key=len)}" = ...'
         return ""
+
     return next((f": {advice}" for pattern, advice in _ADVICE if re.match(pattern, line)), "")
 
 

@@ -182,7 +182,8 @@ def as_text(name: str, value: object, where: str) -> str:
         case os.PathLike():
             return os.fsdecode(value)
         case list() | tuple():
-            return ",".join(as_text(name, each, where) for each in value)
+            return ",".join(as_text(name, item, where) for item in value)
+
     given = HIDDEN if is_secret_name(name) else repr(value)
     raise SettingError(f"{name} is {given} ({where}), but must be text, a number, true or false, or a list of these")
 
@@ -200,15 +201,18 @@ def read_value(setting: Setting, given_name: str, text: str, source: Source, whe
     if setting.name == "data.dir" and _is_misnamed_data_folder(text):
         logger.warning("the data is in a folder that is literally named %r (%s): stop and move it", text, where)
         return text
+
     has_login = re.search("[@?#]", text) if isinstance(setting.type, UrlText) else re.search("://[^/@]*+@", text)
     is_hidden = setting.is_secret or has_login
     reported = f"{given_name} is {HIDDEN if is_hidden else shown(text)} ({where})"
+
     plain = text if setting.is_secret else unquoted(text)
     # An empty value must not disable an authorizer that another source has enabled.
     if given_name == "authorizer.class.name" and not plain:
         return UNSET
     if setting.is_secret and source is Source.ENVIRONMENT and not unquoted(text):
         return UNSET
+
     try:
         if not setting.is_secret:
             plain = plain_text(setting.name, setting.type, _in_our_terms(given_name, plain))
@@ -225,6 +229,7 @@ def read_value(setting: Setting, given_name: str, text: str, source: Source, whe
             f", which is {plain}" if plain != unquoted(text) and plain.isdecimal() and not setting.is_secret else ""
         )
         raise SettingError(f"{reported}{meaning}, but must be {setting.type.allowed}") from None
+
     if setting.name == "cluster.secret" and text != unquoted(text):
         # Don't strip the secret: running nodes use the whole text, and would reject a node that uses less of it.
         logger.warning("%s and has quotes, spaces or a line ending around it. They count as a part of it", reported)
@@ -249,10 +254,12 @@ def _in_our_terms(given_name: str, text: str) -> str:
         if text not in AUTHORIZERS:
             raise WrongValue("authorizers written in Java can't run here: use authorizer=standard")
         return AUTHORIZERS[text]
+
     if given_name in ("log.dir", "log.dirs"):
         text = text.rstrip(", ")
         if "," in text and not os.path.isdir(text):
             raise WrongValue("this is a list, but a node keeps all its data in one folder")
+
     if given_name in MS_PER_UNIT and not text[-1:].isalpha():
         count = Integer(-1).parse(plain_text(given_name, Integer(-1), text))
         return str(count * MS_PER_UNIT[given_name] if count > 0 else count)
@@ -302,6 +309,7 @@ def named(environ: Mapping[str, str], known: Mapping[str, Setting]) -> Iterable[
             *LOGIN_VARIABLES,
         ):
             continue
+
         name = variable.removeprefix(ENVIRONMENT_PREFIX).lower().replace("_", ".")
         if name in known or not is_service_link(variable, text):
             yield name, text

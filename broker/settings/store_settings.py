@@ -16,7 +16,8 @@ STORE_URL = UrlText(
     r"(s3|gs|az)://[A-Za-z0-9][A-Za-z0-9_.-]*(/(?!\.\.?(/|\Z))[\w.=-]+)*/?|file://(/[^/?#\0]+)+/?",
 )
 
-SEAL, UPLOAD = "remote.storage.seal.ms", "remote.storage.upload.ms"
+SEAL = "remote.storage.seal.ms"
+UPLOAD = "remote.storage.upload.ms"
 SNAPSHOT_MS = 300_000
 MAX_SNAPSHOTS = 1_000
 STORE_STOP_S = 6.0
@@ -180,14 +181,16 @@ class StoreSettings:
 
         Only a snapshot makes a tail count, so tails are of no use if snapshots are rare.
         """
-        upload_ms, snapshot_ms = self.remote_storage_upload_ms, self.remote_snapshot_interval_ms
+        upload_ms = self.remote_storage_upload_ms
+        snapshot_ms = self.remote_snapshot_interval_ms
         is_replaced = self.is_given(SEAL) and not self.is_given(UPLOAD)
         return 0 if is_replaced or not 0 < snapshot_ms <= max(upload_ms, SNAPSHOT_MS) else upload_ms
 
     @property
     def store_within_ms(self) -> int:
         """How soon a record is uploaded, in a tail or in a sealed segment. 0 if there is no such limit."""
-        tails_ms, seal_ms = self.store_tails_ms, self.remote_storage_seal_ms
+        tails_ms = self.store_tails_ms
+        seal_ms = self.remote_storage_seal_ms
         if not self.remote_storage_url:
             return 0
         return min(tails_ms, seal_ms) if tails_ms and seal_ms and self.is_given(SEAL) else tails_ms or seal_ms

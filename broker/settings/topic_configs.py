@@ -44,7 +44,8 @@ SMALLEST_STORED_BYTES = 1 << 20
 STORED = "remote.storage.enable"
 TINY_SEGMENTS = Integer(14)
 
-DELETE, COMPACT = "delete", "compact"
+DELETE = "delete"
+COMPACT = "compact"
 
 
 def find_topic_config(name: str) -> TopicConfig | None:
@@ -87,6 +88,7 @@ def validate(name: str, value: str | None, settings: Settings | None = None) -> 
         raise InvalidConfig(_unknown(name))
     if value is None:
         raise InvalidConfig(f"Null value not supported for topic configs: {name}")
+
     if settings is not None and settings.allows_tiny_segments:
         config = config._replace(type=stored_type(config))
     try:
@@ -100,7 +102,8 @@ def validate(name: str, value: str | None, settings: Settings | None = None) -> 
 def check_together(configs: Mapping[str, str], settings: Settings) -> None:
     """Raise ``InvalidConfig`` if a topic's configs contradict each other or the node's settings."""
     values = _values(configs, settings)
-    minimum, maximum = values["min.compaction.lag.ms"], values["max.compaction.lag.ms"]
+    minimum = values["min.compaction.lag.ms"]
+    maximum = values["max.compaction.lag.ms"]
     if minimum > maximum:
         raise InvalidConfig(
             f"conflict topic config setting min.compaction.lag.ms ({minimum}) > max.compaction.lag.ms ({maximum})"
@@ -113,9 +116,11 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
     """The configuration of a topic's logs. The configs must be valid."""
     values = _values(configs, settings)
     policy = values["cleanup.policy"]
-    retention_ms, retention_bytes = values["retention.ms"], values["retention.bytes"]
+    retention_ms = values["retention.ms"]
+    retention_bytes = values["retention.bytes"]
     if DELETE not in policy:
         retention_ms = retention_bytes = -1
+
     compaction = None
     if COMPACT in policy:
         compaction = Compaction(
@@ -124,15 +129,19 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
             min_dirty_ratio=values["min.cleanable.dirty.ratio"],
             delete_retention_ms=values["delete.retention.ms"],
         )
+
     if is_reserved and STORED not in configs and settings.remote_storage_url and settings.remote_snapshot_interval_ms:
         values[STORED] = True  # A restore needs the committed offsets, even if other topics aren't uploaded by default.
     is_stored = None if values[STORED] and settings.remote_storage_url is None else values[STORED]
+
     segment_bytes = _segment_bytes(values["segment.bytes"], retention_bytes)
     if is_stored and not is_reserved and values["local.retention.bytes"] >= 0:
         segment_bytes = min(segment_bytes, max(values["local.retention.bytes"], SMALLEST_STORED_BYTES))
     segment_ms = _segment_ms(values["segment.ms"], retention_ms, compaction)
     if is_stored and not is_reserved and settings.remote_storage_seal_ms and settings.is_given(SEAL):
         segment_ms = min(segment_ms, max(settings.remote_storage_seal_ms, SHORTEST_SEGMENT_MS))
+
+    has_min_insync = _is_given("min.insync.replicas", configs, settings)
     return LogConfig(
         max_segment_entries=values["walrus.segment.entries"],
         segment_bytes=segment_bytes,
@@ -152,9 +161,7 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
         is_only_compacted=COMPACT in policy and DELETE not in policy,
         rotates=values["walrus.rotation"] == "on",
         is_reserved=is_reserved,
-        min_insync_replicas=values["min.insync.replicas"]
-        if _is_given("min.insync.replicas", configs, settings)
-        else None,
+        min_insync_replicas=values["min.insync.replicas"] if has_min_insync else None,
         allows_unclean_election=values["unclean.leader.election.enable"],
         is_stored=is_stored,
         local_retention_ms=values["local.retention.ms"],
@@ -249,7 +256,8 @@ def _inherited(config: TopicConfig, settings: Settings) -> tuple[Synonym, ...]:
 def _inherited_row(config: TopicConfig, settings: Settings) -> ConfigRow:
     """The config of a topic that doesn't set it."""
     inherited = _inherited(config, settings)
-    value, source = inherited[0].value, inherited[0].source
+    value = inherited[0].value
+    source = inherited[0].source
     if config.name in _UNSET_IN_KAFKA or config.node_config is None:
         inherited = tuple(synonym for synonym in inherited if synonym.source is not ConfigSource.DEFAULT)
     return ConfigRow(
@@ -261,7 +269,8 @@ def _with_own(row: ConfigRow, own: str) -> ConfigRow:
     """Override an inherited row with the value that the topic sets itself."""
     config = find_topic_config(row.name)
     assert config is not None, "every config row has a definition"
-    value, source = config.type.render(stored_type(config).parse(own)), ConfigSource.TOPIC
+    value = config.type.render(stored_type(config).parse(own))
+    source = ConfigSource.TOPIC
     return row._replace(value=value, source=source, synonyms=(Synonym(row.name, value, source), *row.synonyms))
 
 

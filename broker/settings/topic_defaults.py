@@ -30,9 +30,14 @@ PROTECTION = "walrus.deletion.protection"
 
 
 def default_of(
-    name: str, value_type: ValueType, default: Any, meaning: str, *, topic_type: ValueType | None = None,
+    name: str,
+    value_type: ValueType,
+    default: Any,
+    meaning: str,
+    *,
+    topic_type: ValueType | None = None,
     is_node_setting_ours: bool = False,
-) -> Any:  # fmt: skip
+) -> Any:
     """Declare the topic setting ``name``, and the node setting that is its default and can change at run time.
 
     ``topic_type`` is for a topic setting whose bounds differ from those of the node setting.
@@ -249,5 +254,7 @@ def _topic_config(field: dataclasses.Field[Any]) -> TopicConfig:
 #: The settings that a topic can have, in the order of their names.
 TOPIC_CONFIGS: dict[str, TopicConfig] = {
     config.name: config
-    for config in sorted(_topic_config(each) for each in dataclasses.fields(TopicDefaults) if "topic" in each.metadata)
+    for config in sorted(
+        _topic_config(field) for field in dataclasses.fields(TopicDefaults) if "topic" in field.metadata
+    )
 }

@@ -117,9 +117,9 @@ def plain_text(name: str, value_type: ValueType, text: str) -> str:
         case AddressText():
             return _plain_listener(value_type, text)
         case AddressesText():
-            return ",".join(_without_scheme(each).removeprefix(":") for each in text.replace(",", " ").split())
+            return ",".join(_without_scheme(address).removeprefix(":") for address in text.replace(",", " ").split())
         case ListenersText():
-            return ",".join(_plain_named(value_type.address, each) for each in text.replace(",", " ").split())
+            return ",".join(_plain_named(value_type.address, listener) for listener in text.replace(",", " ").split())
         case PathText():
             return _plain_path(text)
     return text
@@ -151,7 +151,7 @@ def _plain_choice(choice: Choice, word: str) -> str | None:
     meant = {word, _SYNONYMS.get(word)}
     if word in _BOOLEANS:
         meant.add("on" if _BOOLEANS[word] else "off")
-    return next((each for each in choice.words if each.lower() in meant), None)
+    return next((allowed for allowed in choice.words if allowed.lower() in meant), None)
 
 
 def _plain_listener(value_type: AddressText, text: str) -> str:
@@ -203,10 +203,12 @@ def _plain_number(text: str) -> int | None:
         return None
     if re.fullmatch(r"-?[0-9]+", text):
         return int(text)
+
     if re.search(r"[0-9],[0-9]", text):
         raise WrongValue("a comma could separate thousands or decimals: write 1_500 or 1.5")
     if re.fullmatch(r"[1-9][0-9]{0,2}\.000", text):
         raise WrongValue("the point could separate thousands or decimals: leave it out")
+
     if not _PLAIN_NUMBER.fullmatch(text):
         return None
     number = _exact(text)

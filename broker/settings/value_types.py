@@ -314,11 +314,11 @@ class AddressesText:
         self.allowed = f"host:port or a port alone (on {LOOPBACK}), or several of these separated by commas"
 
     def parse(self, text: str) -> tuple[Address, ...]:
-        return tuple(self._address.parse(each) for each in text.split(","))
+        return tuple(self._address.parse(address) for address in text.split(","))
 
     def render(self, value: object) -> str:
         assert isinstance(value, tuple)
-        return ",".join(str(each) for each in value)
+        return ",".join(str(address) for address in value)
 
 
 class AddressLimits:
@@ -371,7 +371,7 @@ class ListenersText:
         self.address = address
 
     def parse(self, text: str) -> tuple[NamedAddress, ...]:
-        entries = [each.strip().partition("://") for each in text.split(",")]
+        entries = [entry.strip().partition("://") for entry in text.split(",")]
         if not all(re.fullmatch(r"[A-Za-z0-9_-]{1,100}", name) for name, _, _ in entries):
             raise ValueError(text)
         return tuple(NamedAddress(name.upper(), self.address.parse(address)) for name, _, address in entries)

@@ -244,11 +244,11 @@ def _fixed(because: str, setting: Setting) -> Setting:
 
 
 SETTINGS_WITHOUT_EFFECT: dict[str, Setting] = {
-    **{each.name: each for value_type, table in _ACCEPTED.items() for each in _settings(value_type, table)},
+    **{setting.name: setting for value_type, table in _ACCEPTED.items() for setting in _settings(value_type, table)},
     **{
-        each.name: _fixed(because, each)
+        setting.name: _fixed(because, setting)
         for because, value_type, table in _ONLY_DEFAULT
-        for each in _settings(value_type, table)
+        for setting in _settings(value_type, table)
     },
 }
 

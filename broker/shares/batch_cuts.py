@@ -32,7 +32,8 @@ class _Unpacked:
     def __init__(self, batch: bytes) -> None:
         """Decompress the batch. Raises KafkaError."""
         self._header, self._records = unpack(batch, MAX_BYTES)
-        self._deltas, self._starts = array("i"), array("i", [0])
+        self._deltas = array("i")
+        self._starts = array("i", [0])
         self.size_bytes = 2 * len(self._records)
         """The memory used: the records, and as much again for their positions."""
 
@@ -42,20 +43,25 @@ class _Unpacked:
         Returns None if there are none, or if reaching them takes more than `RECORDS_PER_FETCH` steps. The next call
         continues from where this one stopped.
         """
-        header, deltas, starts = self._header, self._deltas, self._starts
-        last_delta, looks_left = last_offset - header.base_offset, RECORDS_PER_FETCH
+        header = self._header
+        deltas = self._deltas
+        starts = self._starts
+        last_delta = last_offset - header.base_offset
+        looks_left = RECORDS_PER_FETCH
         while starts[-1] < len(self._records) and (not deltas or deltas[-1] < last_delta):
             if not looks_left:
                 return None
             self._parse_next()
             looks_left -= 1
-        first, end = bisect_left(deltas, first_offset - header.base_offset), bisect_right(deltas, last_delta)
+        first = bisect_left(deltas, first_offset - header.base_offset)
+        end = bisect_right(deltas, last_delta)
         records = self._records[starts[first] : starts[end]]
         return bytes(pack(header._replace(record_count=end - first), records, Codec.NONE)) if records else None
 
     def _parse_next(self) -> None:
         """Find the next record's offset and end. Its headers aren't parsed, since there may be very many."""
-        records, deltas = self._records, self._deltas
+        records = self._records
+        deltas = self._deltas
         try:
             length, at = read_varint(records, self._starts[-1])
             delta, after = read_varint(records, read_varint(records, at + 1)[1])  # after attributes and timestamp
@@ -90,6 +96,7 @@ class BatchCuts:
         is_small = header.size_bytes < MIN_BYTES and header.record_count < MIN_RECORDS
         if is_small or header.size_bytes > MAX_BYTES or 2 * (last + 1 - first) > header.record_count:
             return None
+
         key = partition_key, header.base_offset, header.crc
         try:
             if key not in self._kept:

@@ -95,22 +95,32 @@ class DeadLetters:
         # forever.
         if rules.dead_letter_topic in ("", source.topic):
             return [offset for offset, _, _ in dead]
+
         topic = await self._topic(rules.dead_letter_topic)
         max_bytes = self._led.log_config(topic).max_message_bytes
+
         contents: Contents = {}
         if rules.copies_dead_records and await self._may_copy(group_id, source.topic, topic.name):
             contents, end_offset = await _read(source, [offset for offset, _, _ in dead])
-            dead = [each for each in dead if each[0] < end_offset]
+            dead = [(offset, deliveries, state) for offset, deliveries, state in dead if offset < end_offset]
+
         letters: list[Record] = []
-        size, now_ms = HEADER_BYTES, self._node.clock.now_ms()
+        size = HEADER_BYTES
+        now_ms = self._node.clock.now_ms()
         for offset, deliveries, state in dead:
             notes = {
-                "topic": source.topic, "partition": source.index, "offset": offset, "group": group_id,
-                "delivery.count": deliveries, "message": REASONS[state],
-            }  # fmt: skip
+                "topic": source.topic,
+                "partition": source.index,
+                "offset": offset,
+                "group": group_id,
+                "delivery.count": deliveries,
+                "message": REASONS[state],
+            }
             headers = tuple((f"__dlq.errors.{name}", str(note).encode()) for name, note in notes.items())
+
             key, value = contents.get(offset, (None, None))
-            size += RECORD_BYTES + len(key or b"") + len(value or b"") + sum(len(a) + len(b) for a, b in headers)
+            header_bytes = sum(len(name) + len(note) for name, note in headers)
+            size += RECORD_BYTES + len(key or b"") + len(value or b"") + header_bytes
             if letters and size > min(max_bytes, MAX_BATCH_BYTES):
                 break
             if size > max_bytes and (key or value):
@@ -119,6 +129,7 @@ class DeadLetters:
                 )
                 key = value = None
             letters.append(Record(len(letters), now_ms, key, value, headers))
+
         await self._append(topic, source.index % len(topic.partitions), encode_batch(letters))
         self._counts.dead_letters += len(letters)
         return [offset for offset, _, _ in dead[: len(letters)]]
@@ -131,19 +142,26 @@ class DeadLetters:
         if gainer is not None and (more := self._lines.admit(node.clock.monotonic())) is not None:
             logger.warning(
                 "the dead letters of %r get no copy: %r may configure that group and read %s, but may not read %s%s",
-                group_id, gainer, target, source, more,
-            )  # fmt: skip
+                group_id,
+                gainer,
+                target,
+                source,
+                more,
+            )
         return gainer is None
 
     async def _topic(self, name: str) -> TopicImage:
-        image, settings = self._node.image, self._node.settings
+        image = self._node.image
+        settings = self._node.settings
         prefix = settings.errors_deadletterqueue_topic_name_prefix
         if not name.startswith(prefix):
             raise InvalidConfig(f"{name!r} doesn't begin with errors.deadletterqueue.topic.name.prefix, {prefix!r}")
+
         if name not in image.topics_by_name and settings.errors_deadletterqueue_auto_create_topics_enable:
             wanted = CreatableTopic(name=name, num_partitions=DEFAULT_COUNT, replication_factor=DEFAULT_COUNT)
             wanted.configs = [CreatableTopicConfig(name=key, value=value) for key, value in TOPIC_CONFIGS.items()]
             await self._node.proposer.propose(TopicPlanner(image, settings).plan(wanted, new_topic_id()))
+
         topic = image.topics_by_name.get(name)
         if topic is None:
             raise UnknownTopicOrPartition(f"create the topic {name!r}, with errors.deadletterqueue.group.enable=true")
@@ -161,6 +179,7 @@ class DeadLetters:
             if isinstance(error := await forwarded.wait(), KafkaError):
                 raise error_for(error.code, str(error))
             return
+
         appended: asyncio.Future[BatchOutcome] = asyncio.get_running_loop().create_future()
         append_handed_over(
             self._led.appends, partition, HandedOverBatch(sender=UNKNOWN_SENDER, records=batch), appended
@@ -173,6 +192,7 @@ async def _read(source: Partition, offsets: list[int]) -> tuple[Contents, int]:
     """Read as many of these records as one read yields. Also returns where the search ended. Raises KafkaError."""
     if offsets[0] < source.log_start_offset and not source.is_gone:
         return {}, source.log_start_offset
+
     try:
         async with asyncio.timeout(READ_TIMEOUT_S):
             records = await read_when_ready(source, offsets[0], READ_BYTES)
@@ -180,6 +200,7 @@ async def _read(source: Partition, offsets: list[int]) -> tuple[Contents, int]:
         raise RequestTimedOut(f"{source} can't be read at offset {offsets[0]} now") from None
     if records is None:
         raise source.gone()
+
     try:
         return await source.resources.searches.run(partial(_find, source, records, offsets))
     except (OSError, DamagedLog) as error:
@@ -195,18 +216,23 @@ def _find(source: Partition, records: FileRegion | bytes, offsets: list[int]) ->
         data = source.resources.files.pread(records.handle.fd, records.size, records.position)
     else:
         data = records
+
     contents: Contents = {}
-    wanted, end_offset, size = set(offsets), offsets[0] + 1, 0
+    wanted = set(offsets)
+    end_offset = offsets[0] + 1
+    size = 0
     for position, header in scan_headers(lambda count, at: data[at : at + count], 0, len(data)):
         end_offset = max(end_offset, header.last_offset + 1)
         if not any(header.base_offset <= offset <= header.last_offset for offset in offsets):
             continue
+
         try:
             _, body = unpack(data[position : position + header.size_bytes])
             for _, _, _, delta, key_at, key_bytes, value_at, value_bytes in walk(body, header):
                 if (offset := header.base_offset + delta) in wanted:
                     key = None if key_bytes < 0 else body[key_at : key_at + key_bytes]
-                    contents[offset] = key, None if value_bytes < 0 else body[value_at : value_at + value_bytes]
+                    value = None if value_bytes < 0 else body[value_at : value_at + value_bytes]
+                    contents[offset] = key, value
                     size += key_bytes + value_bytes
                     if size > MAX_BATCH_BYTES or offset == offsets[-1]:
                         return contents, offset + 1

@@ -77,7 +77,15 @@ class Deliveries:
         self._queues: dict[ShareKey, LedQueue] = {}
         letters = DeadLetters(node, led, self.counts)
         self._parts = QueueParts(
-            node, store, self.rules, Reader(), letters, self.counts, Tasks(logger), LogBudget(LINES_PER_S), self._closed
+            node=node,
+            store=store,
+            rules=self.rules,
+            reader=Reader(),
+            letters=letters,
+            counts=self.counts,
+            tasks=Tasks(logger),
+            lines=LogBudget(LINES_PER_S),
+            on_closed=self._closed,
         )
 
     async def stop(self) -> None:
@@ -91,18 +99,21 @@ class Deliveries:
         queue = session.own.queues.get(key)
         if queue is not None and queue.error is None:
             return queue
+
         session.own.queues.pop(key, None)
         partition = self._led.get(*key)
         if partition is None:
             raise self._led.why_not_led(*key)
         if session.is_closed or self._parts.node.lifecycle.is_stopping:
             raise NotLeaderOrFollower("the session has ended, or the node is stopping")
+
         queue = self._queues.get(ShareKey(session.group_id, *key))
         if queue is None:
             if len(self._queues) >= MAX_QUEUES:
                 raise NotLeaderOrFollower(f"this node already serves {MAX_QUEUES} partitions of share groups")
             queue = LedQueue(session.group_id, partition, self._parts)
             self._queues[queue.key] = queue
+
         queue.join(session.member_id)
         session.own.queues[key] = queue
         return queue
@@ -148,12 +159,18 @@ class Deliveries:
     def each_queue(self) -> Iterator[QueueStatus]:
         """Like `queues`, as an iterator, for a caller that yields to the event loop in between."""
         for queue in list(self._queues.values()):
-            state, log = queue.state, queue.partition
+            state = queue.state
+            log = queue.partition
             if state is not None:
                 yield QueueStatus(
-                    queue.key.group_id, log.topic, log.index, state.start_offset,
-                    state.backlog(log.log_start_offset, log.high_watermark), state.in_flight, len(queue.members),
-                )  # fmt: skip
+                    group_id=queue.key.group_id,
+                    topic=log.topic,
+                    partition=log.index,
+                    start_offset=state.start_offset,
+                    backlog=state.backlog(log.log_start_offset, log.high_watermark),
+                    in_flight=state.in_flight,
+                    members=len(queue.members),
+                )
 
     def expire_locks(
         self, group_id: str, topic: str | None = None, partition: int | None = None, offset: int | None = None

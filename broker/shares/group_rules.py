@@ -28,7 +28,8 @@ class GroupRules:
     def of(self, group_id: str) -> Rules:
         """A group's present rules."""
         if self._applied_index != self._node.image.applied_index:
-            self._applied_index, self._cached = self._node.image.applied_index, {}
+            self._applied_index = self._node.image.applied_index
+            self._cached = {}
         if group_id not in self._node.image.group_configs:
             group_id = ""
         rules = self._cached.get(group_id)
@@ -51,6 +52,7 @@ class GroupRules:
         configs = self._node.image.group_configs.get(group_id, {})
         number = partial(group_configs.number, configs=configs, settings=self._node.settings)
         text = partial(group_configs.text, configs=configs)
+
         return Rules(
             lock_ms=number("share.record.lock.duration.ms"),
             delivery_limit=number("share.delivery.count.limit"),

@@ -91,6 +91,7 @@ class LedQueue:
         """Why the queue was closed. None while it is open."""
         self.settled = asyncio.Event()
         """Set once the queue is loaded or closed."""
+
         self._parts = parts
         self._monotonic = parts.node.awake.monotonic
         self._in_write: list[Acknowledged] | None = None
@@ -100,6 +101,7 @@ class LedQueue:
         self._expiry: asyncio.TimerHandle | None = None
         self._expiry_ms = 0
         self._is_writing_dead_letters = False
+
         partition.add_share_group()
         partition.watch(self._partition_changed)
         parts.tasks.run(self._load(partition.high_watermark), f"loading {self}")
@@ -109,13 +111,17 @@ class LedQueue:
 
     def deliver(self, limits: FetchLimits) -> Delivery | None:
         """Acquire records, if there are any. Raises KafkaError."""
-        state, partition = self._serving(), self.partition
+        state = self._serving()
+        partition = self.partition
         if state is None or self._failing_since_s is not None:
             return None
+
         log_start = partition.log_start_offset
         if state.start_offset < log_start and (count := state.skip_deleted(log_start)):
             self._warn(f"skips {count} offsets before {log_start}: they were deleted before they were done")
-        offset, delivery = state.next_offset, None
+
+        offset = state.next_offset
+        delivery = None
         end = partition.last_stable_offset if state.rules.is_committed_only else partition.high_watermark
         if offset is not None and offset < end:
             now_ms = self._now_ms()
@@ -124,6 +130,7 @@ class LedQueue:
                 self._expire_at(now_ms + state.rules.lock_ms)
             elif state.next_offset != offset:  # the read found only offsets to skip, but records may follow
                 self._wake()
+
         if state.has_changed:
             self._changed()
         return delivery
@@ -182,12 +189,14 @@ class LedQueue:
         if self.error is not None:
             return
         self.error = error
+
         self.partition.remove_share_group()
         self.partition.unwatch(self._partition_changed)
         if not self.partition.share_groups:
             self._parts.reader.forget(self.partition)
         if self._expiry is not None:
             self._expiry.cancel()
+
         self._parts.on_closed(self)
         self.settled.set()
         self._wake()
@@ -238,9 +247,11 @@ class LedQueue:
                 return
 
     async def _claim(self, latest: int) -> SharePartition:
-        parts, group_id = self._parts, self.key.group_id
+        parts = self._parts
+        group_id = self.key.group_id
         stored = await parts.store.claim(self.key, self.partition.leader_epoch)
-        self.state_epoch, start_offset = stored.state_epoch, stored.start_offset
+        self.state_epoch = stored.state_epoch
+        start_offset = stored.start_offset
         if start_offset == NO_OFFSET:
             start_offset = await parts.rules.first_offset(group_id, self.partition, latest)
             outcome: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
@@ -295,23 +306,29 @@ class LedQueue:
         """After each change, report, store, write dead letters, wake fetches, or close if nobody uses the queue."""
         state = self.state
         assert state is not None
+
         if state.given_up:
-            ranges, state.given_up = state.given_up, []
-            count, topic = sum(last + 1 - first for first, last in ranges), state.rules.dead_letter_topic
+            ranges = state.given_up
+            state.given_up = []
+            count = sum(last + 1 - first for first, last in ranges)
+            topic = state.rules.dead_letter_topic
             self._warn(
                 f"gives up {count} of the records at offsets {ranges[0][0]} to {ranges[-1][1]} after "
                 f"{state.rules.delivery_limit} deliveries, and {f'moves them to {topic}' if topic else 'skips them'}"
             )
+
         if state.has_changed and self._in_write is None:
             self._in_write = []
             self._write_in(GATHERING_ITERATIONS)
         if self.error is not None:
             return
+
         if state.has_dead and not self._is_writing_dead_letters:
             self._is_writing_dead_letters = True
             self._parts.tasks.run(self._write_dead_letters(state), f"writing the dead letters of {self}")
         if self.waiters and state.next_offset is not None:
             self._wake()
+
         if not self.members and self._in_write is None and not self._is_writing_dead_letters:
             self.close(NotLeaderOrFollower(f"{self} has no sessions"))
 
@@ -335,14 +352,17 @@ class LedQueue:
         state = self.state
         assert state is not None
         state.has_changed = False
-        self._in_write, self._in_next_write = (self._in_write or []) + self._in_next_write, []
+        self._in_write = (self._in_write or []) + self._in_next_write
+        self._in_next_write = []
         self._parts.store.write(self.key, self.state_epoch, state.start_offset, state.stored(), self._written)
 
     def _written(self, error: KafkaError | None) -> None:
         if error is not None:
             self._write_failed(error)
             return
-        waiting, self._in_write, self._failing_since_s = self._in_write or [], None, None
+        waiting = self._in_write or []
+        self._in_write = None
+        self._failing_since_s = None
         for done in waiting:
             done(None)
         self._changed()
@@ -352,13 +372,16 @@ class LedQueue:
         if isinstance(error, FENCED):
             self._give_up(NotLeaderOrFollower(f"the state of {self} was changed elsewhere: {error}"))
             return
+
         self._report("can't store its state, and delivers nothing until it can", error)
         unknown = RequestTimedOut(f"the acknowledgements may not be stored: {error}")
+
         now_s = self._monotonic()
         if self._failing_since_s is None:
             self._failing_since_s = now_s
         failing_s = now_s - self._failing_since_s
         is_late = failing_s >= STORE_WAIT_S
+
         if self._parts.node.lifecycle.is_stopping or (is_late and (self.error is not None or not self.members)):
             self._give_up(unknown)
             return
@@ -381,7 +404,8 @@ class LedQueue:
 
     def _answer_all(self, error: KafkaError) -> None:
         waiting = (self._in_write or []) + self._in_next_write
-        self._in_write, self._in_next_write = [], []
+        self._in_write = []
+        self._in_next_write = []
         for done in waiting:
             done(error)
 
@@ -392,6 +416,7 @@ class LedQueue:
             dead = state.dead(MAX_LETTERS_AT_ONCE)
             stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
             self._when_stored(settles(stored))
+
             try:
                 if (failure := await stored) is not None:
                     raise failure
@@ -408,5 +433,6 @@ class LedQueue:
                 backoff.reset()
                 state.finish_dead_letters(offsets)
                 self._changed()
+
         self._is_writing_dead_letters = False
         self._changed()

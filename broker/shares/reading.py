@@ -102,7 +102,9 @@ class Reader:
         piece = None if offset is None else self._read(partition, offset, limits, state.rules.is_committed_only)
         if offset is None or piece is None:
             return None
-        records, acquired = piece.records, []
+
+        records = piece.records
+        acquired = []
         try:
             walk = _walk(partition, piece, offset, state, limits)
             if walk.holes:
@@ -119,8 +121,12 @@ class Reader:
                 records.handle.unpin()
         if not acquired:
             return None
-        first, last = bisect_right(walk.ends, acquired[0][0]), bisect_right(walk.ends, acquired[-1][1])
-        start, end = walk.positions[first], walk.positions[last + 1]
+
+        first = bisect_right(walk.ends, acquired[0][0])
+        last = bisect_right(walk.ends, acquired[-1][1])
+        start = walk.positions[first]
+        end = walk.positions[last + 1]
+
         if first == last:
             read = partial(_bytes_between, partition, records, start, end)
             key = partition.topic_id, partition.index
@@ -129,6 +135,7 @@ class Reader:
                 if isinstance(records, FileRegion):
                     records.handle.unpin()
                 return Delivery(cut, acquired)
+
         if isinstance(records, FileRegion):
             records.position, records.size = start, end - start
             return Delivery(records, acquired)
@@ -145,6 +152,7 @@ class Reader:
             for piece in self._kept.get(partition, ()):
                 if piece.offset <= offset < piece.end_offset and piece.is_committed_only == is_committed_only:
                     return piece
+
         aborts: Sequence[Abort] = ()
         if is_committed_only and may_have_uncommitted(partition, offset, partition.last_stable_offset):
             records, aborts, _ = read_committed(partition, offset, max_bytes, limits.minimum_one)
@@ -152,6 +160,7 @@ class Reader:
             records = read_records(partition, offset, max_bytes, limits.minimum_one)
         if records is None:
             return None
+
         piece = _Piece(records, aborts, offset, is_committed_only)
         if isinstance(records, bytes):
             self._keep(partition, piece)
@@ -170,11 +179,17 @@ class Reader:
 
 def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartition, limits: FetchLimits) -> _Walk:
     """Scan the batch headers, starting at ``offset``, up to the fetch's limits. Raises DamagedLog, OSError."""
-    walk, reach, covered = _Walk(), state.reach(limits.max_records), offset
-    ends, positions, holes = walk.ends, walk.positions, walk.holes
+    walk = _Walk()
+    reach = state.reach(limits.max_records)
+    covered = offset
+    ends = walk.ends
+    positions = walk.positions
+    holes = walk.holes
     aborts = _by_producer(piece.aborts)
-    high_watermark, window_end = partition.high_watermark, state.window_end
+    high_watermark = partition.high_watermark
+    window_end = state.window_end
     position = size = 0
+
     for at, header in _headers(partition, piece, offset):
         first = header.base_offset
         end = first + header.last_offset_delta + 1
@@ -182,22 +197,27 @@ def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartitio
             continue
         if not first < end <= high_watermark or (ends and first < covered):
             raise DamagedLog(at, f"a batch of offsets {first} to {end - 1}")
+
         batch_bytes = header.batch_length + LOG_OVERHEAD_BYTES
         size += batch_bytes
         if size > limits.max_bytes and (ends or not limits.minimum_one):
             break
+
         is_hole = header.attributes & CONTROL or not header.record_count or (aborts and _is_aborted(header, aborts))
         hole_end = end if is_hole else first
         if hole_end > covered:
             holes.append((covered, hole_end))
             window_end += max(hole_end - max(covered, state.end_offset), 0)
             reach = max(reach, min(reach + hole_end - covered, window_end))
-        ends.append(covered := end)
+
+        covered = end
+        ends.append(end)
         positions.append(at)
         walk.headers.append(header)
         position = at + batch_bytes
         if end >= reach or len(ends) >= MAX_BATCHES_PER_READ:
             break
+
     positions.append(position)
     if ends and isinstance(piece.records, bytes):
         piece.resume = max(offset, ends[-2] if len(ends) > 1 else 0), positions[-2]

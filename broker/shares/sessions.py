@@ -91,7 +91,8 @@ class Sessions(Generic[T]):
             session = self._sessions[key] = MemberSession(*key, connection, self._new_own())
         else:
             self._detach(session)
-            session.connection, session.epoch = connection, 1
+            session.connection = connection
+            session.epoch = 1
         self._by_connection.setdefault(connection, {})[session] = None
         return session
 

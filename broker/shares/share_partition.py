@@ -56,7 +56,7 @@ class Verdict(IntEnum):
 
 AVAILABLE, ACQUIRED, DONE, EXHAUSTED, REJECTED = State
 GAP, ACCEPT, RELEASE, REJECT, RENEW, PUT_BACK = Verdict
-_VERDICTS = {int(each): each for each in Verdict if each is not PUT_BACK}
+_VERDICTS = {int(verdict): verdict for verdict in Verdict if verdict is not PUT_BACK}
 _first_of = attrgetter("first")
 
 StoredRun = tuple[int, int, int, int]
@@ -108,18 +108,21 @@ def acknowledgements_of(batches: Iterable[AcknowledgementBatch], *, has_renewals
     found: list[Acknowledgement] = []
     end = 0
     for batch in batches:
-        first, kinds = batch.first_offset, batch.acknowledge_types
+        first = batch.first_offset
+        kinds = batch.acknowledge_types
         if not end <= first <= batch.last_offset:
             raise InvalidRequest("the acknowledged ranges must ascend, and must not overlap")
         end = batch.last_offset + 1
         if len(kinds) not in (1, end - first):
             raise InvalidRequest("a range needs one acknowledge type, or one for each offset")
+
         for kind, same in groupby(kinds):
             verdict = _VERDICTS.get(kind)
             if verdict is None:
                 raise InvalidRequest(f"there is no acknowledge type {kind}")
             if verdict is RENEW and not has_renewals:
                 raise InvalidRequest("a request that renews locks must say so")
+
             size = end - first if len(kinds) == 1 else len(list(same))
             found.append((first, first + size, PUT_BACK if verdict is RELEASE and batch.is_put_back else verdict))
             first += size
@@ -132,9 +135,17 @@ class SharePartition:
     """One group's state of one partition. Changes apply at once; `stored` returns the part to persist."""
 
     __slots__ = (
-        "_counts", "_done_count", "_first_available", "_runs", "end_offset", "given_up", "has_changed", "has_dead",
-        "rules", "start_offset",
-    )  # fmt: skip
+        "_counts",
+        "_done_count",
+        "_first_available",
+        "_runs",
+        "end_offset",
+        "given_up",
+        "has_changed",
+        "has_dead",
+        "rules",
+        "start_offset",
+    )
 
     def __init__(self, start_offset: int, stored: Iterable[StoredRun], rules: Rules, counts: Counts) -> None:
         self.rules = rules
@@ -145,11 +156,13 @@ class SharePartition:
         """Whether any records still have to be written to the dead-letter topic."""
         self.given_up: list[tuple[int, int]] = []
         """The (first, last) ranges that have reached the delivery limit. The caller logs and clears them."""
+
         self._counts = counts
         self._done_count = 0
         """How many offsets of the runs are done."""
         self._runs: list[OffsetRun] = []
         self._first_available: int | None = None
+
         for first, last, number, deliveries in stored:
             self._extend(first, AVAILABLE)
             if number == EXHAUSTED:
@@ -212,6 +225,7 @@ class SharePartition:
         if self.end_offset < self.window_end:
             reach = 0 if max_records is not None else self.start_offset + self._done_count + MAX_BATCH_REACH
             self._extend(min(end, max(reach, self.window_end)), AVAILABLE)
+
         left = MAX_WINDOW if max_records is None else max_records
         acquired: list[tuple[int, int, int]] = []
         for run in self._runs[:]:
@@ -219,18 +233,23 @@ class SharePartition:
                 break
             if run.state is not AVAILABLE:
                 continue
+
             size = min(run.end, end) - run.first
             if (limit := self._redelivery_limit(run.deliveries, size)) is not None:
                 if acquired:
                     break
                 left = min(left, limit)
             size = min(size, left)
+
             self._split(run.first + size)
-            run.state, run.holder, run.expires_ms = ACQUIRED, holder, now_ms + self.rules.lock_ms
+            run.state = ACQUIRED
+            run.holder = holder
+            run.expires_ms = now_ms + self.rules.lock_ms
             run.deliveries += 1
             acquired.append((run.first, run.end - 1, run.deliveries))
             self._counts.delivered += size
             left -= size
+
         self._tidy()
         return acquired
 
@@ -255,7 +274,9 @@ class SharePartition:
                 self.has_changed = True
             for run in self._between(first, end):
                 if run.state is AVAILABLE:
-                    run.state, run.deliveries, self.has_changed = DONE, 0, True
+                    run.state = DONE
+                    run.deliveries = 0
+                    self.has_changed = True
         self._tidy()
 
     def skip_deleted(self, log_start_offset: int) -> int:
@@ -270,7 +291,8 @@ class SharePartition:
         """Forget the offsets beyond the end of a truncated log, since new records will reuse them."""
         if log_end_offset < self.end_offset:
             del self._runs[self._split(log_end_offset) :]
-            self.start_offset, self.end_offset = min(self.start_offset, log_end_offset), log_end_offset
+            self.start_offset = min(self.start_offset, log_end_offset)
+            self.end_offset = log_end_offset
             self.has_changed = True
             self._tidy()
 
@@ -288,6 +310,7 @@ class SharePartition:
                 for run in self._runs[self._index_of(first) : self._index_of(end - 1) + 1]:
                     if run.holder != holder:
                         raise InvalidRecordState(f"the member doesn't hold offset {max(first, run.first)}")
+
         for first, end, verdict in acknowledgements:
             for run in self._between(first, end):
                 self._counts.verdicts[RELEASE if verdict is PUT_BACK else verdict] += run.end - run.first
@@ -373,12 +396,19 @@ class SharePartition:
             self.given_up.append((run.first, run.end - 1))
             self._finish(run, EXHAUSTED)
         else:
-            run.state, run.holder, run.expires_ms, self.has_changed = AVAILABLE, "", 0, True
+            run.state = AVAILABLE
+            run.holder = ""
+            run.expires_ms = 0
+            self.has_changed = True
 
     def _finish(self, run: OffsetRun, state: State) -> None:
         if state is DONE or not self.rules.dead_letter_topic:
-            state, run.deliveries = DONE, 0
-        run.state, run.holder, run.expires_ms, self.has_changed = state, "", 0, True
+            state = DONE
+            run.deliveries = 0
+        run.state = state
+        run.holder = ""
+        run.expires_ms = 0
+        self.has_changed = True
 
     def _extend(self, end: int, state: State, deliveries: int = 0) -> None:
         if end > self.end_offset:
@@ -421,10 +451,16 @@ class SharePartition:
             ):
                 last.end = run.end
             else:
-                runs.append(last := run)
+                runs.append(run)
+                last = run
+
         if last is not None and last.state is AVAILABLE and not last.deliveries:
             self.end_offset = runs.pop().first
-        self._runs, self._first_available, self.has_dead, self._done_count = runs, None, False, 0
+
+        self._runs = runs
+        self._first_available = None
+        self.has_dead = False
+        self._done_count = 0
         for run in reversed(runs):
             if run.state is AVAILABLE:
                 self._first_available = run.first

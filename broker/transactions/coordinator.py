@@ -92,15 +92,17 @@ class TransactionCoordinator:
         self._tasks = Tasks(logger)
         self._evictions = SharedWork()
         self._warn_from_ms: dict[str, int] = {}
+
         self.memory = FairBudget(settings.max_transactions_bytes)
         self.counts: Counter[str] = Counter()
         """The transactions that were ``committed``, ``aborted`` or ``timed_out`` since startup."""
+
         topic = StateTopic(
-            TRANSACTIONS_TOPIC,
-            TRANSACTION_RECORDS,
-            settings.transaction_state_log_num_partitions,
-            settings.transaction_state_log_segment_bytes,
-            logger,
+            name=TRANSACTIONS_TOPIC,
+            records=TRANSACTION_RECORDS,
+            partitions=settings.transaction_state_log_num_partitions,
+            segment_bytes=settings.transaction_state_log_segment_bytes,
+            logger=logger,
             is_durable=True,
         )
         self.shards: Shards[TransactionShard] = Shards(
@@ -199,7 +201,7 @@ class TransactionCoordinator:
                 reply([error] * len(partitions))
             else:
                 missing = TransactionAbortable("the producer hasn't added the partition to its transaction")
-                reply([outcome.number if outcome.includes(*each) else missing for each in partitions])
+                reply([outcome.number if outcome.includes(*partition) else missing for partition in partitions])
 
         def submit() -> None:
             try:
@@ -208,7 +210,7 @@ class TransactionCoordinator:
                 answer(error)
                 return
             is_ongoing = known is not None and known.state is State.ONGOING and known.identity == producer
-            if known is not None and is_ongoing and all(known.includes(*each) for each in partitions):
+            if known is not None and is_ongoing and all(known.includes(*partition) for partition in partitions):
                 answer(known)  # safe even if an EndTxn is being written: its marker has the same number
             else:
                 self._submit(transactional_id, Request(rule, None)).when_done(submitted)
@@ -303,7 +305,8 @@ class TransactionCoordinator:
 
     async def expire_ids(self) -> None:
         """Forget the ids that haven't been used for ``transactional.id.expiration.ms``."""
-        now_ms = self.shards.now_ms() + min(self.shards.check_clock(), 0)  # the earlier of two clocks that disagree
+        self.shards.log_clock_jump()
+        now_ms = self.shards.now_ms() + min(self.shards.clock_jump_ms(), 0)  # the earlier of two clocks that disagree
         since_ms = now_ms - self._settings.transactional_id_expiration_ms
         for shard in self.shards.loaded:
             idle = [key async for key in self._slicer.each(shard.ids) if shard.is_idle(key, since_ms)]
@@ -320,8 +323,10 @@ class TransactionCoordinator:
         """
         oldest: list[tuple[int, str, int]] = []
         """A heap whose first id is the newest."""
-        count, held_bytes = 0, self.memory.held_by(refusal.owner)
+        count = 0
+        held_bytes = self.memory.held_by(refusal.owner)
         shards = {shard.index: shard for shard in self.shards.loaded}
+
         for shard in shards.values():
             async for key in self._slicer.each(shard.ids):
                 if shard.is_idle(key, FOREVER_MS) and (stored := shard.get(key)) and stored.is_first_instance:
@@ -330,6 +335,7 @@ class TransactionCoordinator:
                         count += 1
                         add = heapq.heappush if len(oldest) < MAX_EVICTED else heapq.heappushpop
                         add(oldest, (-stored.updated_ms, key, shard.index))
+
         chosen = sorted(oldest, reverse=True)[: -(-count // EVICTED_PART)]
         if chosen:
             since_ms = -chosen[-1][0]
@@ -387,13 +393,17 @@ class TransactionCoordinator:
         repeats_after_abort: bool = False,
     ) -> Transaction:
         await self.shards.wait_for_load(key)
+
         request = Request(rule, None, may_be_late=may_be_late, repeats_after_abort=repeats_after_abort)
         if client is not None:
-            request.host, request.connected_ms = client.host, self.shards.time_ms(client.connected_s)
+            request.host = client.host
+            request.connected_ms = self.shards.time_ms(client.connected_s)
+
         outcome: Transaction | KafkaError = await self._submit(key, request).wait()
         if isinstance(outcome, NoRoom):
             await self._make_room(outcome)
             outcome = await self._submit(key, request).wait()
+
         if isinstance(outcome, KafkaError):
             self._log_refusal(outcome)
             raise outcome

@@ -150,16 +150,16 @@ class Markers:
     async def write(self, request: WriteMarkersRequest, peer: Peer) -> WriteMarkersResponse:
         """Append another coordinator's markers."""
         await self._cluster.has_applied(request.applied_index)
-        wanted = [(each, place) for each in request.markers for place in each.partitions]
+        wanted = [(requested, place) for requested in request.markers for place in requested.partitions]
         codes = _Codes(len(wanted))
         queued = []
-        async for at, (each, place) in self._slicer.each(enumerate(wanted)):
+        async for at, (requested, place) in self._slicer.each(enumerate(wanted)):
             done = partial(codes.settle, at)
             partition = self._led.get(place.topic_id, place.partition)
             if partition is None:
                 done(self._led.why_not_led(place.topic_id, place.partition))
                 continue
-            marker = Marker(each.producer_id, each.producer_epoch, each.number, each.is_commit)
+            marker = Marker(requested.producer_id, requested.producer_epoch, requested.number, requested.is_commit)
             waiting = self.append(partition, marker, done)
             # Behind a full link, a marker keeps its place. Each resend would begin at the end of the queue again.
             if waiting is not None and not partition.is_held:
@@ -197,6 +197,7 @@ class Markers:
         if topic is None or not 0 <= index < len(topic.partitions):  # deleted, and perhaps created again
             self._settle(sending, key, None)
             return
+
         image = topic.partitions[index]
         partition = self._led.get(topic.id, index)
         if partition is not None:
@@ -217,11 +218,13 @@ class Markers:
             is_commit=is_commit,
             partitions=[place for _, place in places],
         )
+
         try:
             codes = await self._batcher.call(node_id, marker)
         except (TransportError, KafkaError) as error:
             logger.debug("node %d didn't take the markers of producer %d: %s", node_id, producer_id, error)
             codes = [int(ErrorCode.NETWORK_EXCEPTION)] * len(places)
+
         for (key, _), code in zip(places, codes, strict=True):
             if code:
                 self._pause(sending, key)
@@ -268,7 +271,7 @@ class Markers:
             if isinstance(command, RolloverSegment)
             else None
         )
-        for sending in [each for each in self._paused if key is None or key in each.failed]:
+        for sending in [paused for paused in self._paused if key is None or key in paused.failed]:
             sending.backoff.reset()
             self._resend(sending)
 

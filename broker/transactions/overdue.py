@@ -104,12 +104,13 @@ class HangingTransactions:
             except KafkaError as error:
                 logger.warning("%s can't be checked for hanging transactions: %s", partition, error)
             else:
-                overdue += [each for each in found if each is not None and each.is_overdue(now_ms)]
+                overdue += [opened for opened in found if opened is not None and opened.is_overdue(now_ms)]
+
         try:
             for some in batches(overdue, MAX_ASKED):
-                for each, is_claimed in zip(some, await self._ask_all(some, aborts=False), strict=True):
+                for opened, is_claimed in zip(some, await self._ask_all(some, aborts=False), strict=True):
                     if not is_claimed:
-                        await self._abort_hanging(each)
+                        await self._abort_hanging(opened)
         except KafkaError as error:
             logger.debug("the check for hanging transactions is put off: %s", error)
 
@@ -130,15 +131,19 @@ class HangingTransactions:
         topic = self._parts.image.topics_by_name.get(TRANSACTIONS_TOPIC)
         if topic is None:
             return ClaimTransactionsResponse(are_claimed=[False] * len(request.transactions))
+
         coordinator = self._coordinator()
         shards = [index for index, image in enumerate(topic.partitions) if self._led.leads(image)]
-        claims = [coordinator.claims(each.producer_id, each.topic, each.partition) for each in request.transactions]
+        claims = [
+            coordinator.claims(opened.producer_id, opened.topic, opened.partition) for opened in request.transactions
+        ]
         if None in claims:
             raise CoordinatorLoadInProgress(f"node {self._led.node_id} hasn't loaded all its transactions")
-        for each, is_claimed in zip(request.transactions, claims, strict=True):
+
+        for opened, is_claimed in zip(request.transactions, claims, strict=True):
             if request.aborts and is_claimed:
-                await coordinator.abort_producer(each.producer_id, each.producer_epoch)
-        return ClaimTransactionsResponse(shards=shards, are_claimed=[bool(each) for each in claims])
+                await coordinator.abort_producer(opened.producer_id, opened.producer_epoch)
+        return ClaimTransactionsResponse(shards=shards, are_claimed=[bool(claim) for claim in claims])
 
     async def _ask_all(self, transactions: Sequence[_Open], *, aborts: bool) -> list[bool]:
         """Ask all coordinators whether they know each transaction.
@@ -149,22 +154,25 @@ class HangingTransactions:
         image = self._parts.image
         topic = image.topics_by_name.get(TRANSACTIONS_TOPIC)
         partitions = [] if topic is None else topic.partitions
+
         request = ClaimTransactionsRequest(
             aborts=aborts,
             transactions=[
                 OpenInPartition(
-                    topic=each.partition.topic,
-                    partition=each.partition.index,
-                    producer_id=each.producer_id,
-                    producer_epoch=each.epoch,
+                    topic=opened.partition.topic,
+                    partition=opened.partition.index,
+                    producer_id=opened.producer_id,
+                    producer_epoch=opened.epoch,
                 )
-                for each in transactions
+                for opened in transactions
             ],
         )
-        leaders = sorted({each.open.leader for each in partitions if image.has_leader(each)})
+
+        leaders = sorted({partition.open.leader for partition in partitions if image.has_leader(partition)})
         responses = await asyncio.gather(*(self._ask(node_id, request) for node_id in leaders))
         answered = [response for response in responses if not isinstance(response, KafkaError)]
         claims = [any(response.are_claimed[at] for response in answered) for at in range(len(transactions))]
+
         missing = set(range(len(partitions))).difference(*(response.shards for response in answered))
         if missing and not all(claims):
             reasons = "".join(f": {response}" for response in responses if isinstance(response, KafkaError))
@@ -182,11 +190,13 @@ class HangingTransactions:
 
     async def _abort_hanging(self, found: _Open) -> None:
         """Write an abort marker with the next epoch, which fences the producer here. Raises a KafkaError."""
-        partition, producer_id = found.partition, found.producer_id
+        partition = found.partition
+        producer_id = found.producer_id
         if partition.is_gone:
             raise partition.gone()
         if _open_in(partition, producer_id) != found:
             return
+
         outcome: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
         marker = Marker(producer_id, min(found.epoch + 1, MAX_EPOCH), NO_NUMBER, is_commit=False)
         self._markers.append(partition, marker, settles(outcome))
@@ -194,12 +204,16 @@ class HangingTransactions:
         error = outcome.result() if outcome.done() else RequestTimedOut(f"{partition} hasn't stored the marker yet")
         if error is not None:
             raise error
+
         self._parts.metrics.hanging_transactions += 1
         logger.error(
             "%s: aborted the transaction of producer %d that began at offset %d, because no coordinator knows it. "
             "%s has lost records, or is older than this partition",
-            partition, producer_id, found.first_offset, TRANSACTIONS_TOPIC,
-        )  # fmt: skip
+            partition,
+            producer_id,
+            found.first_offset,
+            TRANSACTIONS_TOPIC,
+        )
 
 
 def _open_in(partition: Partition, producer_id: int) -> _Open | None:

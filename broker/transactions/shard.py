@@ -175,12 +175,15 @@ class TransactionShard:
         entry = self._entries.get(key)
         if entry is None:
             return
+
         if entry.ender is not None and now_ms >= entry.ender.until_ms:
             self._answer_ender(entry)
         while entry.waiting and now_ms >= entry.waiting[0].until_ms:
             error = ConcurrentTransactions("the last change to this transactional id isn't over yet")
             self.effects.append(Reply(entry.waiting.pop(0).to, error))
-        due_ms, stored = self._due_ms(entry), entry.stored
+
+        due_ms = self._due_ms(entry)
+        stored = entry.stored
         if stored is not None and due_ms is not None and now_ms >= due_ms:
             self._write(key, entry, fenced(stored, now_ms) if stored.state is State.ONGOING else stored, None)
         self._tidy(key, entry)
@@ -217,6 +220,7 @@ class TransactionShard:
         """Answer a request, or begin its write. Returns False if it must wait."""
         if entry.is_writing:
             return False
+
         try:
             wanted = request.rule(entry.stored, now_ms)
             if wanted is not entry.stored:
@@ -226,6 +230,7 @@ class TransactionShard:
         except KafkaError as error:
             self.effects.append(Reply(request.to, error.with_traceback(None)))
             return True
+
         if request.connected_ms is not None:
             entry.newest_connection_ms = max(entry.newest_connection_ms, request.connected_ms)
         if wanted is entry.stored:
@@ -242,16 +247,15 @@ class TransactionShard:
             and request.connected_ms < entry.newest_connection_ms
         ):
             raise OldConnection("the producer may have given up this EndTxn, and begun its next transaction")
+
         host = request.host or entry.host
         if entry.stored is None:
             self._check_room(host, _memory_bytes(key, wanted)[0])
         elif wanted.state is State.ONGOING:
             if len(wanted.partitions) > MAX_TOPICS:
                 raise PolicyViolation(f"a transaction can have at most {MAX_TOPICS} topics")
-            if (
-                sum(len(topic) + 4 + 4 * len(held) for topic, held in wanted.partitions.items())
-                > self._max_partitions_bytes
-            ):
+            partitions_bytes = sum(len(topic) + 4 + 4 * len(held) for topic, held in wanted.partitions.items())
+            if partitions_bytes > self._max_partitions_bytes:
                 raise PolicyViolation(f"a transaction's partitions must fit in {self._max_partitions_bytes} bytes")
             self._check_room(_open_at(host), _memory_bytes(key, wanted)[1] - entry.charged[1])
 
@@ -310,7 +314,8 @@ class TransactionShard:
         elif request.repeats_after_abort:
             entry.waiting.insert(0, request)
         else:
-            entry.ender, request.until_ms = request, now_ms + MARKERS_WAIT_MS
+            entry.ender = request
+            request.until_ms = now_ms + MARKERS_WAIT_MS
 
     def _send_markers(self, key: str, entry: _Entry) -> None:
         decided = entry.stored
@@ -344,7 +349,8 @@ class TransactionShard:
             self.open_by_producer[stored.producer_id] = key
         if stored is None or stored.state is not State.ONGOING:
             entry.postponed_to_ms = 0
-        entry.stored, entry.store_at_ms = stored, None
+        entry.stored = stored
+        entry.store_at_ms = None
         self._charge(key, entry, stored, entry.host)
 
     def _charge(self, key: str, entry: _Entry, state: Transaction | None, host: str) -> None:
@@ -353,7 +359,8 @@ class TransactionShard:
             return
         self._memory.give_back(entry.host, entry.charged[0])
         self._memory.give_back(_open_at(entry.host), entry.charged[1])
-        entry.host, entry.charged = host, charged
+        entry.host = host
+        entry.charged = charged
         for owner, size_bytes in zip((host, _open_at(host)), entry.charged, strict=True):
             if size_bytes:
                 self._memory.reserve(owner, size_bytes)
@@ -375,8 +382,11 @@ class TransactionShard:
 
     def _set_alarm(self, key: str, entry: _Entry) -> None:
         first_waiting = entry.waiting[0] if entry.waiting else None
-        times = [self._due_ms(entry), *(each.until_ms for each in (entry.ender, first_waiting) if each is not None)]
-        at_ms = min((each for each in times if each is not None), default=None)
+        times = [
+            self._due_ms(entry),
+            *(request.until_ms for request in (entry.ender, first_waiting) if request is not None),
+        ]
+        at_ms = min((time_ms for time_ms in times if time_ms is not None), default=None)
         if at_ms is not None:
             self.effects.append(Alarm(key, at_ms))
 

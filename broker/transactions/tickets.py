@@ -142,10 +142,10 @@ class Tickets:
         await self._cluster.has_applied(request.applied_index)
         asked = [
             self._ask_here(
-                Question(each.transactional_id, each.producer_id, each.producer_epoch, each.adds_partitions),
-                [(place.topic, place.partition) for place in each.partitions],
+                Question(asked.transactional_id, asked.producer_id, asked.producer_epoch, asked.adds_partitions),
+                [(place.topic, place.partition) for place in asked.partitions],
             )
-            for each in request.questions
+            for asked in request.questions
         ]
         answers = [await asked[0]] if len(asked) == 1 else await asyncio.gather(*asked)
         return IssueTicketsResponse(answers=[_message(answer) for some in answers for answer in some])
@@ -172,6 +172,7 @@ class Tickets:
             if is_answered or pause_s is None or self._clock.monotonic() >= give_up_s:
                 break
             await asyncio.sleep(pause_s)
+
         return [
             Ticket(question.producer_id, question.epoch, answer, expires_ms)
             if isinstance(answer, int)
@@ -185,9 +186,11 @@ class Tickets:
             return [InvalidProducerIdMapping("no producer has a transactional id")] * len(keys)
         if image is None or not self._image.has_leader(image):
             return [CoordinatorNotAvailable("the transaction has no coordinator now")] * len(keys)
+
         node_id = image.open.leader
         if node_id == self._me.node_id:
             return await self._ask_here(question, keys)
+
         asked = TicketQuestion(
             transactional_id=question.transactional_id,
             producer_id=question.producer_id,

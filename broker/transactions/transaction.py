@@ -141,9 +141,11 @@ def initialized(
         raise ProducerFenced(f"a newer producer has replaced epoch {expected.epoch} of producer {expected.producer_id}")
     if present.is_ending:
         raise _still_ending()
+
     is_first = present.is_first_instance and expected != NOBODY
     if present.state is State.ONGOING:
         return fenced(present, now_ms)._replace(previous=expected, is_first_instance=is_first)
+
     is_repeated = expected != NOBODY and expected == present.previous
     epoch = present.epoch if is_repeated else present.epoch + 1
     started = Transaction(present.producer_id, epoch, timeout_ms, now_ms, previous=expected, is_first_instance=is_first)
@@ -188,17 +190,20 @@ def ended_with_new_epoch(
     """EndTxn with KIP-890, which raises the epoch. A retry has the old epoch, so it can't end the next transaction."""
     if is_commit:
         check_not_aborted(present, producer)
-    if present is not None and producer == present.previous != NOBODY and present.state is not State.EMPTY:
+
+    if present is not None and producer == present.previous and producer != NOBODY and present.state is not State.EMPTY:
         present = _repeated(present, is_commit=is_commit)
         if present.epoch > MAX_EPOCH:  # an abort after a timeout has used up the last epoch
             return present._replace(producer_id=_given(new_id), epoch=0, number=NO_NUMBER, updated_ms=now_ms)
         return present
+
     present = verified(present, producer)
     if present.state is not State.ONGOING:
         if is_commit:
             raise InvalidTxnState("there is no transaction to commit")
         # Allow an abort without a transaction: the producer can't know whether its first batch began one.
         present = present._replace(started_ms=now_ms)
+
     next_id = _given(new_id) if present.epoch == MAX_EPOCH else NONE
     raised = present._replace(epoch=present.epoch + 1, previous=producer, next_producer_id=next_id)
     return _decided(raised, now_ms, is_commit=is_commit)
@@ -209,7 +214,7 @@ def check_not_aborted(present: Transaction | None, producer: Identity) -> None:
 
     With KIP-890, the producer can continue once it has requested the abort itself.
     """
-    if present is not None and producer == present.previous != NOBODY and present.state in _ABORTED:
+    if present is not None and producer == present.previous and producer != NOBODY and present.state in _ABORTED:
         raise TransactionAbortable(f"the transaction was aborted: its timeout is {present.timeout_ms} ms")
 
 
@@ -276,7 +281,10 @@ def transaction_record(transactional_id: str, transaction: Transaction | None) -
     key = TransactionLogKey(transactional_id=transactional_id)
     if transaction is None:
         return StateRecord(key, None)
-    partitions = [PartitionsSchema(topic=t, partition_ids=sorted(held)) for t, held in transaction.partitions.items()]
+
+    partitions = [
+        PartitionsSchema(topic=topic, partition_ids=sorted(held)) for topic, held in transaction.partitions.items()
+    ]
     value = TransactionLogValue(
         producer_id=transaction.producer_id,
         producer_epoch=transaction.epoch,
@@ -298,13 +306,14 @@ def transaction_of(value: TransactionLogValue) -> Transaction:
     """Decode a stored state. Raises UnknownRecord."""
     if not 0 <= value.transaction_status < len(_STATES):
         raise UnknownRecord(f"a transaction in state {value.transaction_status}")
+
     return Transaction(
         producer_id=value.producer_id,
         epoch=value.producer_epoch,
         timeout_ms=value.transaction_timeout_ms,
         updated_ms=value.transaction_last_update_timestamp_ms,
         state=_STATES[value.transaction_status],
-        partitions={each.topic: frozenset(each.partition_ids) for each in value.transaction_partitions or ()},
+        partitions={stored.topic: frozenset(stored.partition_ids) for stored in value.transaction_partitions or ()},
         started_ms=value.transaction_start_timestamp_ms,
         number=value.transaction_number,
         previous=Identity(value.previous_producer_id, value.previous_producer_epoch),

@@ -79,16 +79,19 @@ class AssignedGroup(ABC):
         self.now_ms = 0
         self.empty_since_ms: int | None = None
         self.next_deadline_ms: int | None = None
+
         self._limits = limits
         self._owner = owner
         self._give_way = give_way
         self._rebalanced = rebalanced
+
         self._rounds = Rounds()
         self._stored: Plan | None = None
         """The plan when the last round ended. None until the group is stored."""
         self._storing = self.planner.plan
         self._update: Steps[None] | None = None
         self._steps_left = STEPS_PER_ROUND
+
         self._sessions: dict[str, int] = {}
         """Each member's session deadline, which its heartbeats extend."""
         self._duties: dict[str, int] = {}
@@ -98,22 +101,26 @@ class AssignedGroup(ABC):
         self._is_expiring = False
         self._calm_epoch = self._counted_epoch = 0
         self._calm_since_ms = 0
+
         self._charged_bytes = 0
         self._charge()
 
     def restore(self, stored: StoredGroup, now_ms: int) -> Steps[None]:
         """Fill a newly created group with its stored state. The members' sessions start afresh."""
         self.now_ms = now_ms
-        epoch, topics_hash = FIRST_EPOCH, 0
+        epoch = FIRST_EPOCH
+        topics_hash = 0
         if stored.metadata is not None:
-            epoch, topics_hash = stored.metadata.epoch, stored.metadata.metadata_hash
+            epoch = stored.metadata.epoch
+            topics_hash = stored.metadata.metadata_hash
             self.empty_since_ms = stored.metadata.empty_since_ms if stored.metadata.empty_since_ms >= 0 else None
         for member_id in stored.identities:
             member = yield from stored.member(member_id)
             self.members.restore(member)
             epoch = max(epoch, member.epoch)
         yield from self._start_from_members(epoch, topics_hash)
-        self._stored, self._counted_epoch = self.planner.plan, epoch
+        self._stored = self.planner.plan
+        self._counted_epoch = epoch
 
     @property
     def generation(self) -> int:
@@ -132,7 +139,8 @@ class AssignedGroup(ABC):
 
     def pop_effects(self) -> list[Reply | Write | Work]:
         """Return the effects since the last call, in order."""
-        effects, self._rounds.effects = self._rounds.effects, []
+        effects = self._rounds.effects
+        self._rounds.effects = []
         return effects
 
     def submit(self, request: Request, now_ms: int) -> None:
@@ -171,9 +179,11 @@ class AssignedGroup(ABC):
             self.members.put(joining)
             self._raise_epoch(Cause.JOINED, joining)
             return joining
+
         # The classic protocol has no temporary leave for static members, so there the newest instance always wins.
         if old is not namesake and old.classic is None and joining.classic is None and old.epoch != AWAY_EPOCH:
             raise UnreleasedInstanceId(f"member {old.member_id} still has the instance id {old.instance_id}")
+
         position = old if old is namesake and old.epoch != AWAY_EPOCH else replace(gone_away(old), epoch=JOIN_EPOCH)
         member = replace(
             joining,
@@ -212,7 +222,8 @@ class AssignedGroup(ABC):
             self._causes.append(Change(self.group_id, cause, member, len(self.members)))
 
     def _report_causes(self) -> None:
-        causes, self._causes = self._causes, []
+        causes = self._causes
+        self._causes = []
         for change in causes:
             self._limits.report(change)
 
@@ -287,10 +298,13 @@ class AssignedGroup(ABC):
     def changes(self) -> Steps[list[StateRecord]]:
         """The records that store this round's changes."""
         yield from self.catch_up()
-        members, plan, stored = self.members, self.planner.plan, self._stored
+        members = self.members
+        plan = self.planner.plan
+        stored = self._stored
         self._storing = plan
         if not members and members.before:
             self.empty_since_ms = self.now_ms
+
         has_new_topics = (
             stored is not None
             and stored.epoch == stored.target.epoch
@@ -298,6 +312,7 @@ class AssignedGroup(ABC):
         )
         if has_new_topics and members and not self._causes:
             self._causes.append(Change(self.group_id, Cause.NEW_TOPICS, None, len(members)))
+
         records = []
         if stored is None or (plan.epoch, plan.topics_hash) != (stored.epoch, stored.topics_hash):
             records.append(self._epoch_record(plan))
@@ -310,7 +325,8 @@ class AssignedGroup(ABC):
         if self._stored is None and now_ms is None:
             self._step_back()
             return
-        changed, self._stored = list(self.members.before), self._storing
+        changed = list(self.members.before)
+        self._stored = self._storing
         self.members.keep_changes()
         self._report_causes()
         self._end_round(changed, now_ms)
@@ -323,12 +339,14 @@ class AssignedGroup(ABC):
         if self._stored is None:
             self._step_back()
             return
+
         changed = list(self.members.before)
         self.members.undo_changes()
         self._causes = []
         self.planner.restore(self._stored)
         self._update = None
         self._end_round(changed, now_ms)
+
         for member in filter(None, map(self.members.get, changed)):
             if member.progress is MemberProgress.REVOKING:
                 self.set_rebalance_deadline(member)
@@ -368,7 +386,8 @@ class AssignedGroup(ABC):
         self._charge()
 
     def _end_round(self, changed: list[str], now_ms: int | None) -> None:
-        self.now_ms, self._steps_left = now_ms or self.now_ms, STEPS_PER_ROUND
+        self.now_ms = now_ms or self.now_ms
+        self._steps_left = STEPS_PER_ROUND
         for member_id in changed:
             if member_id not in self.members:
                 self._sessions.pop(member_id, None)

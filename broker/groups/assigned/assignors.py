@@ -49,23 +49,30 @@ def uniform(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> St
             if partition[0] in subscriber.topic_ids:
                 owners[partition] = member
             yield
+
+    # Members keep what they have.
     pools = yield from _pools(subscribers, sizes)
     loads = [0] * len(subscribers)
     holdings = []
     for pool in pools:
         holdings.append((yield from _kept(pool, sizes, owners, loads)))
+
+    # Each partition without an owner goes to the member with the fewest.
     for pool, held in zip(pools, holdings, strict=True):
         lightest = sorted((loads[member], member) for member in pool.members)
         for partition in ((topic_id, index) for topic_id in pool.topic_ids for index in range(sizes[topic_id])):
             if partition not in owners:
                 _give(partition, lightest, held, loads)
             yield
+
+    # Move partitions until the loads are even.
     for _ in range(MAX_BALANCING_PASSES):
         moves = 0
         for pool, held in zip(pools, holdings, strict=True):
             moves += yield from _balance(pool, held, loads)
         if not moves:
             break
+
     target: list[set[PartitionId]] = [set() for _ in subscribers]
     for held in holdings:
         for member, partitions in held.items():
@@ -85,6 +92,7 @@ def by_range(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> S
         for topic_id, index in subscriber.previous:
             starts[-1][topic_id] = min(index, starts[-1].get(topic_id, index))
             yield
+
     target: list[set[PartitionId]] = [set() for _ in subscribers]
     for pool in (yield from _pools(subscribers, sizes)):
         largest = pool.topic_ids[0]
@@ -93,7 +101,8 @@ def by_range(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> S
             share, extra = divmod(sizes[topic_id], len(order))
             for place, (_, member) in enumerate(order[: sizes[topic_id]]):
                 start = place * share + min(place, extra)
-                for index in range(start, start + share + (place < extra)):
+                count = share + 1 if place < extra else share
+                for index in range(start, start + count):
                     target[member].add((topic_id, index))
                     yield
     return target
@@ -107,12 +116,15 @@ def shared(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Ste
     pools = yield from _pools(subscribers, sizes)
     total = sum(sizes[topic_id] for pool in pools for topic_id in pool.topic_ids)
     target: list[set[PartitionId]] = [set() for _ in subscribers]
+
     for pool in pools:
         partitions: list[PartitionId] = []
         for topic_id in pool.topic_ids:
             partitions += [(topic_id, index) for index in range(sizes[topic_id])]
             yield
-        count, members = len(partitions), len(pool.members)
+
+        count = len(partitions)
+        members = len(pool.members)
         pairs = count * min(members, max(MAX_SHARED_PAIRS // total, -(-members // count)))
         for place, member in enumerate(pool.members):
             for pair in range(place * pairs // members, (place + 1) * pairs // members):
@@ -131,11 +143,13 @@ def _pools(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Ste
     for member, subscriber in enumerate(subscribers):
         alike[subscriber.topic_ids].append(member)
         yield
+
     kinds_by_topic: dict[bytes, list[int]] = defaultdict(list)
     for kind, topic_ids in enumerate(alike):
         for topic_id in topic_ids:
             kinds_by_topic[topic_id].append(kind)
             yield
+
     members_by_kind = list(alike.values())
     pools: dict[tuple[int, ...], _Pool] = {}
     for topic_id in sorted(sizes, key=sizes.__getitem__, reverse=True):
@@ -144,6 +158,7 @@ def _pools(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Ste
             pools[kinds] = _Pool([member for kind in kinds for member in members_by_kind[kind]], [])
         pools[kinds].topic_ids.append(topic_id)
         yield
+
     return sorted((pool for pool in pools.values() if pool.members), key=lambda pool: len(pool.members))
 
 
@@ -186,6 +201,7 @@ def _balance(pool: _Pool, held: dict[int, list[PartitionId]], loads: list[int]) 
     heaviest = sorted((-loads[member], member) for member, partitions in held.items() if partitions)
     moves = 0
     yield
+
     while heaviest and loads[heaviest[0][1]] > loads[lightest[0][1]] + 1:
         _, giver = heapq.heappop(heaviest)
         loads[giver] -= 1

@@ -91,6 +91,7 @@ class ConsumerMember:
         if (names_bytes := self._names_bytes) is None:
             names_bytes = NAME_BYTES * len(names) + sum(map(len, names))
             object.__setattr__(self, "_names_bytes", names_bytes)
+
         texts = self.member_id, self.instance_id or "", self.rack_id or "", self.client_id, pattern, *(viewer or ())
         protocols = [] if self.classic is None else self.classic.protocols
         return (
@@ -197,7 +198,8 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
 
     def keep_changes(self) -> None:
         """Forget the old versions, now that the changes are stored."""
-        self.before, self.changed_bytes = {}, 0
+        self.before = {}
+        self.changed_bytes = 0
 
     def undo_changes(self) -> None:
         """Go back to what is stored."""
@@ -212,8 +214,8 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
         """Forget all members, and give back their memory."""
         for member in self._members.values():
             self._memory.give_back(member.client_host, member.size_bytes)
-        for each in (self._members, self._by_instance, self.held, self.settled, self.patterns, self.protocols):
-            each.clear()
+        for collection in (self._members, self._by_instance, self.held, self.settled, self.patterns, self.protocols):
+            collection.clear()
         self.classic_count = 0
         self.keep_changes()
 

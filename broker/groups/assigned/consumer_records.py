@@ -39,8 +39,8 @@ def by_topic(partitions: Iterable[PartitionId]) -> Steps[dict[bytes, list[int]]]
     for topic_id, index in partitions:
         indexes[topic_id].append(index)
         yield
-    for each in indexes.values():
-        each.sort()
+    for of_topic in indexes.values():
+        of_topic.sort()
         yield
     return indexes
 
@@ -63,9 +63,11 @@ def member_records(
     yield
     if new is None:
         return [] if old is None else [StateRecord(position_key, None), StateRecord(identity_key, None)]
+
     records = []
     if old is None or _identity(old) != _identity(new):
         records.append(StateRecord(identity_key, _identity_value(new)))
+
     if old is None or _position(old) != _position(new):
         position = ConsumerGroupCurrentMemberAssignmentValue(
             member_epoch=new.epoch,
@@ -107,10 +109,12 @@ class StoredGroup:
         """Restore one of the members in ``identities``."""
         identity = self.identities[member_id]
         position = self.positions.get(member_id) or ConsumerGroupCurrentMemberAssignmentValue()
+
         classic = None
         if (stored := identity.classic_member_metadata) is not None and stored.supported_protocols:
-            protocols = [(each.name, each.metadata) for each in stored.supported_protocols]
+            protocols = [(protocol.name, protocol.metadata) for protocol in stored.supported_protocols]
             classic = Classic(stored.session_timeout_ms, protocols)
+
         pattern = identity.subscribed_topic_regex or ""
         viewer = Viewer(identity.viewer_principal, identity.viewer_host) if identity.viewer_principal else None
         return ConsumerMember(
@@ -138,6 +142,7 @@ def _identity_value(member: ConsumerMember) -> ConsumerGroupMemberMetadataValue:
             session_timeout_ms=member.classic.session_timeout_ms,
             supported_protocols=[ClassicProtocol(name=name, metadata=data) for name, data in member.classic.protocols],
         )
+
     principal, host = member.subscription.viewer or ("", "")
     return ConsumerGroupMemberMetadataValue(
         instance_id=member.instance_id,

@@ -31,18 +31,24 @@ def reconciled(
         return member
     if member.progress is MemberProgress.REVOKING and _may_own(owned, member.revoking.keys()):
         return member
+
     wanted = target.of(member)
     kept: dict[PartitionId, int] = {}
     lost: dict[PartitionId, int] = {}
     for partition, since in member.assigned.items():
-        (kept if partition in wanted else lost)[partition] = since
+        if partition in wanted:
+            kept[partition] = since
+        else:
+            lost[partition] = since
         yield
     if lost and (_may_own(owned, lost.keys()) or _is_behind(member, known_epoch, owned, kept.keys())):
         return replace(member, progress=MemberProgress.REVOKING, assigned=kept, revoking=lost)
+
     for partition in wanted:
         if partition not in held or partition in member.revoking:
             kept[partition] = target.epoch
         yield
+
     progress = MemberProgress.STABLE if len(kept) == len(wanted) else MemberProgress.WAITING
     if (member.epoch, member.progress, len(member.assigned)) == (target.epoch, progress, len(kept)) and not lost:
         return member
@@ -83,10 +89,12 @@ def check_commit_epoch(member: ConsumerMember, epoch: int, partitions: Iterable[
     """Check a commit's epoch. An older epoch is valid only for partitions that the member has held since then."""
     if epoch > member.epoch:
         raise wrong_epoch(member, epoch)
-    for partition in partitions if epoch < member.epoch else ():
-        since = member.assigned.get(partition, member.revoking.get(partition))
-        if since is None or epoch < since:
-            raise wrong_epoch(member, epoch)
+
+    if epoch < member.epoch:
+        for partition in partitions:
+            since = member.assigned.get(partition, member.revoking.get(partition))
+            if since is None or epoch < since:
+                raise wrong_epoch(member, epoch)
 
 
 def wrong_epoch(member: ConsumerMember, epoch: int) -> KafkaError:

@@ -102,9 +102,11 @@ class Rounds:
             yield
             if not state.has_room:
                 break
+
         records = []
         for record in (yield from state.changes()):
             records.append((yield from GROUP_RECORDS.prepare(record)))
+
         if records:
             self.effects.append(Write(records, lambda *outcome: self._written(state, *outcome), self._timed_out))
         else:
@@ -136,7 +138,8 @@ class Rounds:
 
     def _answer(self) -> None:
         self.effects += [Reply(request.to, request.response) for request in self._in_round if request.to is not None]
-        self._in_round, self.is_busy = [], False
+        self._in_round = []
+        self.is_busy = False
 
     def _refuse(self, requests: Iterable[Request], error: KafkaError) -> None:
         for request in requests:

@@ -106,6 +106,7 @@ class Resolver:
             yield
             if subscription in topic_ids:
                 continue
+
             names, pattern, viewer = subscription
             if pattern:
                 matches[pattern] = matches.get(pattern) or (yield from self._search(pattern))
@@ -117,6 +118,7 @@ class Resolver:
                         hashes.add(_hash_of(repr((*viewer, name)).encode()))
                     yield
                 names |= visible
+
             found = set()
             for name in names:
                 topic = self._changes.image.topics_by_name.get(name)
@@ -127,18 +129,21 @@ class Resolver:
                         hashes.add(_hash_of(topic.id + sizes[topic.id].to_bytes(4)))
                 yield
             topic_ids[subscription] = frozenset(found)
+
         self._matches = {pattern: match for pattern, match in matches.items() if match[0] >= 0}
         return Resolved(topic_ids, sizes, reduce(xor, hashes, 0))
 
     def _search(self, text: str) -> Steps[tuple[int, frozenset[str]]]:
         """The version of the topics and the matching names. The version is -1 if the search was abandoned."""
-        version, topics = self._changes.version, self._changes.image.topics_by_name
+        version = self._changes.version
+        topics = self._changes.image.topics_by_name
         known_version, known = self._matches.get(text, (-1, frozenset()))
         changed = self._changes.since(known_version)
         kept = frozenset() if changed is None else known - changed
         untested = list(topics) if changed is None else [name for name in changed if name in topics]
         if not untested:
             return version, kept
+
         search = (yield from compile_pattern(text)).matching(untested)
         try:
             while self._is_wanted(text):

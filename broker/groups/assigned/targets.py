@@ -93,9 +93,12 @@ class Planner:
     def update(self) -> Steps[None]:
         """Compute targets until one is up to date. Members and topics may change between the steps."""
         while self.is_outdated:
-            epoch, version = self.plan.epoch, self._changes.version
-            members, assign = list(self._members.values()), self._assignors[self.assignor]
+            epoch = self.plan.epoch
+            version = self._changes.version
+            members = list(self._members.values())
+            assign = self._assignors[self.assignor]
             resolved = yield from self.resolver.resolve(member.subscription for member in members)
+
             previous = self.plan.target
             if epoch == previous.epoch:
                 if resolved.topics_hash == self.plan.topics_hash or self.plan.epoch > epoch:
@@ -103,13 +106,16 @@ class Planner:
                     continue
                 self.raise_epoch()
                 epoch += 1
+
             subscribers = []
             for member in members:
                 subscribers.append(Subscriber(resolved.topic_ids[member.subscription], previous.of(member)))
                 yield
+
             by_seat = {}
             for member, partitions in zip(members, (yield from assign(subscribers, resolved.sizes)), strict=True):
                 by_seat[member.seat] = frozenset(partitions)
                 yield
+
             self.plan = Plan(self.plan.epoch, resolved.topics_hash, Target(epoch, by_seat))
             self._seen_version = version

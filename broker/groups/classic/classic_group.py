@@ -76,10 +76,12 @@ class ClassicGroup(Generations):
         group.protocol_type = value.protocol_type or None
         has_timestamp = value.current_state_timestamp >= 0
         group.empty_since_ms = value.current_state_timestamp if has_timestamp else None
+
         for stored in value.members:
             member = stored_member(stored, value.protocol)
             group._add(member)
             group._set_deadline(member, now_ms + member.session_timeout_ms)
+
         if group.members:
             group.state = GroupState.STABLE
             group.protocol = value.protocol
@@ -113,6 +115,7 @@ class ClassicGroup(Generations):
             joining = joining_member(request, client_id, client_host)
             check_names(joining)
             self.members.check_room(joining, request.member_id)
+
             if request.member_id:
                 joining.member_id = request.member_id
                 self._join_as_known(joining, to, now_ms)
@@ -136,12 +139,14 @@ class ClassicGroup(Generations):
         except KafkaError as error:
             self._answers.refuse_sync(to, error)
             return
+
         member_id = request.member_id
         self._missing_syncs.discard(member_id)
         if self.state is GroupState.STABLE:
             self._touch(self.members[member_id], now_ms)
             self._answers.reply_sync(self, to, self.members[member_id])
             return
+
         self._answers.await_sync(member_id, to)
         if member_id == self.leader and self._assignments is None:
             given = {assignment.member_id: assignment.assignment for assignment in request.assignments}
@@ -233,7 +238,7 @@ class ClassicGroup(Generations):
                 self._remove(member.member_id, GroupMaxSizeReached(f"group {self.group_id} is full"), Cause.TOO_LARGE)
                 self._continue_rebalance(now_ms)
             raise GroupMaxSizeReached(f"group {self.group_id} has {self._limits.max_size} members, which is the limit")
-        if max((len(each.metadata) for each in request.protocols), default=0) > self._limits.max_record_bytes:
+        if max((len(protocol.metadata) for protocol in request.protocols), default=0) > self._limits.max_record_bytes:
             raise GroupMaxSizeReached(f"a member's metadata is limited to {self._limits.max_record_bytes} bytes")
         if not self._supports_protocols(request):
             raise InconsistentGroupProtocol(f"the member has no protocol that all members of {self.group_id} support")
@@ -263,6 +268,7 @@ class ClassicGroup(Generations):
         if member_id in self._pending and joining.instance_id is None:
             self._join_as_new(joining, to, now_ms)
             return
+
         member = self._member(member_id, joining.instance_id)
         is_unchanged = member.protocols == joining.protocols
         if is_unchanged and (
@@ -273,10 +279,12 @@ class ClassicGroup(Generations):
             self._touch(member, now_ms)
             self._answers.reply_join(self, to, member, member.member_id == self.leader)
             return
+
         if not is_unchanged and _topics(member) != _topics(joining):
             self._report(Cause.NEW_SUBSCRIPTION, member)
         elif self.state is not GroupState.PREPARING_REBALANCE:
             self._report(Cause.ASKED, member)
+
         self.members.update(member, joining)
         self._answers.await_join(member_id, to)
         self._start_or_continue_rebalance(now_ms)
@@ -299,16 +307,19 @@ class ClassicGroup(Generations):
         if old_id is None:
             self._join_as_new(joining, to, now_ms)
             return
+
         leader_before = self.leader
         old = self._replace_static(old_id, joining)
         self._touch(joining, now_ms)
         self._answers.await_join(joining.member_id, to)
+
         if self.state is GroupState.STABLE and self.members.chosen_protocol(self.leader) == self.protocol:
             self._takeovers.append(
                 _Takeover(self.generation, joining.member_id, leader_before, old, can_skip_assignment)
             )
             self._answers.store(self, now_ms, None)
             return
+
         self._report(Cause.JOINED, joining)
         self._start_or_continue_rebalance(now_ms)
 
@@ -316,11 +327,13 @@ class ClassicGroup(Generations):
         """Replace a static member with its new instance. Fence the old one and return it."""
         assert new.instance_id is not None
         self._answers.fail(old_id, FencedInstanceId(f"a newer member has the instance id {new.instance_id}"))
+
         old = self.members[old_id]
         was_leader = self.leader == old_id
         new.assignment = old.assignment
         new.is_new = False
         self.members.replace(old_id, new)
+
         if was_leader:
             self.leader = new.member_id
         if old_id in self._missing_syncs:
@@ -332,11 +345,13 @@ class ClassicGroup(Generations):
         member = self.members.get(takeover.member_id)
         if member is None or self.state is not GroupState.STABLE or self.generation != takeover.generation:
             return  # a rebalance has begun meanwhile, and the member waits for its end like all the others
+
         if error is not None:
             self._answers.fail_join(takeover.member_id, error)
             self._replace_static(takeover.member_id, takeover.old)
             self._touch(takeover.old, now_ms)
             return
+
         to = self._answers.joins.pop(takeover.member_id, None)
         if to is None:
             return
@@ -371,14 +386,16 @@ class ClassicGroup(Generations):
         if len(request.assignments) > self._limits.max_size:
             raise InvalidRequest(f"a group has at most {self._limits.max_size} members to assign to")
         self._member_in_generation(request.member_id, request.group_instance_id, request.generation_id)
+
         if request.protocol_type is not None and request.protocol_type != self.protocol_type:
             raise InconsistentGroupProtocol(f"the group's protocol type is {self.protocol_type}")
         if request.protocol_name is not None and request.protocol_name != self.protocol:
             raise InconsistentGroupProtocol(f"the group's protocol is {self.protocol}")
         if self.state is GroupState.PREPARING_REBALANCE:
             raise RebalanceInProgress(f"group {self.group_id} is rebalancing")
+
         if request.member_id == self.leader and self.state is GroupState.COMPLETING_REBALANCE:
-            given_bytes = sum(len(each.assignment) for each in request.assignments)
+            given_bytes = sum(len(given.assignment) for given in request.assignments)
             self.members.check_assignments(self.leader, given_bytes)
 
     def _leave_one(self, member_id: str, instance_id: str | None) -> None:

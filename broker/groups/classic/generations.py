@@ -52,13 +52,16 @@ class Generations:
         """When the group became empty, or None if unknown. Meaningless while it has members."""
         self.next_deadline_ms: int | None = None
         """The earliest time at which ``tick`` has work to do."""
+
         self._limits = limits
         self._owner = owner
         limits.memory.reserve(owner, bytes_of_group(group_id))
+
         self._answers = PendingResponses()
         self._pending = PendingMembers(limits.memory)
         self._missing_syncs: set[str] = set()
         self._assignments: dict[str, bytes] | None = None
+
         self._join_deadline_ms: int | None = None
         self._sync_deadline_ms: int | None = None
         self._is_initial = False
@@ -96,14 +99,16 @@ class Generations:
         """Handle expired deadlines."""
         if self.next_deadline_ms is None or now_ms < self.next_deadline_ms or self.state is GroupState.DEAD:
             return
+
         self._end_sessions(now_ms)
         if self._sync_deadline_ms is not None and now_ms >= self._sync_deadline_ms:
             self._sync_timed_out(now_ms)
         if self._join_deadline_ms is not None and now_ms >= self._join_deadline_ms:
             self._join_timed_out(now_ms)
+
         deadlines = [
             *self._pending.deadlines_ms(),
-            *(m.deadline_ms for m in self.members.values() if self._has_session(m)),
+            *(member.deadline_ms for member in self.members.values() if self._has_session(member)),
         ]
         deadlines += [due for due in (self._join_deadline_ms, self._sync_deadline_ms) if due is not None]
         self.next_deadline_ms = min(deadlines, default=None)
@@ -160,6 +165,7 @@ class Generations:
         self._assignments = None
         self._missing_syncs.clear()
         self._sync_deadline_ms = None
+
         was_empty = self.state is GroupState.EMPTY
         self.state = GroupState.PREPARING_REBALANCE
         timeout_ms = self.members.rebalance_timeout_ms()
@@ -191,14 +197,20 @@ class Generations:
     def _complete_join(self, now_ms: int) -> None:
         """Begin the next generation with the members that have rejoined, and static members that may come back."""
         self._is_initial = False
-        late = [m for m in self.members.values() if m.member_id not in self._answers.joins and m.instance_id is None]
+        late = [
+            member
+            for member in self.members.values()
+            if member.member_id not in self._answers.joins and member.instance_id is None
+        ]
         for member in late:
             self._remove(member.member_id, UnknownMemberId("the member didn't rejoin in time"), Cause.MISSED_REBALANCE)
         self._remove_largest({}, self.members.record_bytes({}) - self._limits.max_record_bytes)
+
         if self.members and not self._answers.joins:
             # only static members are left, and none has joined: wait until they do or their sessions end
             self._set_join_deadline(now_ms + self.members.rebalance_timeout_ms())
             return
+
         if self.members and self.leader not in self._answers.joins:
             self.leader = next(iter(self._answers.joins))
         self._begin_generation(now_ms)
@@ -207,17 +219,20 @@ class Generations:
         self._join_deadline_ms = None
         self._has_lost_members = False
         self.generation += 1
+
         if not self.members:
             self.protocol = None
             self.state = GroupState.EMPTY
             self.empty_since_ms = now_ms
             self._answers.store(self, now_ms, None)
             return
+
         self.protocol = self.members.chosen_protocol(self.leader)
         self.state = GroupState.COMPLETING_REBALANCE
         self._missing_syncs = set(self.members)
         self._sync_deadline_ms = now_ms + self.members.rebalance_timeout_ms()
         self._arm(self._sync_deadline_ms)
+
         for member in self.members.values():
             to = self._answers.joins.pop(member.member_id, None)
             member.is_new = False
@@ -226,9 +241,11 @@ class Generations:
                 self._answers.reply_join(self, to, member, member.member_id == self.leader)
 
     def _end_sync(self, error: KafkaError | None, now_ms: int) -> None:
-        assignments, self._assignments = self._assignments, None
+        assignments = self._assignments
+        self._assignments = None
         assert assignments is not None
         assert self.state is GroupState.COMPLETING_REBALANCE
+
         if error is not None:
             if error.code in TOO_LARGE:
                 excess_bytes = self.members.record_bytes(assignments) - self._limits.max_record_bytes
@@ -238,6 +255,7 @@ class Generations:
                 self._report(Cause.NOT_STORED, None)
             self._prepare_rebalance(now_ms)
             return
+
         self.state = GroupState.STABLE
         self.members.assign(assignments)
         for member in self.members.values():
@@ -278,7 +296,10 @@ class Generations:
 
     def _remove_largest(self, assignments: Mapping[str, bytes], excess_bytes: int) -> None:
         """Remove the largest members to save ``excess_bytes``, so that the group isn't too large to store."""
-        for member_id in self.members.largest(assignments, excess_bytes) if excess_bytes > 0 else ():
+        if excess_bytes <= 0:
+            return
+
+        for member_id in self.members.largest(assignments, excess_bytes):
             self._remove(
                 member_id, GroupMaxSizeReached(f"group {self.group_id} is too large to be stored"), Cause.TOO_LARGE
             )

@@ -126,6 +126,15 @@ def joined(
     group: GroupView, member: ClassicMember, with_members: bool, leader: str, skip_assignment: bool
 ) -> JoinGroupResponse:
     """The JoinGroup response for the current generation. The leader gets it ``with_members``."""
+    members = []
+    if with_members:
+        members = [
+            JoinGroupResponseMember(
+                member_id=other.member_id, group_instance_id=other.instance_id, metadata=other.metadata(group.protocol)
+            )
+            for other in group.members.values()
+        ]
+
     return JoinGroupResponse(
         generation_id=group.generation,
         protocol_type=group.protocol_type,
@@ -133,12 +142,7 @@ def joined(
         leader=leader,
         skip_assignment=skip_assignment,
         member_id=member.member_id,
-        members=[
-            JoinGroupResponseMember(
-                member_id=other.member_id, group_instance_id=other.instance_id, metadata=other.metadata(group.protocol)
-            )
-            for other in (group.members.values() if with_members else ())
-        ],
+        members=members,
     )
 
 
@@ -160,7 +164,8 @@ class PendingResponses:
 
     def pop_effects(self) -> list[Effect]:
         """Return the effects since the last call."""
-        effects, self.effects = self.effects, []
+        effects = self.effects
+        self.effects = []
         return effects
 
     def are_awaited_by(self, member_id: str) -> bool:

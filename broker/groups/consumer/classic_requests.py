@@ -59,15 +59,18 @@ def _join(
         return refused_join(joining.member_id, MemberIdRequired("join again with this member id"))
     if joining.instance_id is not None and not is_new:
         members.known(joining.member_id, joining.instance_id)
+
     converted, owned = yield from migration.from_classic(joining, group.rules.image)
     check_texts(converted)
     if converted.member_id not in members and (free := owned - members.held):
         # The member doesn't know that it was removed, so nobody else may get its partitions before it revokes them.
         converted = converted.at(group.planner.plan.target.epoch, MemberProgress.WAITING, free)
+
     member = group.admit(converted)
     member = yield from group.reconcile(member, member.epoch, owned)
     group.release(member)
     group.set_rebalance_deadline(member)  # it must send SyncGroup in time
+
     return JoinGroupResponse(
         generation_id=member.epoch,
         protocol_type=CONSUMER_PROTOCOL_TYPE,
@@ -88,11 +91,13 @@ def _sync(group: ConsumerGroup, request: SyncGroupRequest) -> Steps[SyncGroupRes
     protocol = member.classic.protocols[0][0]
     if request.protocol_type not in (None, CONSUMER_PROTOCOL_TYPE) or request.protocol_name not in (None, protocol):
         raise InconsistentGroupProtocol(f"the member's protocol is {protocol}")
+
     if member.progress is not MemberProgress.REVOKING:
         if member.epoch < group.planner.plan.target.epoch:
             raise RebalanceInProgress(f"group {group.group_id} has a new assignment")
         group.release(member)
     group.touch(member, group.now_ms)
+
     assignment = yield from migration.classic_assignment(member, group.rules.image)
     return SyncGroupResponse(protocol_type=CONSUMER_PROTOCOL_TYPE, protocol_name=protocol, assignment=assignment)
 

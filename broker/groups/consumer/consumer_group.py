@@ -115,9 +115,13 @@ class ConsumerGroup(AssignedGroup):
     def check_owner(self, member_id: str, partitions: Iterable[PartitionId]) -> None:
         """Raise StaleMemberEpoch if another member has one of these partitions, and so may process the same records."""
         if (member := self.members.get(member_id)) is not None:
-            for each in partitions:
-                if each in self.members.held and each not in member.assigned and each not in member.revoking:
-                    raise StaleMemberEpoch(f"another member has partition {each[1]}")
+            for partition in partitions:
+                if (
+                    partition in self.members.held
+                    and partition not in member.assigned
+                    and partition not in member.revoking
+                ):
+                    raise StaleMemberEpoch(f"another member has partition {partition[1]}")
 
     def check_fetch(self, member_id: str | None, epoch: int) -> None:
         """Raise a KafkaError if an OffsetFetch request names a member, but not with its current epoch."""
@@ -162,11 +166,13 @@ class ConsumerGroup(AssignedGroup):
         is_classic = members.classic_count == len(members)
         if is_classic and self._stored is None:
             return []
+
         fits = is_classic and 0 < len(members) <= self._limits.max_size
         # Downgrade only if all members have the same epoch, which becomes the classic group's generation. A member with
         # another epoch would be told that it has lost its partitions.
-        if fits and members.before and self._may_downgrade and len({each.epoch for each in members.values()}) == 1:
+        if fits and members.before and self._may_downgrade and len({member.epoch for member in members.values()}) == 1:
             return (yield from self._downgrade())
+
         yield from self._shorten_replaced_sessions()
         records = yield from super().changes()
         return records if self._predecessor is None else [*self._predecessor.tombstones(), *records]
@@ -214,6 +220,7 @@ class ConsumerGroup(AssignedGroup):
         programs = {(members[member_id].client_id, members[member_id].client_host) for member_id in joined}
         if not programs:
             return
+
         deadline_ms = self.now_ms + RECONNECT_MS + self.rules.timing(self.group_id).heartbeat_interval_ms
         for member in members.values():
             connection = self.connections.get(member.member_id)
@@ -235,11 +242,13 @@ class ConsumerGroup(AssignedGroup):
         return [*records, epoch_record(self.group_id, None), group_record(self.group_id, self._successor)]
 
     def _step_back(self) -> None:
-        predecessor, self._predecessor = self._predecessor, None
+        predecessor = self._predecessor
+        self._predecessor = None
         self._give_way(self, predecessor)
 
     def _retire_predecessor(self, error: KafkaError) -> None:
-        predecessor, self._predecessor = self._predecessor, None
+        predecessor = self._predecessor
+        self._predecessor = None
         if predecessor is not None:
             predecessor.retire(error)
-            self._rounds.effects += [each for each in predecessor.pop_effects() if isinstance(each, Reply)]
+            self._rounds.effects += [effect for effect in predecessor.pop_effects() if isinstance(effect, Reply)]

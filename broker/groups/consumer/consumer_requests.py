@@ -40,7 +40,8 @@ from walrusmq.runtime.time_slicer import Steps
 
 #: In a heartbeat: the rebalance timeout hasn't changed.
 UNCHANGED = -1
-CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1
+CLASSIC_MEMBER = 0
+CONSUMER_MEMBER = 1
 
 T = TypeVar("T")
 
@@ -66,6 +67,7 @@ def check_heartbeat(request: ConsumerGroupHeartbeatRequest, assignors: Collectio
     for name, text in texts.items():
         if text is not None and not text.strip():
             raise InvalidRequest(f"{name} can't be empty.")
+
     if request.member_epoch == JOIN_EPOCH:
         if request.rebalance_timeout_ms == UNCHANGED:
             raise InvalidRequest("A member that joins must give RebalanceTimeoutMs.")
@@ -77,6 +79,7 @@ def check_heartbeat(request: ConsumerGroupHeartbeatRequest, assignors: Collectio
         raise InvalidRequest(f"Only a member with an InstanceId can leave with epoch {AWAY_EPOCH}.")
     elif request.member_epoch < AWAY_EPOCH:
         raise InvalidRequest(f"MemberEpoch can't be {request.member_epoch}.")
+
     if request.server_assignor is not None and request.server_assignor not in assignors:
         raise UnsupportedAssignor(f"There is no such assignor. The broker has: {', '.join(assignors)}.")
 
@@ -126,8 +129,10 @@ def _stay(
         before = yield from _updated(old, request, client.viewer)
         if before is not old:
             group.change(old, before)
+
     member = yield from group.reconcile(before, request.member_epoch, owned)
     group.connections[member.member_id] = client.connection
+
     response = ConsumerGroupHeartbeatResponse(
         member_id=member.member_id, member_epoch=member.epoch, heartbeat_interval_ms=group.heartbeat_interval_ms()
     )
@@ -176,13 +181,17 @@ def _updated(
             yield from compile_pattern(pattern)
         except InvalidPattern as error:
             raise InvalidRegularExpression(f"SubscribedTopicRegex isn't a valid RE2 pattern: {error}") from error
+
     subscription = Subscription(names, pattern, viewer if pattern else None)
-    rack_id, assignor = request.rack_id or member.rack_id, request.server_assignor or member.assignor
+    rack_id = request.rack_id or member.rack_id
+    assignor = request.server_assignor or member.assignor
     timeout_ms = request.rebalance_timeout_ms
     timeout_ms = member.rebalance_timeout_ms if timeout_ms == UNCHANGED else timeout_ms
+
     present = member.subscription, member.rack_id, member.assignor, member.rebalance_timeout_ms
     if (subscription, rack_id, assignor, timeout_ms) == present:
         return member
+
     member = replace(
         member, subscription=subscription, rack_id=rack_id, assignor=assignor, rebalance_timeout_ms=timeout_ms
     )
@@ -210,6 +219,7 @@ def _describe(group: ConsumerGroup) -> Steps[described.DescribedGroup]:
         assignment_epoch=plan.target.epoch,
         assignor_name=group.planner.assignor,
     )
+
     for member in group.members.values():
         entry = described.Member(
             member_id=member.member_id,

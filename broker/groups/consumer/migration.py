@@ -57,6 +57,7 @@ def upgrade(group: ClassicGroup, members: ConsumerRoster, image: ImageState) -> 
     refusal = f"classic group {group.group_id} can't take members with group.protocol=consumer"
     if group.members and group.protocol_type != CONSUMER_PROTOCOL_TYPE:
         raise GroupIdNotFound(f"{refusal}: its members aren't consumers")
+
     claims = []
     for old in group.members.values():
         try:
@@ -66,6 +67,7 @@ def upgrade(group: ClassicGroup, members: ConsumerRoster, image: ImageState) -> 
             raise GroupIdNotFound(f"{refusal}: {error}") from error
         members.put(member.at(group.generation, MemberProgress.STABLE, assigned))
         claims.append((member.member_id, owned))
+
     # in a cooperative rebalance, a member may still have partitions that are no longer in its assignment
     for member_id, owned in claims:
         member = members[member_id]
@@ -85,6 +87,7 @@ def downgrade(members: ConsumerRoster, image: ImageState, now_ms: int) -> Steps[
         leader=None,
         current_state_timestamp=now_ms,
     )
+
     for member in members.values():
         assert member.classic is not None
         stored = MemberMetadata(
@@ -142,9 +145,9 @@ def _decoded(kind: type[T], data: bytes) -> Steps[T]:
 def _partition_ids(topics: Iterable[TopicPartition], image: ImageState) -> Steps[set[PartitionId]]:
     """Convert named partitions to ids, leaving out those that don't exist."""
     found = set()
-    for each in topics:
-        topic = image.topics_by_name.get(each.topic)
-        for index in each.partitions:
+    for named in topics:
+        topic = image.topics_by_name.get(named.topic)
+        for index in named.partitions:
             if topic is not None and 0 <= index < len(topic.partitions):
                 found.add((topic.id, index))
             yield

@@ -108,7 +108,9 @@ class ShareGroup(AssignedGroup):
     def topic_created(self, name: str, topic_id: bytes) -> None:
         """Have the group read a new topic from its first record, if a member subscribed before the topic existed."""
         if any(name in member.subscription.names for member in self.members.values()):
-            self._awaited = {each for each in self._awaited if each in self.rules.image.topics} | {topic_id}
+            self._awaited = {awaited_id for awaited_id in self._awaited if awaited_id in self.rules.image.topics} | {
+                topic_id
+            }
 
     def topics_in_use(self) -> None:
         """Return None, which means that no offsets expire."""
@@ -199,7 +201,9 @@ class ShareGroup(AssignedGroup):
     def keep(self, now_ms: int | None) -> None:
         """Confirm this round's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._awaited:
-            self._awaited = {each for each in self._awaited if self.members and each not in self.states.by_topic}
+            self._awaited = {
+                topic_id for topic_id in self._awaited if self.members and topic_id not in self.states.by_topic
+            }
         self.states.keep_changes()
         if self._is_ending:
             self._give_way(self, None)

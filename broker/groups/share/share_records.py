@@ -44,6 +44,7 @@ def member_records(
     yield
     if new is None:
         return [] if old is None else [StateRecord(position_key, None), StateRecord(identity_key, None)]
+
     records = []
     if old is None or _identity(old) != _identity(new):
         identity = ShareGroupMemberMetadataValue(
@@ -53,6 +54,7 @@ def member_records(
             subscribed_topic_names=list(new.subscription.names),
         )
         records.append(StateRecord(identity_key, identity))
+
     if old is None or _position(old) != _position(new):
         topics = (yield from by_topic(new.assigned)).items()
         position = ShareGroupCurrentMemberAssignmentValue(
@@ -69,6 +71,7 @@ def state_record(group_id: str, partition: PartitionId, state: ShareState | None
     key = ShareStateKey(group_id=group_id, topic_id=partition[0], partition=partition[1])
     if state is None:
         return StateRecord(key, None)
+
     value = ShareStateValue(
         state_epoch=state.state_epoch,
         leader_epoch=state.leader_epoch,
@@ -126,7 +129,7 @@ class StoredShareGroup(StoredGroup):
                 member_epoch=value.member_epoch,
                 previous_member_epoch=value.previous_member_epoch,
                 assigned_partitions=[
-                    consumers.TopicPartitions(topic_id=each.topic_id, partitions=each.partitions)
-                    for each in value.assigned_partitions
+                    consumers.TopicPartitions(topic_id=topic.topic_id, partitions=topic.partitions)
+                    for topic in value.assigned_partitions
                 ],
             )

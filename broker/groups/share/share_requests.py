@@ -68,10 +68,12 @@ def _stay(group: ShareGroup, request: ShareGroupHeartbeatRequest, client: Client
         before = _updated(old, request)
         if before is not old:
             group.change(old, before)
+
     member = yield from group.reconcile(before, request.member_epoch)
     response = ShareGroupHeartbeatResponse(
         member_id=member.member_id, member_epoch=member.epoch, heartbeat_interval_ms=group.heartbeat_interval_ms()
     )
+
     has_changed = member is not before and member.assigned.keys() != before.assigned.keys()
     # a member repeats its subscription after an error, when it may have missed a response
     if has_changed or request.member_epoch != before.epoch or request.subscribed_topic_names is not None:
@@ -83,7 +85,8 @@ def _stay(group: ShareGroup, request: ShareGroupHeartbeatRequest, client: Client
 
 def _updated(member: ConsumerMember, request: ShareGroupHeartbeatRequest) -> ConsumerMember:
     """Return the member updated from a heartbeat, or the same object if nothing changes. Raises InvalidRequest."""
-    names, rack_id = request.subscribed_topic_names, request.rack_id or member.rack_id
+    names = request.subscribed_topic_names
+    rack_id = request.rack_id or member.rack_id
     subscription = member.subscription if names is None else Subscription(frozenset(names))
     if (subscription, rack_id) == (member.subscription, member.rack_id):
         return member
@@ -117,6 +120,7 @@ def describe(group: ShareGroup) -> Steps[described.DescribedGroup]:
         assignment_epoch=plan.target.epoch,
         assignor_name=group.planner.assignor,
     )
+
     for member in group.members.values():
         topics = yield from with_names(member.assigned, group, described.TopicPartitions)
         entry = described.Member(

@@ -218,7 +218,8 @@ class ShareStates:
 
     def keep_changes(self) -> None:
         """Forget the old versions, now that the changes are stored."""
-        self.before, self.changed_bytes = {}, 0
+        self.before = {}
+        self.changed_bytes = 0
 
     def undo_changes(self) -> None:
         """Go back to what is stored."""
