@@ -156,8 +156,8 @@ class Snapshots:
             async for batch in self._log.read(self._index, end_offset - span, end_offset):
                 if (part := _part_in(batch)) is not None and part[0] == part[1].part_count - 1:
                     found = part[1]
-            end_offset = end_offset - span
-            span = 2 * span
+            end_offset -= span
+            span *= 2
         return found
 
     async def _read_from(self, snapshot: _Snapshot, end_offset: int | None) -> Stored | None:

@@ -106,6 +106,7 @@ class Gateway(Listener):
         self._all_limits = limits
         self._share_sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, Relayed)
         self._newest_connections = NewestConnections()
+
         new_route = partial(checked_route, node, _route)
         self.handling = Dispatcher(
             modules=HANDLER_MODULES,
@@ -116,6 +117,7 @@ class Gateway(Listener):
             new_route=new_route,
             slow_imports=SLOW_IMPORTS,
         )
+
         max_frame_bytes = node.settings.socket_request_max_bytes
         super().__init__(
             dispatcher=self.handling,

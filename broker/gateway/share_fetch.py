@@ -162,7 +162,7 @@ class _Relay:
                 chosen = [leaders[(own.shift + place) % len(leaders)] for place in range(request.max_records)]
                 own.shift += len(chosen)
                 await self._ask(others | dict.fromkeys(chosen, 1), leader_wait_ms)
-                asked = asked + len(chosen)
+                asked += len(chosen)
                 others = {}
                 if self._has_news or self._session.is_closed:
                     break

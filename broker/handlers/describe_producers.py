@@ -72,9 +72,10 @@ async def _producers(context: Context, name: str, index: int, limit: int) -> lis
     ]
 
     # an open transaction is known even if the producer state was lost
-    return described + [
+    described += [
         _state(ProducerSnapshot(key, transaction.epoch, NONE, ()), transaction) for key, transaction in opened.items()
     ]
+    return described
 
 
 def _state(producer: ProducerSnapshot, opened: OpenTransaction | None) -> ProducerState:

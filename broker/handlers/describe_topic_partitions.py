@@ -176,7 +176,8 @@ async def _add_segments(
 def _end_page(response: DescribeTopicPartitionsResponse, topic_place: int, place: int, rest: Cursor) -> None:
     """Drop everything from that partition of that topic on."""
     del response.topics[topic_place].partitions[place:]
-    del response.topics[topic_place + bool(place) :]
+    kept_topics = topic_place + 1 if place else topic_place
+    del response.topics[kept_topics:]
     response.next_cursor = rest
 
 

@@ -98,7 +98,7 @@ def plan_fetch(request: FetchRequest, context: Context) -> Steps[FetchPlan]:
             request.session_id, request.session_epoch, changed, forgotten, has_ids, now_s, principal
         )
         subscription = Subscription(version, node.slicer) if session is None else session.subscription
-        return FetchPlan(subscription, session, is_full=False)
+        return FetchPlan(subscription, session, False)
 
     if sessions.belongs_to(request.session_id, principal):
         sessions.close(request.session_id)
@@ -106,9 +106,9 @@ def plan_fetch(request: FetchRequest, context: Context) -> Steps[FetchPlan]:
     yield from subscription.replace(request.topics)
 
     if request.session_epoch == FINAL_EPOCH:
-        return FetchPlan(subscription, None, is_full=True)
+        return FetchPlan(subscription, None, True)
     session = sessions.create(subscription, has_ids, now_s, connection.peer_host, principal)
-    return FetchPlan(subscription, session, is_full=True)
+    return FetchPlan(subscription, session, True)
 
 
 def _entries(topics: list[Any], has_ids: bool) -> Iterator[tuple[TopicKey, Any]]:

@@ -147,11 +147,7 @@ class _Fetch:
 
         is_strict = self._request.share_acquire_mode == RECORD_LIMIT
         limits = FetchLimits(
-            member_id=self._session.member_id,
-            max_records=self._left_records,
-            max_bytes=self._left_bytes,
-            is_strict=is_strict,
-            minimum_one=not self._has_records,
+            self._session.member_id, self._left_records, self._left_bytes, is_strict, not self._has_records
         )
         try:
             check_readable(key, self._context)

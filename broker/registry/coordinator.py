@@ -152,16 +152,16 @@ class Registry:
 
         timeout_ms = (ANSWER_TIMEOUT_S + 2) * 1000
         cluster = self._services.cluster
-        patience = asyncio.timeout(None)
+        deadline = asyncio.timeout(None)
         try:
-            async with patience:
+            async with deadline:
                 if leader != self._parts.me.node_id:
-                    self._forwarded[patience] = leader
+                    self._forwarded[deadline] = leader
                 response: AskRegistryResponse = await cluster.call(leader, request, timeout_ms, self.answer)
         except TimeoutError:
             raise OutcomeUnknown(f"node {leader} has lost the lead of {SCHEMAS_TOPIC} without answering") from None
         finally:
-            self._forwarded.pop(patience, None)
+            self._forwarded.pop(deadline, None)
         return response
 
     def _check_topic(self) -> None:
@@ -247,9 +247,9 @@ class Registry:
     def _follow(self, change: MetadataChange) -> None:
         self.shards.follow(change)
         if self._forwarded and (topic := self.shards.log.topic) is not None:
-            for patience, asked in self._forwarded.items():
-                if asked != topic.partitions[0].open.leader and patience.when() is None:
-                    patience.reschedule(asyncio.get_running_loop().time() + FORMER_LEADER_S)
+            for deadline, asked in self._forwarded.items():
+                if asked != topic.partitions[0].open.leader and deadline.when() is None:
+                    deadline.reschedule(asyncio.get_running_loop().time() + FORMER_LEADER_S)
 
 
 def refusal(code: int, message: str) -> AskRegistryResponse:

@@ -104,5 +104,8 @@ def _may_match(asked: Content, version: Version, *, may_be_resolved: bool = Fals
         return False
     if asked.metadata in ("", stored.metadata):
         return True
+
     implied = {"properties": {VERSION_PROPERTY: str(version.number)}}  # Either side may leave this out.
-    return len({packed(merged_metadata(implied, unpacked(content.metadata))) for content in (asked, stored)}) == 1
+    asked_metadata = merged_metadata(implied, unpacked(asked.metadata))
+    stored_metadata = merged_metadata(implied, unpacked(stored.metadata))
+    return packed(asked_metadata) == packed(stored_metadata)

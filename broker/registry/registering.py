@@ -146,13 +146,9 @@ async def _import(call: Call, subject: str, fields: Json, schema_id: int, number
     if holders and holders[0].content != content:
         held = holders[0].content
         is_alike = (
-            len(
-                {
-                    (frozenset(candidate.references), candidate.metadata, candidate.rules)
-                    for candidate in (held, printed)
-                }
-            )
-            == 1
+            set(held.references) == set(printed.references)
+            and held.metadata == printed.metadata
+            and held.rules == printed.rules
         )
         if not is_alike or await in_any_spelling(call, holders[:1], printed) is None:
             raise Refused(Code.NOT_PERMITTED, f"Overwrite new schema with id {schema_id} is not permitted.")

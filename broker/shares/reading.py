@@ -137,7 +137,8 @@ class Reader:
                 return Delivery(cut, acquired)
 
         if isinstance(records, FileRegion):
-            records.position, records.size = start, end - start
+            records.position = start
+            records.size = end - start
             return Delivery(records, acquired)
         return Delivery(records[start:end], acquired)
 

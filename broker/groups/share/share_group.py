@@ -108,9 +108,8 @@ class ShareGroup(AssignedGroup):
     def topic_created(self, name: str, topic_id: bytes) -> None:
         """Have the group read a new topic from its first record, if a member subscribed before the topic existed."""
         if any(name in member.subscription.names for member in self.members.values()):
-            self._awaited = {awaited_id for awaited_id in self._awaited if awaited_id in self.rules.image.topics} | {
-                topic_id
-            }
+            self._awaited = {awaited_id for awaited_id in self._awaited if awaited_id in self.rules.image.topics}
+            self._awaited.add(topic_id)
 
     def topics_in_use(self) -> None:
         """Return None, which means that no offsets expire."""

@@ -16,7 +16,8 @@ def who(context: Context) -> str:
 def audit(context: Context, did: str, name: str, details: str = "", *, outcome: object = None) -> None:
     """Log a change, such as "deleted topic", unless its ``outcome`` is an error that says that it didn't happen."""
     if isinstance(outcome, RequestTimedOut):
-        details = f"{details}; " * bool(details) + "timed out, but may still take effect"
+        note = "timed out, but may still take effect"
+        details = f"{details}; {note}" if details else note
     elif isinstance(outcome, KafkaError):
         return
     source = f"{who(context)} {did}"
