@@ -55,6 +55,12 @@ class LiveFindings:
 
         self._of_applications: list[Finding] = []
         self._checking: asyncio.Task[list[Finding]] | None = None
+        self._is_check_outdated = False
+
+    def rights_changed(self) -> None:
+        """Forget the findings about applications, since they may name what the viewer can no longer see."""
+        self._of_applications = []
+        self._is_check_outdated = True
 
     def current(self) -> list[Finding]:
         """The problems and warnings, the worst first."""
@@ -73,6 +79,7 @@ class LiveFindings:
     async def check_applications(self, lags: Sequence[Lag]) -> None:
         """Begin to check the producers and groups, unless the last check is still under way."""
         if self._checking is None:
+            self._is_check_outdated = False
             self._checking = asyncio.create_task(self._diagnosis.of_applications(lags), name="checking applications")
             await asyncio.wait([self._checking], timeout=APPLICATIONS_WAIT_S)
 
@@ -81,7 +88,8 @@ class LiveFindings:
         checking = self._checking
         if checking is not None and checking.done():
             self._checking = None
-            self._of_applications = checking.result()
+            found = checking.result()
+            self._of_applications = [] if self._is_check_outdated else found
 
         await self._describe_nodes()
         await self._count_replicas()

@@ -395,7 +395,10 @@ class LivePicture:
             ):
                 if command.partition < MAX_PARTITIONS_OF_TOPIC:
                     self._touched.setdefault(command.topic_id, set()).add(command.partition)
-            case CreateTopic() | DeleteTopic() | CreatePartitions() | ChangeAcls() | ImageReplaced():
+            case CreateTopic() | DeleteTopic() | CreatePartitions():
+                self._is_outdated = True
+            case ChangeAcls() | ImageReplaced():
+                self._findings.rights_changed()
                 self._is_outdated = True
             case SetConfigs():
                 self._is_outdated |= command.resource_type == ResourceType.TOPIC
