@@ -32,11 +32,12 @@ from benchmarks.target import Target
 
 ROOT = Path(__file__).parents[1]
 BEGIN, END = "<!-- python -m benchmarks.compare --write -->\n", "<!-- end of its output -->\n"
-#: The README has the rows that start like this.
+#: The README has the rows that start like this. They include a load where Kafka wins.
 HEADLINES = (
     "| load |",
     "| --- |",
     "| 500 records/s, 100 partitions, 1 group |",
+    "| 10,000 records/s, 100 partitions, 1 group |",
     "| start |",
     "| 32 connections, both sync | requests/s |",
     "| produce large batches |",

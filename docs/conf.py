@@ -34,7 +34,22 @@ def include_examples(app, page, source):
     source[0] = re.sub(link, r"\g<0>\n\n```{literalinclude} \1\n:language: python\n```", source[0], flags=re.MULTILINE)
 
 
+def add_navigation(app, page, source):
+    """Build the sidebar from the index's lists of links. Code hosts can't render a toctree."""
+    if page != "index":
+        return
+
+    introduction, *sections = source[0].split("\n## ")
+    for section in sections:
+        caption = section.partition("\n")[0]
+        pages = "\n".join(re.findall(r"^- \[.+?\]\(([\w-]+)\.\w+\)", section, flags=re.MULTILINE))
+        introduction += f"\n```{{toctree}}\n:caption: {caption}\n:hidden:\n\n{pages}\n```\n"
+
+    source[0] = "\n## ".join([introduction, *sections])
+
+
 def setup(app):
+    app.connect("source-read", add_navigation)
     app.connect("source-read", include_examples)
     app.connect("builder-inited", copy_pictures)
     app.connect("autodoc-skip-member", skip_plain_fields)

@@ -76,7 +76,8 @@ def test_a_gateway_serves_clients(terminal: Terminal) -> None:
 def test_the_environment_file_for_systemd_is_valid(terminal: Terminal) -> None:
     (file,) = snippets("docs/containers.md", "ini")
     terminal.environment |= dict(line.split("=") for line in file.splitlines() if not line.startswith("#"))
-    assert json.loads(terminal.run("walrusmq config --json"))["join"]["value"] == "node-1.example.com:9093"
+    settings = json.loads(terminal.run("walrusmq config --json"))
+    assert settings["join"]["value"] == "node-1.example.com:9093,node-3.example.com:9093"
 
 
 def test_a_backup_is_restored(terminal: Terminal) -> None:

@@ -27,7 +27,8 @@ def test_the_first_example_is_a_test_that_passes(tmp_path: Path) -> None:
 
 
 def test_the_commands_print_what_was_sent(broker: BrokerProcess) -> None:
-    (commands,) = re.findall(r"```sh\n(walrusmq produce .*?)```", README, re.DOTALL)
+    (commands,) = re.findall(r"```sh\n(\./run produce .*?)```", README, re.DOTALL)
+    commands = commands.replace("./run", "walrusmq")  # tests/packaging/test_installs.py runs the script itself
     environment = os.environ | {"PATH": f"{PROGRAMS}:{os.environ['PATH']}", "WALRUS_BOOTSTRAP": broker.bootstrap}
     done = subprocess.run(
         ["sh", "-e", "-c", commands], env=environment, capture_output=True, text=True, timeout=LIMIT_S, check=False

@@ -101,12 +101,13 @@ def clone(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_the_readme_starts_a_broker_and_installs_only_once(clone: Path, tmp_path: Path) -> None:
-    serve, test, *_ = snippets("README.md")
+    serve, send_and_read, test, *_ = snippets("README.md")
+    send, read = send_and_read.splitlines()
     assert test == "./run-tests\n"
     with closing(Terminal(clone)) as terminal:
         terminal.serve(serve)
-        assert terminal.run("./run produce greetings 'hello, walrus' 2>&1").endswith("1 record to greetings\n")
-        assert terminal.run("./run consume greetings 2>&1") == "hello, walrus\n"
+        assert terminal.run(f"{send} 2>&1").endswith("1 record to greetings\n")
+        assert terminal.run(f"{read} 2>&1") == "hello, walrus\n"
     check_works(clone / ".venv" / "bin", tmp_path / "work")
 
 
