@@ -71,6 +71,11 @@ async def seal(node: Node, topic: str = "t") -> None:
     await node.rollovers.begin(partition, RolloverReason.MANUAL)
 
 
+async def run_periodic_check(node: Node) -> None:
+    """Let the cleaner look at every partition once, and finish what is due."""
+    await node.partitions.cleaner._compact_due()
+
+
 async def compacted(node: Node, rounds: int = 1) -> None:
     """Wait until this many rounds have succeeded since the node started."""
     await until(lambda: node.metrics.compactions >= rounds)
@@ -298,7 +303,7 @@ async def test_min_lag_protects_new_records_and_max_lag_overrides_the_dirty_rati
             await put_keyed(wire, ("k", str(value)))
             await seal(node)
         clock.ms += 100_000 - 1
-        await asyncio.sleep(0.05)
+        await run_periodic_check(node)
         assert node.metrics.compactions == 0, "the dirty ratio can never exceed 1"
         await put_keyed(wire, ("k", "young"), timestamp=clock.ms)
         await seal(node)
@@ -320,11 +325,9 @@ async def test_a_log_is_compacted_once_it_exceeds_the_dirty_ratio(
         await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=configs))
         await put_keyed(wire, ("new", "1"))  # the same size again, so half of the log is dirty
         await seal(node)
-        if is_compacted:
-            await compacted(node, 2)
-        else:
-            await asyncio.sleep(0.1)
-            assert node.metrics.compactions == 1
+
+        await run_periodic_check(node)
+        assert node.metrics.compactions == (2 if is_compacted else 1)
 
 
 async def test_compaction_and_retention_both_apply_with_both_policies(tmp_path: Path) -> None:
@@ -338,7 +341,7 @@ async def test_compaction_and_retention_both_apply_with_both_policies(tmp_path: 
         await becomes(wire, [(2, "a", "2"), (3, "b", "2")])
         assert sealed_of(node, "t")[0].max_timestamp == -1, "only the producer's state is left"
         clock.ms += 150_001
-        await asyncio.sleep(0.1)
+        await node.partitions.retention.apply()
         assert node.image.topics_by_name["t"].partitions[0].log_start_offset == 0, "the file is still too new"
         age_files(tmp_path)
         await until(lambda: node.image.topics_by_name["t"].partitions[0].log_start_offset == 4)

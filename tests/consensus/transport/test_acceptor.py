@@ -380,7 +380,8 @@ async def test_a_flooding_bulk_connection_gets_backpressure_and_is_served_later(
             for number in range(requests):
                 raw.request(number, ForwardProposeRequest(command=b"x"))
             await until(lambda: len(living.requests) == 10)
-            await asyncio.sleep(0.05)
+            (connection,) = living.transport._acceptor.connections
+            await until(lambda: not connection._transport.is_reading())
             assert len(living.requests) == 10
             gate.set()
             frames = [await raw.frame() for _ in range(requests)]
@@ -397,8 +398,11 @@ async def test_a_node_that_does_not_read_its_responses_gets_backpressure() -> No
             for number in range(5_000):
                 raw.request(number, wanted)
             (connection,) = living.transport._acceptor.connections
-            await until(lambda: connection._is_write_paused)
-            await asyncio.sleep(0.1)
+
+            def is_stalled() -> bool:
+                return connection._is_write_paused and not connection._transport.is_reading() and not connection._tasks
+
+            await until(is_stalled)
             assert len(living.requests) < 1_000
             assert connection.unsent_bytes < 300 * 30_000
 

@@ -8,19 +8,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from support.disks.crash_disk import CrashDisk
-from support.segments.segment_stores import TOPIC_ID
+from support.segments.segment_stores import TOPIC_ID, StillClock, start_store
 
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.files import Files, OsFiles
 from walrusmq.segments.log.checkpoint import (
     CLEAN_SHUTDOWN_FILE,
+    Points,
     RecoveryPoint,
     read_checkpoint,
     read_clean_shutdown,
-    remove_clean_shutdown,
     write_checkpoint,
     write_clean_shutdown,
 )
 from walrusmq.segments.log.partition_folder import CHECKPOINT, PartitionFolder
+from walrusmq.segments.store import SegmentStore
 
 files = OsFiles()
 points = st.builds(
@@ -67,21 +68,29 @@ def test_a_truncated_checkpoint_is_ignored(tmp_path: Path) -> None:
         assert read_checkpoint(files, folder, 3, 100) is None
 
 
-def consume(files, folder):
-    points = read_clean_shutdown(files, folder)
-    remove_clean_shutdown(files, folder)
-    return points
+def points_at_start(files: Files, folder: str) -> Points:
+    """Start a store, and return the recovery points that it has found. The store isn't shut down."""
+    store = SegmentStore(folder, files, StillClock())
+    start_store(store)
+    return store.opener.clean_points
 
 
 @given(st.dictionaries(keys, points, max_size=5))
-def test_a_clean_shutdown_file_can_only_be_read_once(
+def test_a_clean_shutdown_file_is_read_back_intact(
     tmp_path_factory, found: dict[tuple[bytes, int], RecoveryPoint]
 ) -> None:  # type: ignore[no-untyped-def]
     folder = tmp_path_factory.mktemp("data")
     write_clean_shutdown(files, str(folder), found)
-    assert consume(files, str(folder)) == found
-    assert not (folder / CLEAN_SHUTDOWN_FILE).exists()
-    assert consume(files, str(folder)) == {}
+    assert read_clean_shutdown(files, str(folder)) == found
+
+
+def test_only_the_first_start_finds_a_clean_shutdown_file(tmp_path: Path) -> None:
+    written = {(TOPIC_ID, 0): POINT}
+    write_clean_shutdown(files, str(tmp_path), written)
+
+    assert points_at_start(files, str(tmp_path)) == written
+    assert not (tmp_path / CLEAN_SHUTDOWN_FILE).exists()
+    assert points_at_start(files, str(tmp_path)) == {}
 
 
 def test_a_truncated_clean_shutdown_file_is_ignored_and_removed(tmp_path: Path) -> None:
@@ -90,7 +99,7 @@ def test_a_truncated_clean_shutdown_file_is_ignored_and_removed(tmp_path: Path) 
     whole = path.read_bytes()
     for size in range(len(whole)):
         path.write_bytes(whole[:size])
-        assert consume(files, str(tmp_path)) == {}
+        assert points_at_start(files, str(tmp_path)) == {}
         assert not path.exists()
 
 
@@ -100,4 +109,4 @@ def test_a_power_cut_neither_loses_a_clean_shutdown_file_nor_brings_it_back(tmp_
     write_clean_shutdown(disk, str(tmp_path), left)
     for expected in (left, {}):
         disk.power_on()
-        assert consume(disk, str(tmp_path)) == expected
+        assert points_at_start(disk, str(tmp_path)) == expected
