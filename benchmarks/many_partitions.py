@@ -109,7 +109,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--program", help="the walrusmq command of another installation")
     options = parser.parse_args(arguments)
     program = [options.program] if options.program else []
-    columns = ["partitions", "nothing happens", "a node is killed", "it returns", "all come of age"]
+    columns = ["partitions", "nothing happens", "a node is killed", "it returns", "all reach segment.ms"]
     sys.stdout.write(f"{machine()}\n\n| {' | '.join(columns)} |\n{'|---' * len(columns)}|\n")
     for count in options.partitions:
         cells = [f"{pause_s:.1f} s ({used_s:.1f} s of CPU)" for pause_s, used_s in kill_and_return(count, program)]

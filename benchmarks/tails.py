@@ -1,7 +1,7 @@
 """What quiet partitions cost with an object store: ``python -m benchmarks.tails``.
 
 Three nodes share a folder store. In each upload interval, every partition gets one record, and the next interval begins
-once all are uploaded. At the end, all segments come of age, as they do after a week. A real week has 2,900 intervals.
+once all are uploaded. At the end, all segments reach ``segment.ms``, as after a week. A real week has 2,900 intervals.
 The first row shows the memory of many partitions. The second follows a few until their segments are sealed by size.
 """
 

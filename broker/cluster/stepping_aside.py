@@ -136,7 +136,7 @@ class SteppingAside:
             self._fault,
         )
 
-        self._past_fault = f"the disk of {self._disk.folder} was sick" if self._disk.fault else "its network failed"
+        self._past_fault = f"the disk of {self._disk.folder} failed" if self._disk.fault else "its network failed"
         lifecycle.is_aside = True
         self._registration.pause()
         self._turn_clients_away(True)

@@ -13,7 +13,7 @@ from walrusmq.segments.segment import SealedSegment
 MIN_PIECES = 16
 """Shorter runs wait, so that a record is copied only a few times in its life."""
 MAX_PIECES = 1000
-"""One command names all pieces."""
+"""Limits the size of the merge command."""
 MAX_MERGED_BYTES = 16 << 20
 """One changed key makes compaction rewrite and copy the whole result."""
 MAX_EPOCHS = 1000

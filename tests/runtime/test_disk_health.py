@@ -55,7 +55,7 @@ async def test_a_call_hangs_after_the_timeout_and_until_it_returns(disk: CrashDi
         assert health.fault is None
         for _ in range(100):
             health.check()
-            assert health.problem.endswith(f"is sick: fsync of {health.folder} has taken more than 2 s")
+            assert health.problem.endswith(f"is failing: fsync of {health.folder} has taken more than 2 s")
     await syncing
     await check_until_healthy(health)
     assert not disk.listdir(health.folder)

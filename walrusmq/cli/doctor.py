@@ -136,7 +136,7 @@ async def _connection_advice(error: ClientError, bootstrap: str) -> str:
 
     return (
         "start a broker with `walrusmq serve`, or pass another address with --bootstrap. If one runs there, its "
-        "log says why it doesn't serve: it may lack a majority, or have a sick disk"
+        "log says why it doesn't serve: it may lack a majority, or have a failing disk"
     )
 
 

@@ -47,7 +47,7 @@ def groups() -> None:
 async def list_groups(as_json: bool, bootstrap: str) -> None:
     """List all groups with their lag. For a share group, the lag is its backlog.
 
-    BEHIND is the age of the oldest unread record. Finding it needs the right to read the topic.
+    BEHIND is the age of the oldest unread record. Finding it needs permission to read the topic.
     """
     from walrusmq.client.admin import Admin
 
@@ -107,7 +107,7 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
 async def describe(name: str, as_json: bool, bootstrap: str) -> None:
     """Show the members of a group, its lag in each partition, and why it has rebalanced.
 
-    BEHIND is the age of the first unread record. Finding it needs the right to read the topic.
+    BEHIND is the age of the first unread record. Finding it needs permission to read the topic.
     """
     from walrusmq.client.admin import Admin
 

@@ -35,7 +35,7 @@ MAX_REPORTS = 20
 COMMIT_TIMEOUT_MS = 15_000
 REFUSED_FOR_GOOD = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE, ErrorCode.INVALID_RECORD)
 EXAMPLES = """
-    walrusmq redrive dlq.orders --dry-run   # count the letters, by the topic that would get them
+    walrusmq redrive dlq.orders --dry-run   # count the records, by the topic that would get them
     walrusmq redrive dlq.orders --max 1     # try one
     walrusmq redrive dlq.orders
 """
@@ -44,8 +44,8 @@ EXAMPLES = """
 @command("redrive", examples=EXAMPLES)
 @click.argument("topic")
 @click.option("--dry-run", is_flag=True, help="Say what would be sent, and change nothing.")
-@click.option("-n", "--max", "most", type=click.IntRange(1), metavar="N", help="Stop after N letters.")
-@click.option("--skip", is_flag=True, help="Pass over the letters that can't be sent back, instead of stopping there.")
+@click.option("-n", "--max", "most", type=click.IntRange(1), metavar="N", help="Stop after N records.")
+@click.option("--skip", is_flag=True, help="Skip the records that can't be sent back, instead of stopping there.")
 @click.option("--to", metavar="TOPIC", help="Send the records to this topic instead.")
 @click.option("--overwrite", is_flag=True, help="In a compacted topic, also replace newer values and deletions.")
 @json_option
@@ -63,7 +63,7 @@ async def redrive(
     """Send dead letters back to the topics that they came from.
 
     They arrive as new records, so every group that reads those topics gets them again. The command stops at the end
-    that TOPIC had when it began. The letters stay in TOPIC, and the next run continues after the last one that was
+    that TOPIC had when it began. The records stay in TOPIC, and the next run continues after the last one that was
     sent. The group walrusmq-redrive keeps that position, so `walrusmq groups reset` moves it.
     """
     if to == topic:

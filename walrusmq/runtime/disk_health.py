@@ -94,7 +94,7 @@ class DiskHealth:
     @property
     def problem(self) -> str:
         """A line for operators that names the disk and the call. Empty while the disk is healthy."""
-        return "" if self.fault is None else f"the disk of {self.folder} is sick: {self.fault.text}"
+        return "" if self.fault is None else f"the disk of {self.folder} is failing: {self.fault.text}"
 
     @property
     def slow_call(self) -> Call | None:

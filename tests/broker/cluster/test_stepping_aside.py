@@ -62,7 +62,7 @@ async def test_a_sick_node_steps_aside_says_so_and_comes_back(
         await nodes.create(2, 3, 1)
         first = await nodes.put(b"before")
         patient, healthy = nodes[node_id], nodes[node_id % 3 + 1]
-        named = f"the disk of {tmp_path / str(node_id)} is sick: {call}"
+        named = f"the disk of {tmp_path / str(node_id)} is failing: {call}"
         async with await Wire.to(patient) as client:
             with sick(nodes.disks[node_id], calls, error, path):
                 second = await put_somehow(nodes, b"meanwhile")
@@ -112,7 +112,7 @@ async def test_a_single_node_reports_its_sick_disk_and_keeps_its_clients(tmp_pat
         reasons = nodes[1].monitoring.readiness.reasons
         with sick(nodes.disks[1], WRITES, errno.EROFS):
             assert (await nodes.send(b"refused")).error_code
-            await until(lambda: any("is sick: pwrite of" in each for each in reasons()))
+            await until(lambda: any("is failing: pwrite of" in each for each in reasons()))
             assert await nodes.read() == {0: b"before"}
         await until(lambda: not reasons())
         assert await nodes.put(b"after") == 1
@@ -122,7 +122,7 @@ async def test_doctor_finds_a_sick_disk_that_nobody_has_used_yet(tmp_path: Path)
     async with replicated_topic(tmp_path, 1, **QUICK) as nodes:
         with sick(nodes.disks[1], SYNCS, errno.EIO, "/metadata"):
             (found,) = await doctors_problems(nodes[1])
-            assert "is sick: fdatasync of" in found.what
+            assert "is failing: fdatasync of" in found.what
 
 
 @pytest.mark.parametrize("count", [1, 2])
