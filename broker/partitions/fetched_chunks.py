@@ -7,6 +7,7 @@ is dropped only if its consumer stays away while others keep waiting for room.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Hashable
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -15,6 +16,8 @@ if TYPE_CHECKING:
 
 MAX_KEPT_BYTES = 1 << 25
 """The limit on chunks that are kept or on their way, not counting the largest. Prefetches get only half of it."""
+SPARE_BYTES = 1 << 24
+"""More room for chunks on their way, for holders that owe none. Otherwise reads from a frozen node would block all."""
 CHECK_S = 0.25
 """How often to look for chunks to drop, while reads find no room."""
 ABANDONED_S = 10.0
@@ -39,6 +42,8 @@ class FetchedChunks:
         self._chunks: dict[Hashable, Chunk] = {}
         self._kept_bytes = 0
         self._reserved_bytes = 0
+        self._owed_chunks: Counter[tuple[int, ...]] = Counter()
+        """How many chunks are on their way from each set of holders."""
         self._waiting: dict[Partition, None] = {}
         """The partitions with a read that has found no room."""
         self._check: asyncio.TimerHandle | None = None
@@ -64,9 +69,12 @@ class FetchedChunks:
         """Whether there is room for a chunk that nobody has asked for yet."""
         return self._kept_bytes + self._reserved_bytes + size_bytes <= MAX_KEPT_BYTES // 2
 
-    def admits(self, partition: Partition) -> bool:
+    def admits(self, partition: Partition, holders: tuple[int, ...]) -> bool:
         """Whether there is room for a chunk that a consumer waits for. If not, the partition is notified later."""
-        if not self._exceeds(MAX_KEPT_BYTES - self._reserved_bytes):
+        reserved_bytes = self._reserved_bytes
+        if holders not in self._owed_chunks:
+            reserved_bytes = max(0, reserved_bytes - SPARE_BYTES)
+        if not self._exceeds(MAX_KEPT_BYTES - reserved_bytes):
             return True
 
         self._waiting[partition] = None
@@ -80,12 +88,16 @@ class FetchedChunks:
         """Whether the chunks alone exceed the limit, because batches were larger than the room reserved for them."""
         return self._exceeds(MAX_KEPT_BYTES)
 
-    def reserve(self, size_bytes: int) -> None:
+    def reserve(self, holders: tuple[int, ...], size_bytes: int) -> None:
         """Count a chunk that is on its way, until `release`."""
         self._reserved_bytes += size_bytes
+        self._owed_chunks[holders] += 1
 
-    def release(self, size_bytes: int) -> None:
+    def release(self, holders: tuple[int, ...], size_bytes: int) -> None:
         self._reserved_bytes -= size_bytes
+        self._owed_chunks[holders] -= 1
+        if not self._owed_chunks[holders]:
+            del self._owed_chunks[holders]
 
     def keep(self, key: Hashable, records: bytes, next_offset: int, keep_s: float) -> None:
         """Keep a chunk for at most so long."""

@@ -91,7 +91,7 @@ class RemoteReads:
 
         chunk = self._chunks.get(key)
         if chunk is None:
-            if key in self._pending or self._chunks.admits(partition):
+            if key in self._pending or self._chunks.admits(partition, segment.holders):
                 self._begin(partition, segment, offset, max_bytes, KEEP_FOR_CONSUMER_S)
             return None
         if len(chunk.records) > max_bytes and not minimum_one:
@@ -173,10 +173,10 @@ class RemoteReads:
             try:
                 await self._load(key, partition, segment, max_bytes, keep_s)
             finally:
-                self._chunks.release(reserved_bytes)
+                self._chunks.release(segment.holders, reserved_bytes)
 
         if self._pending.begin(partition, key, load):
-            self._chunks.reserve(reserved_bytes)
+            self._chunks.reserve(segment.holders, reserved_bytes)
 
     async def _load(
         self, key: Key, partition: Partition, segment: SealedSegment, max_bytes: int, keep_s: float

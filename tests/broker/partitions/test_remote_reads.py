@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -133,3 +134,22 @@ async def test_chunks_stay_within_their_limit_and_give_way_if_their_consumers_ar
 
     async with asyncio.timeout(1.9):
         await replay(reads)
+
+
+@with_skipped_waits
+async def test_reads_that_wait_for_frozen_nodes_do_not_hold_up_those_from_other_nodes():
+    holders = Holders()
+    frozen = (8, 9)
+
+    async def ask(holder, request, timeout_ms):
+        if holder in frozen:
+            await asyncio.Event().wait()
+        return await holders.ask(holder, request, timeout_ms)
+
+    reads = remote_reads.RemoteReads(ask)
+    for holder in frozen * 50:
+        reads.read(a_partition(), replace(SEGMENT, holders=(holder,)), 0, len(CHUNK), minimum_one=True)
+
+    async with asyncio.timeout(4):
+        await replay(reads)
+    await reads.stop()
