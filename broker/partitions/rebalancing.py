@@ -73,6 +73,7 @@ class Rebalancing:
         """The moves off filling disks that haven't ended. The first is under way."""
         self._freed_at_s = -math.inf
         """When the nodes will have removed the files that have moved away. Until then, their disks look too full."""
+        self._without_room: set[int] = set()
 
     def start(self) -> None:
         """Start the periodic check, if ``auto.leader.rebalance.enable`` is set."""
@@ -135,7 +136,10 @@ class Rebalancing:
 
         node_ids = [node.id for node in image.live_nodes]
         reports = await asyncio.gather(*map(self._ask_for_disk, node_ids))
-        disks = Disks({node_id: disk for node_id, disk in zip(node_ids, reports, strict=True) if disk is not None})
+        by_node = {node_id: disk for node_id, disk in zip(node_ids, reports, strict=True) if disk is not None}
+        disks = Disks(by_node, self._without_room)
+        self._without_room = {node_id for node_id in image.nodes if not disks.has_room(node_id)}
+
         for move in self._replica_moves:
             disks.move([], [move.target], move.size_bytes)
         return disks

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
 
 from walrusmq.broker.placement.layout import Layout
@@ -48,8 +48,10 @@ class Disk:
 class Disks:
     """The disks of the nodes that have reported their space, during one round of planning."""
 
-    def __init__(self, by_node: dict[int, Disk]) -> None:
+    def __init__(self, by_node: dict[int, Disk], without_room: Container[int] = ()) -> None:
+        """``without_room`` are the nodes that had no room when they last reported."""
         self.by_node = by_node
+        self._without_room = without_room
         self._are_all_filled = not any(disk.has_room(0) for disk in by_node.values())
 
     def filling(self, relieving: Iterable[int] = ()) -> set[int]:
@@ -65,9 +67,11 @@ class Disks:
         return self.by_node[node_id].used_share() <= RELIEVED_SHARE
 
     def has_room(self, node_id: int, size_bytes: int = 0) -> bool:
-        """See `Disk.has_room`. A node that hasn't reported may be asked, since it refuses what doesn't fit."""
+        """See `Disk.has_room`. A node that has never reported may be asked, since it refuses what doesn't fit."""
         disk = self.by_node.get(node_id)
-        if disk is None or disk.has_room(size_bytes):
+        if disk is None:
+            return node_id not in self._without_room
+        if disk.has_room(size_bytes):
             return True
 
         # If all disks are well filled, a move that copies nothing makes none of them worse off than the others.

@@ -20,6 +20,7 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rebalancing, rollovers
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
 from walrusmq.broker.placement.balance import Plan
+from walrusmq.consensus.transport.errors import NotSent
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.files import OsFiles
 
@@ -125,6 +126,27 @@ async def test_a_node_that_reports_a_full_disk_gets_its_partitions_once_it_has_r
             assert (led(one), moved(one)) == ([6, 0], 0)
             monkeypatch.setattr(FullDisk, "is_full", False)
             await until(lambda: led(one) == [3, 3])
+
+
+async def test_a_full_disk_whose_reports_stop_still_counts_as_full(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    unanswered = []
+
+    async def reach_nobody(node_id: int, *_: object) -> None:
+        unanswered.append(node_id)
+        raise NotSent("there is no connection")
+
+    monkeypatch.setattr(rebalancing, "REPORT_TIMEOUT_MS", PATIENCE_S * 1000)
+    async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
+        await create_topic(wire, "idle", 6)
+        async with joined_node(tmp_path / "2", join=join(one), files=FullDisk(), **QUICK):
+            balancer = one.partitions._rebalancing
+            await until(lambda: getattr(balancer._balance, "_balanced_index", None))
+
+            monkeypatch.setattr(balancer, "_call_peer", reach_nobody)
+            await until(lambda: unanswered.count(2) >= 3)
+            assert moved(one) == 0
 
 
 async def test_a_node_with_a_full_disk_is_not_asked_again_during_the_pause(
