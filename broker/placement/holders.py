@@ -140,16 +140,17 @@ def allowed_crowding(image: ClusterImage, partition: PartitionImage, config: Log
     """How many pairs of a sealed segment's ``count`` replicas may share a rack.
 
     Sealed segments are as far apart as the assigned nodes, which an operator may have put close together. But those
-    of a rotating topic are never all in one rack.
+    of a rotating topic are all in one rack only if there is no other.
     """
+    layout = layout_of(image)
     all_in_one_rack = count * (count - 1) // 2
     in_two_racks = max(0, all_in_one_rack - 1)
-    allowed = layout_of(image).crowding(partition.assigned)
+    allowed = layout.crowding(partition.assigned)
     if config.rotates_leader:
         allowed = min(allowed, in_two_racks)
     if not image.supports(Feature.BALANCED_PLACEMENT):
         allowed = max(allowed, in_two_racks)
-    return allowed
+    return max(allowed, layout.least_crowding(count))
 
 
 def _spread(layout: Layout, chosen: list[int], takers: Sequence[int], allowed: int) -> list[int]:

@@ -43,20 +43,22 @@ def evened(topics: Sequence[tuple[bytes, Leaders]], nodes: set[int]) -> Steps[li
             yield
             if not room:
                 return moves
-            moves += _moves_of(topic_id, leaders, excess, room, min_gap)
+            moves += yield from _moves_of(topic_id, leaders, excess, room, min_gap)
     assert not room, "a node above its overall share is above its share of some topic"
     return moves
 
 
 def _moves_of(
     topic_id: bytes, leaders: Leaders, excess: dict[int, int], room: dict[int, int], min_gap: int
-) -> list[LeaderMove]:
+) -> Steps[list[LeaderMove]]:
     """Moves of one topic's partitions, each to a node that leads at least ``min_gap`` fewer of them."""
     moves = []
     counts = Counter(leaders)
     for partition, leader in enumerate(leaders):
         if leader not in excess or not room:
             continue
+
+        yield
         taker = min(room, key=lambda node: (counts[node], -room[node], node))
         if counts[leader] - counts[taker] < min_gap:
             continue

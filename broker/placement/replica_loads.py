@@ -65,7 +65,7 @@ class ReplicaLoads:
     def is_clearly_uneven(self) -> bool:
         """Whether a node is further from its share than the placement of new topics would explain."""
         led = Counter(partition.planned[0] for partition in self._partitions)
-        fair = len(self._partitions) / len(self._layout.nodes)
+        fair = len(self._partitions) / max(1, len(self._layout.nodes))
         if any(_is_off(led[node_id], fair) for node_id in self._layout.nodes):
             return True
         return is_uneven(self._layout, Counter(partition.planned for partition in self._partitions))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -140,6 +141,14 @@ def test_many_partitions_move_in_several_rounds(monkeypatch: pytest.MonkeyPatch)
     cluster = Cluster(register(1), register(2), create(1, 100))
     cluster.plan_moves()
     assert [len(cluster.plan_moves()) for _ in range(9)] == [7, 7, 7, 7, 7, 7, 7, 1, 0]
+
+
+def test_the_moves_of_a_large_topic_are_planned_in_small_steps() -> None:
+    leaders = [1] * 300
+    left = [leaders.count(1) for _ in evened([(topic_id(1), leaders)], {1, 2, 3})]
+
+    assert left[-1] == 100
+    assert max(before - after for before, after in pairwise(left)) == 1
 
 
 @given(st.lists(st.lists(st.integers(1, 5), min_size=1, max_size=12), max_size=12), st.sets(st.integers(1, 5)))

@@ -11,17 +11,19 @@ from hypothesis import strategies as st
 from support.metadata.image_commands import Applied, create, register, roll, topic_id
 from support.nodes.embedded import settings
 
-from walrusmq.broker.metadata.commands import FEATURE_LEVEL, EndSession, MarkAutomatic, SetFeatureLevel
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL, EndSession, MarkAutomatic, MarkLeaving, SetFeatureLevel
 from walrusmq.broker.metadata.members import confirmations
 from walrusmq.broker.placement import balance
 from walrusmq.broker.placement.disks import Disk, Disks
 from walrusmq.broker.placement.layout import DRAWS, Layout, Position
 from walrusmq.broker.placement.members import assignment
 from walrusmq.broker.placement.new_partitions import places_of_new_topic
+from walrusmq.broker.placement.survey import survey
 from walrusmq.broker.placement.voters import next_change, racks_to_grow, survives_any_rack
 from walrusmq.consensus.raft.configuration import Configuration, PromoteLearners, QuorumMember
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.segments.log_config import LogConfig
 
 SETTINGS = settings(Path("unused"))
 GB = 10**9
@@ -171,6 +173,25 @@ def test_a_dead_node_is_replaced_from_all_of_its_rack_and_awaited_if_it_is_the_o
     assert chosen[5] == DRAWS
     assert chosen[3] == pytest.approx(chosen[4], rel=0.2)
     assert not chosen[2]
+
+
+def test_nothing_moves_while_all_nodes_are_leaving():
+    cluster = Cluster("abc", partitions=3, cleanup_policy="compact")
+    for node_id in (1, 2, 3):
+        cluster.apply(MarkLeaving(node_id=node_id, is_leaving=True))
+
+    cluster.balance = balance.Balance()
+    assert cluster.settle() == []
+
+
+@pytest.mark.parametrize(("new_rack", "moving_bytes"), [("a", 0), ("b", GB)])
+def test_a_segment_in_one_rack_is_still_to_move_only_if_there_is_another_rack(new_rack, moving_bytes):
+    cluster = Cluster("aaa", partitions=1)
+    cluster.join(new_rack)
+    cluster.roll(0, (2, 3, 4), GB)
+
+    found = run_to_end(survey(cluster.image, lambda _: LogConfig()))
+    assert found.moving_bytes == moving_bytes
 
 
 def disk(used_gb, held_gb=None):
