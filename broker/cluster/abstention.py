@@ -48,7 +48,9 @@ class Abstention:
         """
         if not self.is_behind:
             return False
-        me, voters = self._parts.me.node_id, self._parts.proposer.log.core.configuration.voters
+
+        me = self._parts.me.node_id
+        voters = self._parts.proposer.log.core.configuration.voters
         is_other_leaders = isinstance(message, AppendRequest) and message.sender != me
         if is_other_leaders and voters == {me} and message.sender not in self._parts.image.removed_nodes:
             self._parts.lifecycle.fail(OutdatedMetadata(self._parts.settings.data_dir, message.sender))
@@ -56,7 +58,8 @@ class Abstention:
 
     async def watch(self) -> None:
         """Ask the other voters whether they are copies too, until this node may vote."""
-        parts, has_warned = self._parts, False
+        parts = self._parts
+        has_warned = False
         began_s = parts.awake.monotonic()
         while self.is_behind:
             voters = parts.proposer.log.core.configuration.voters
@@ -64,6 +67,7 @@ class Abstention:
             if voters and 2 * are_copies.count(False) <= len(voters):
                 self._may_vote = True
                 return
+
             if not has_warned and parts.awake.monotonic() >= began_s + WARN_AFTER_S:
                 has_warned = True
                 logger.warning(

@@ -89,9 +89,12 @@ class AppliedElsewhere:
                 request = AwaitAppliedRequest(index=index, timeout_ms=TIMEOUT_MS)
                 response: AwaitAppliedResponse = await self._send_request(node_id, request, CALL_TIMEOUT_MS)
                 self._known[node_id] = response.applied_index
-                for each in [each for each in requested if each[0] <= response.applied_index]:
-                    requested.remove(each)
-                    wake(each[1])
+
+                for awaited_index, wait in list(requested):
+                    if awaited_index <= response.applied_index:
+                        requested.remove((awaited_index, wait))
+                        wake(wait)
+
                 if response.applied_index < index:
                     return
         except TransportError:

@@ -104,7 +104,8 @@ class Cluster:
 
         Call this before `listen`. Raises OSError.
         """
-        parts, self._socket = self._parts, self._bind()
+        parts = self._parts
+        self._socket = self._bind()
         return await wait_for_member(self._socket, parts.me.cluster_id, parts.encryption.between_nodes, wait_s)
 
     async def join_or_found(self) -> NodeIdentity:
@@ -123,6 +124,7 @@ class Cluster:
                 return founder(settings.node_id, settings.cluster_id)
             settings.join = (caller,)
             self.secrecy.distrust_caller()
+
         peers = (await self._ensure_multi_node()).peers
         try:
             joined = await peers.join(settings.node_id, settings.join)
@@ -130,19 +132,26 @@ class Cluster:
             identity = founder(settings.node_id, settings.cluster_id)
             peers.set_ids(identity.node_id, identity.cluster_id)
             return identity
+
         return NodeIdentity(
-            joined.node_id, joined.cluster_id, has_joined=True, has_zero_epochs=joined.has_zero_epochs,
-            replaces=joined.replaces, given_node_id=None if settings.node_id == joined.node_id else settings.node_id,
-        )  # fmt: skip
+            joined.node_id,
+            joined.cluster_id,
+            has_joined=True,
+            has_zero_epochs=joined.has_zero_epochs,
+            replaces=joined.replaces,
+            given_node_id=None if settings.node_id == joined.node_id else settings.node_id,
+        )
 
     async def find_members(self) -> None:
         """Connect to the members in the open metadata log, or ask for them if it lists none yet.
 
         Raises OwnCluster, MembersUnknown, JoinRefused.
         """
-        join, folder = self._parts.settings.join, self._parts.settings.data_dir
+        join = self._parts.settings.join
+        folder = self._parts.settings.data_dir
         log = self._parts.proposer.log
         self._has_log = True
+
         if self._multi_node is None and log.is_alone:
             if join and not self._parts.settings.join_or_found:
                 raise OwnCluster(
@@ -152,9 +161,11 @@ class Cluster:
             assert self._socket is not None, "listen() must be called first"
             asyncio.get_running_loop().add_reader(self._socket.fileno(), self._first_peer_connected)
             return
+
         if self._multi_node is None:
             await self._ensure_multi_node()
             return
+
         multi_node = self._multi_node
         if not log.core.configuration.members and not multi_node.peers.has_met:
             if not join:
@@ -171,6 +182,7 @@ class Cluster:
         is_only_voter = parts.proposer.log.core.configuration.voters == {parts.me.node_id}
         if self._run.has_copied_metadata and is_only_voter and listening_time_s(parts.settings):
             await parts.lifecycle.unless_failed(asyncio.sleep(COPY_WAIT_S))
+
         self.registration.listen_addresses = listen_addresses
         await self.registration.register()
         self.secrecy.require_if_proven(self._drop_unproven)
@@ -208,6 +220,7 @@ class Cluster:
             raise SecretNeeded(
                 f"internal.listen {listen} can be reached from outside: set cluster.secret, the same on all nodes"
             )
+
         with naming_setting("internal.listen", listen):
             listening_socket = bound_socket(*listen)
         try:
@@ -246,14 +259,22 @@ class Cluster:
         from walrusmq.broker.cluster.multi_node import MultiNode
 
         multi_node = MultiNode(
-            self._parts, self._callbacks, self.registration, self._run, self.counters, self.secrecy,
-            lambda *arguments: self.streamed(*arguments),
-        )  # fmt: skip
+            parts=self._parts,
+            callbacks=self._callbacks,
+            registration=self.registration,
+            run=self._run,
+            counters=self.counters,
+            secrecy=self.secrecy,
+            streamed=lambda *arguments: self.streamed(*arguments),
+        )
         for load in self._handler_loaders:
             multi_node.handlers.add(load())
-        listening_socket, self._socket = self._socket, None
+
+        listening_socket = self._socket
+        self._socket = None
         if listening_socket is not None:
             asyncio.get_running_loop().remove_reader(listening_socket.fileno())
+
         self._multi_node = multi_node
         self.internal_address = await multi_node.peers.listen(listening_socket)
         if self._has_log:

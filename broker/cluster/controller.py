@@ -63,6 +63,7 @@ class Controller:
         log = self._proposer.log
         core = log.core
         leadership = core.leadership
+
         # An earlier controller's entries must be applied, not just committed, because they may end a session.
         is_ready = leadership is not None and core.may_serve and log.applied_index >= leadership.first_index
         if is_ready != self._watch.is_controlling:
@@ -73,17 +74,20 @@ class Controller:
             else:
                 for waiting in self._watch.deposed():
                     _answer(waiting.answer_to, self._refused(Refusal.NOT_CONTROLLER))
+
         if not is_ready or log.is_alone:
             self._was_alone = True
             return False
         if self._was_alone:  # nobody has sent heartbeats until now
             self._was_alone = False
             self._watch.elected(now_s)
+
         for waiting, refusal in self._watch.confirmed(core.quorum_confirmed_s):
             if refusal is None:
                 _answer(waiting.answer_to, NodeHeartbeatResponse(controller_id=self._me.node_id, term=core.term))
             else:
                 _answer(waiting.answer_to, self._refused(refusal))
+
         for dead in self._watch.tick(now_s):
             self._declare_dead(dead, "its heartbeats have stopped")
         return True
@@ -111,12 +115,14 @@ class Controller:
         """Answer a node's heartbeat once a majority has confirmed that this node leads."""
         if request.node_id != peer.node_id:
             raise InvalidRequest(f"node {peer.node_id} can't send a heartbeat for node {request.node_id}")
+
         response: asyncio.Future[NodeHeartbeatResponse] = asyncio.get_running_loop().create_future()
         self.sick_nodes.heard(request.node_id, request.disk_problem)
         if request.disk_problem:
             self._proposer.log.hurry()
         refusal = self._watch.heard(request.node_id, request.incarnation, self._awake.monotonic(), response)
         answer = await response if refusal is None else self._refused(refusal)
+
         if request.disk_problem and not request.is_aside and request.node_id != self._me.node_id:
             answer.may_step_aside = bool(self.sick_nodes.healthy_majority())
         if request.disk_problem and self._image.is_live(request.node_id):
@@ -129,7 +135,10 @@ class Controller:
         reported = self._reserves_used | {latest.node_id: latest.reserve_used_percent}
         voters = self._proposer.log.core.configuration.voters
         self._reserves_used = {node_id: reported.get(node_id, 0) for node_id in voters if self._image.is_live(node_id)}
-        return max(sorted(self._reserves_used.values())[: len(voters) // 2 + 1], default=0)
+
+        majority = len(voters) // 2 + 1
+        least_used = sorted(self._reserves_used.values())[:majority]
+        return max(least_used, default=0)
 
     def _refused(self, refusal: Refusal) -> NodeHeartbeatResponse:
         return NodeHeartbeatResponse(

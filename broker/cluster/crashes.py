@@ -110,15 +110,15 @@ class Crashes:
 
     async def _is_confirmed(self, node_id: int) -> bool:
         """Whether a second node confirms the crash, or no other node is live. The first confirmation is enough."""
-        others = [each.id for each in self._image.live_nodes if each.id not in (node_id, self._me.node_id)]
+        others = [node.id for node in self._image.live_nodes if node.id not in (node_id, self._me.node_id)]
         probes = [asyncio.create_task(self._ask(other, node_id)) for other in others]
         try:
             for probe in asyncio.as_completed(probes):
                 if await probe:
                     return True
         finally:
-            for each in probes:
-                each.cancel()
+            for task in probes:
+                task.cancel()
         return not others
 
     async def _ask(self, other: int, node_id: int) -> bool:

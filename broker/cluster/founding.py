@@ -91,6 +91,7 @@ async def _member_calling(
     except (MalformedMessage, OSError) as error:
         logger.debug("a connection to internal.listen began without a hello: %s", error)
         return None
+
     caller = Address(hello.listen_host or "", hello.listen_port)
     if hello.cluster_id is None or cluster_id not in (None, hello.cluster_id) or not caller.is_possible:
         return None

@@ -57,6 +57,7 @@ class Heartbeats:
         self._aside = aside
         self._send_request = send_request
         self._live_until = live_until
+
         self._is_started = False
         self._beats_without_controller = 0
         self._timer: asyncio.TimerHandle | None = None
@@ -113,37 +114,46 @@ class Heartbeats:
     def _send(self) -> None:
         self._aside.check()
         self.update_lease()
-        session, controller = self._registration.session, self._proposer.log.leader
+
+        session = self._registration.session
+        controller = self._proposer.log.leader
         self._beats_without_controller = self._beats_without_controller + 1 if controller == NOBODY else 0
         if self._beats_without_controller == NO_CONTROLLER_BEATS:
             logger.error("this node finds no controller, and takes no records without one. %s", NEEDS_MAJORITY)
+
         has_news = session.incarnation >= 0 or self._aside.problem
         if controller == NOBODY or not has_news or len(self._outstanding) >= MAX_OUTSTANDING_HEARTBEATS:
             return
         if self._proposer.log.is_alone or self._me.node_id in self._image.removed_nodes:
             return
+
         self._outstanding.run(self._send_one(controller, session.beat(self._clock.monotonic())), "a heartbeat")
 
     async def _send_one(self, controller: int, heartbeat: Heartbeat) -> None:
         request = NodeHeartbeatRequest(
-            node_id=self._me.node_id, incarnation=heartbeat.incarnation, applied_index=self._proposer.log.applied_index,
-            disk_problem=self._aside.problem, is_aside=self._lifecycle.is_aside,
+            node_id=self._me.node_id,
+            incarnation=heartbeat.incarnation,
+            applied_index=self._proposer.log.applied_index,
+            disk_problem=self._aside.problem,
+            is_aside=self._lifecycle.is_aside,
             reserve_used_percent=self._proposer.log.reserve.used_percent,
-        )  # fmt: skip
+        )
         try:
             response: NodeHeartbeatResponse = await self._send_request(controller, request, CALL_TIMEOUT_MS)
         except TransportError as error:
             logger.debug("a heartbeat to node %d wasn't answered: %s", controller, error)
             self._record_outcome(None)
             return
+
         self._record_outcome((controller, heartbeat.incarnation) if response.error_code == ErrorCode.NONE else None)
         self._aside.answered(response)
         session = self._registration.session
+        is_current = session.incarnation >= 0 and heartbeat.incarnation == session.incarnation
         if response.error_code == ErrorCode.NONE:
             self._proposer.shares.voters_used_percent = response.reserve_used_percent
             session.answered(heartbeat)
             self.update_lease()
-        elif response.error_code in SESSION_ENDED and heartbeat.incarnation == session.incarnation >= 0:
+        elif response.error_code in SESSION_ENDED and is_current:
             self._registration.renew()
 
     def _record_outcome(self, renewed: tuple[int, int] | None) -> None:

@@ -61,19 +61,23 @@ class Joins:
             # an empty folder. So ask for frequent heartbeats, and wait to see whether that node still answers.
             log.hurry()
             await asyncio.sleep(log.core.config.election_min_s)
+
         if log.leader == NOBODY:
             return self._answer_join(ErrorCode.NOT_CONTROLLER, f"it knows no controller. {NEEDS_MAJORITY}")
         if not log.core.may_serve:
             return self._answer_join(ErrorCode.NOT_CONTROLLER, "it isn't the controller, or isn't ready yet")
+
         running = self._running()
         replaced = predecessor(request, self._image, log.core.configuration, running)
         was_lost = request.cluster_id is None and request.node_id in self._me.lost_nodes
         if (replaced is not None or was_lost) and self._is_used(request.node_id):
             # The node gets a new id, because it has forgotten the votes that it cast under its old id.
             request.node_id = -1
+
         problem = self._problem_with(request)
         if problem is not None:
             return self._answer_join(*problem)
+
         node_id = request.node_id if request.node_id >= 0 else self._id_for(request)
         known = log.core.configuration.member(node_id)
         here = Address(request.host, request.port)
@@ -82,11 +86,13 @@ class Joins:
             change = AddLearner(node_id, request.host, request.port)
         elif here != (known.host, known.port) and not is_wildcard(here):
             change = MoveMember(node_id, request.host, request.port)
+
         try:
             if change is not None:
                 await self._change(change)
         except (NotLeader, ChangeRefused, KafkaError) as error:
             return self._answer_join(ErrorCode.REQUEST_TIMED_OUT, str(error))
+
         if known is None:
             logger.info("node %d joined from %s:%d", node_id, request.host, request.port)
             if len(log.core.configuration.members) == 2:
@@ -94,13 +100,15 @@ class Joins:
                     "with two nodes, only node %d can be the controller: add a third to tolerate a node failure",
                     self._me.node_id,
                 )
+
         response = self._answer_join(ErrorCode.NONE, None, node_id)
         # The replaced node's last registration may have been applied meanwhile, so read its incarnation again.
         if replaced is not None:
             replaced = predecessor(request, self._image, log.core.configuration, running)
         if replaced is not None:
             logger.warning("node %d has an empty data folder, and replaces node %d", node_id, replaced.id)
-            response.replaced_node_id, response.replaced_incarnation = replaced.id, replaced.incarnation
+            response.replaced_node_id = replaced.id
+            response.replaced_incarnation = replaced.incarnation
         return response
 
     def _running(self) -> set[int]:
@@ -121,6 +129,7 @@ class Joins:
                 f"the data folder belongs to cluster {request.cluster_id}, and this is {self._me.cluster_id}: "
                 "start the node with its own cluster's address in join, or with another data.dir",
             )
+
         if request.feature_level < self._image.feature_level or request.format_version < FORMAT_VERSION:
             return (
                 ErrorCode.UNSUPPORTED_VERSION,
@@ -128,6 +137,7 @@ class Joins:
                 f"supports levels up to {request.feature_level}: start the node with a newer version, or without "
                 "feature.level.max",
             )
+
         if request.cluster_id is not None and not self._proposer.log.core.is_member(request.node_id):
             # A node that registered was once a member. If it isn't now, it was removed, or dropped in a recovery.
             if request.node_id in self._image.removed_nodes or request.node_id in self._image.nodes:
@@ -136,6 +146,7 @@ class Joins:
             return ErrorCode.REQUEST_TIMED_OUT, f"this controller doesn't know node {request.node_id}"
         if request.cluster_id is not None and request.node_id in self._image.removed_nodes:
             return ErrorCode.REQUEST_TIMED_OUT, f"node {request.node_id} is being removed from the cluster"
+
         if request.cluster_id is None and self._is_taken(request):
             is_gone = request.node_id in self._image.removed_nodes
             whose = "belonged to a node that has been removed" if is_gone else "belongs to another node"
@@ -150,6 +161,7 @@ class Joins:
             return True
         if request.node_id < 0 or self._handed_out.get(request.start_id) == request.node_id:
             return False
+
         member = self._proposer.log.core.configuration.member(request.node_id)
         if member is None:
             return request.node_id in self._image.nodes
@@ -171,11 +183,12 @@ class Joins:
             known = max(taken, default=0) + 1
             if known > MAX_NODE_ID:
                 known = next(node_id for node_id in count(1) if node_id not in taken)
+
             for member in members:
-                if (member.host, member.port) == (request.host, request.port) and (
-                    not member.is_voter and not self._is_used(member.node_id)
-                ):
+                is_same_address = (member.host, member.port) == (request.host, request.port)
+                if is_same_address and not member.is_voter and not self._is_used(member.node_id):
                     known = member.node_id
+
             if len(self._handed_out) >= MAX_HANDED_OUT:
                 del self._handed_out[next(iter(self._handed_out))]
             self._handed_out[request.start_id] = known
@@ -213,11 +226,14 @@ class Joins:
         if self._is_changing or now_s < self._next_check_s or core.configuration_index > core.commit:
             return
         self._next_check_s = now_s + VOTER_CHECK_S
-        members, leadership = core.configuration, core.leadership
+
+        members = core.configuration
+        leadership = core.leadership
         assert leadership is not None, "only the leader changes the members"
-        quiet_s = {each.node_id: now_s - leadership.heard_s(each.node_id) for each in members.members}
+        quiet_s = {member.node_id: now_s - leadership.heard_s(member.node_id) for member in members.members}
         quiet_s[self._me.node_id] = 0.0
         silent = {node_id for node_id, for_s in quiet_s.items() if for_s > core.config.election_max_s}
+
         able = {
             learner
             for learner in members.learners - silent
@@ -226,6 +242,7 @@ class Joins:
         lost = {node_id for node_id, for_s in quiet_s.items() if for_s > VOTER_LOST_S}
         if able:  # a dead node that has been replaced needn't be waited for
             lost |= {node.id for node in self._image.nodes.values() if node.is_leaving and not node.is_live} & silent
+
         change = next_change(
             members,
             self._me.node_id,

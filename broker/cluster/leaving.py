@@ -45,23 +45,27 @@ def held_by(image: ClusterImage, node_id: int) -> Steps[Held]:
     """Count the partitions and segments that a live node must move away before it is removed."""
     led = followed = sealed = size_bytes = 0
     for _, _, partition in list(image.partitions()):
-        led += partition.open.leader == node_id
-        followed += node_id in partition.open.members[1:]
-        held = [each for each in partition.summary.tallies if node_id in each.holders]
-        sealed += sum(each.segments for each in held)
-        size_bytes += sum(each.size_bytes for each in held)
+        if partition.open.leader == node_id:
+            led += 1
+        if node_id in partition.open.members[1:]:
+            followed += 1
+
+        held = [tally for tally in partition.summary.tallies if node_id in tally.holders]
+        sealed += sum(tally.segments for tally in held)
+        size_bytes += sum(tally.size_bytes for tally in held)
         yield
     return Held(led, followed, sealed, size_bytes)
 
 
 def lost_with(image: ClusterImage, node_id: int) -> Steps[str]:
     """The partitions and offsets that may be lost with a node, in words. Empty if there are none."""
-    listed, count = [], 0
+    listed = []
+    count = 0
     for topic, index, partition in list(image.partitions()):
         if ranges := offsets_only_on(image, partition, (node_id,)):
             count += 1
             if count <= MAX_LISTED_PARTITIONS:
-                offsets = _some([str(each) for each in ranges[:MAX_LISTED_RANGES]], len(ranges))
+                offsets = _some([str(span) for span in ranges[:MAX_LISTED_RANGES]], len(ranges))
                 listed.append(f"{topic.name}-{index} (offsets {offsets})")
         yield
     return f"{counted(count, 'partition')}: {_some(listed, count)}" if count else ""
@@ -100,6 +104,7 @@ class LeavingMarks:
         if self._term != self._proposer.log.term:
             self._term = self._proposer.log.term
             self._asked_s.clear()
+
         for node in self._image.nodes.values():
             if node.is_leaving and now_s >= self._asked_s.setdefault(node.id, now_s) + ASKED_FOR_S:
                 del self._asked_s[node.id]

@@ -180,6 +180,7 @@ class SessionWatch:
             return refusal
         if len(self._waiting) >= MAX_WAITING:
             return Refusal.TOO_MANY
+
         self._sessions[node_id].dies_s = now_s + self._timeout_s
         self._heard_s[node_id] = now_s
         self._waiting.append(Waiting(node_id, incarnation, now_s, answer_to))
@@ -208,6 +209,7 @@ class SessionWatch:
         """Return the nodes to declare dead. Each is returned only once, unless ``not_ended`` is called for it."""
         if self._elected_s is None:
             return []
+
         dead = []
         for node_id, session in self._sessions.items():
             if now_s >= session.dies_s and not session.is_ending:

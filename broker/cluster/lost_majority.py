@@ -76,6 +76,7 @@ class StoppedMember:
         files = files or OsFiles()
         if not files.exists(data_dir):
             raise NotRecoverable(f"there is no data folder {data_dir}")
+
         self._folder = DataFolder(data_dir, files)
         identity = self._folder.open(None, None, may_found=False)
         self._storage = GroupStorage(os.path.join(self._folder.path, "metadata"), files)
@@ -97,10 +98,12 @@ class StoppedMember:
 
     def _read(self) -> None:
         recovered = self._storage.open()
-        snapshot, entries = recovered.snapshot, recovered.entries
+        snapshot = recovered.snapshot
+        entries = recovered.entries
         self._hard_state = recovered.hard_state
         self.last_index = entries[-1].index if entries else snapshot.last_index
         self.last_term = entries[-1].term if entries else snapshot.last_term
+
         self._image = stored_image(recovered, has_zero_epochs=self._identity.has_zero_epochs)
         configuration = snapshot.configuration
         for entry in entries:
@@ -122,20 +125,25 @@ class StoppedMember:
             raise NotRecoverable(f"node {self.node_id} has none of the cluster's metadata yet: recover another node")
         if not everybody or voters == {self.node_id}:
             raise NotRecoverable(f"node {self.node_id} is a majority by itself: start it with `walrusmq serve`")
+
         if self.node_id in lost:
             raise NotRecoverable(f"node {self.node_id} is this one: it can't be lost")
         unknown = sorted(set(lost) - everybody)
         if unknown:
             known = ", ".join(map(str, sorted(everybody)))
             raise NotRecoverable(f"node {unknown[0]} isn't a member of the cluster: the members are {known}")
+
         left = voters - set(lost)
         if len(left) > len(voters) // 2:
             raise NotRecoverable(
                 f"{len(left)} of {len(voters)} voters are left ({', '.join(map(str, sorted(left)))}): a majority. "
                 "Start them, and the cluster recovers by itself"
             )
+
         stranded = Counter(
-            topic.name for topic, _, each in self._image.partitions() if offsets_only_on(self._image, each, lost)
+            topic.name
+            for topic, _, partition in self._image.partitions()
+            if offsets_only_on(self._image, partition, lost)
         )
         return Loss(voters, frozenset(lost), frozenset(everybody - {self.node_id} - set(lost)), stranded)
 
@@ -147,12 +155,14 @@ class StoppedMember:
             for member in self.members.members
             if member.node_id not in loss.lost
         ]
+
         first = self.last_index + 1
         entries = [Entry(first, term, encode_configuration(Configuration(tuple(members))), KIND_CONFIGURATION)]
         for command in self._removal_commands(loss.lost):
             index = first + len(entries)
             self._image.apply(index, command)
             entries.append(Entry(index, term, encode_command(command, self._image.feature_level)))
+
         self._folder.keep(replace(self._identity, lost_nodes=tuple(sorted({*self._identity.lost_nodes, *loss.lost}))))
         self._folder.stamps.mark_as_restored()
         self._storage.persist(HardState(term, self.node_id), None, entries, self.last_term)
@@ -162,9 +172,11 @@ class StoppedMember:
         has_replicas = self._image.supports(Feature.REPLICATION)
         if not has_replicas:
             yield from self._emptying_commands(lost)
+
         for node_id in lost:  # End all their sessions first, so that no lost node inherits a partition from another.
             if has_replicas and self._image.is_live(node_id):
                 yield EndSession(node_id=node_id, incarnation=self._image.nodes[node_id].incarnation)
+
         for node_id in sorted(set(lost) - self._image.removed_nodes):
             known = self._image.nodes.get(node_id)
             incarnation = NEVER_REGISTERED if known is None else known.incarnation
@@ -178,7 +190,7 @@ class StoppedMember:
         for topic, index, partition in list(self._image.partitions()):
             if partition.open.leader in lost:
                 yield self._begin_anew(topic.id, index, partition)
-            for segment in [each for each in partition.sealed if set(each.holders) <= set(lost)]:
+            for segment in [sealed for sealed in partition.sealed if set(sealed.holders) <= set(lost)]:
                 # as if compaction had emptied it: consumers skip it
                 yield CompactSegment(
                     topic_id=topic.id, partition=index, segment_id=segment.id, generation=segment.generation + 1

@@ -32,26 +32,34 @@ CALL_WAIT_S = 10.0
 
 
 async def rejoin_if_lost(
-    me: NodeIdentity, folder: DataFolder, files: Files, settings: Settings,
+    me: NodeIdentity,
+    folder: DataFolder,
+    files: Files,
+    settings: Settings,
     wait_for_call: Callable[[float], Awaitable[Address | None]],
-) -> None:  # fmt: skip
+) -> None:
     """Check the metadata log before anything uses it. Raises NewerFormat, DataFolderError, OSError."""
     flag = OutvotedFlag(str(folder.path), files)
     is_outvoted = flag.read() == ""
     has_had_peers = me.has_joined or files.exists(os.path.join(folder.path, TOPICS_FOLDER, RUN_FILE))
     if not (has_had_peers or is_outvoted) and (not settings.join or settings.join_or_found):
         return
+
     metadata = os.path.join(folder.path, METADATA_FOLDER)
     storage = GroupStorage(
-        metadata, files, first_term=0, mark_path=os.path.join(folder.path, MARK_FILE),
+        metadata,
+        files,
+        first_term=0,
+        mark_path=os.path.join(folder.path, MARK_FILE),
         is_copy=read_stamp(files, metadata) is not Stamp.OWN,
-    )  # fmt: skip
+    )
     damage = MetadataDamaged(metadata, "it has entries that the cluster has forgotten") if is_outvoted else None
     try:
         if not is_outvoted and (storage.has_entries() or (me.has_joined and settings.join)):
             return
     except MetadataDamaged as error:
         damage = error
+
     what = f"{metadata} is empty" if damage is None else f"{damage.path}: {damage.finding}"
     if not settings.join:
         logger.warning("%s. Waiting %g s for another node of this cluster to call", what, CALL_WAIT_S)
@@ -60,6 +68,7 @@ async def rejoin_if_lost(
                 flag.remove()
             return
         settings.join = (caller,)
+
     me.has_joined = True  # Otherwise the node would found a new cluster with its empty log.
     folder.keep(me)
     files.mkdir(metadata)
@@ -67,7 +76,9 @@ async def rejoin_if_lost(
     kept = "" if damage is None else storage.set_aside()
     if is_outvoted:
         flag.write(kept)
+
     logger.error(
         "%s. This node gets the metadata from the other nodes, and doesn't vote until it has caught up%s",
-        what, kept and f". Its own files are kept in {kept}",
-    )  # fmt: skip
+        what,
+        f". Its own files are kept in {kept}" if kept else "",
+    )

@@ -94,6 +94,7 @@ class Joining:
         backoff = Backoff(RETRY_S, MAX_RETRY_S)
         loop = asyncio.get_running_loop()
         began_s = loop.time()
+
         while True:
             self._unjoined.clear()
             for seed in self._seeds:
@@ -103,9 +104,11 @@ class Joining:
                     raise JoinRefused(f"{seed}: {error}") from error
                 if joined is not None:
                     return joined
+
                 if problem != reported.get(seed) and loop.time() - began_s >= WARN_AFTER_S:
                     logger.warning("can't join the cluster yet, retrying (setting join): %s", problem)
                     reported[seed] = problem
+
             if may_found and self._unjoined.issuperset(self._seeds):
                 raise NoClusterYet
             await backoff.sleep()
@@ -124,10 +127,12 @@ class Joining:
                 if isinstance(error, NotJoined):
                     self._unjoined.add(address)
                 return None, f"{address}: {error}"
+
             if response.error_code == ErrorCode.NONE:
                 return _joined(response), ""
             if response.error_code in FINAL:
                 raise JoinRefused(f"{address} refuses: {response.error_message}")
+
             controller = controller_in(response)
             if controller is None:
                 return None, f"{address}: {response.error_message}"
@@ -137,13 +142,21 @@ class Joining:
 
 def _joined(response: JoinClusterResponse) -> Joined:
     replaces = (response.replaced_node_id, response.replaced_incarnation) if response.replaced_node_id >= 0 else None
-    members, names = members_in(response), {each.node_id: each.name for each in response.members}
-    return Joined(response.node_id, response.cluster_id or "", members, response.has_zero_epochs, replaces, names)
+    members = members_in(response)
+    names = {member.node_id: member.name for member in response.members}
+    return Joined(
+        node_id=response.node_id,
+        cluster_id=response.cluster_id or "",
+        members=members,
+        has_zero_epochs=response.has_zero_epochs,
+        replaces=replaces,
+        names=names,
+    )
 
 
 def members_in(response: JoinClusterResponse) -> dict[int, Address]:
     """The members and addresses in a response."""
-    return {each.node_id: Address(each.host, each.port) for each in response.members}
+    return {member.node_id: Address(member.host, member.port) for member in response.members}
 
 
 def controller_in(response: JoinClusterResponse) -> Address | None:
@@ -158,13 +171,16 @@ class Membership:
     """Detects that this node was removed, or that the log has an outdated address for it."""
 
     def __init__(
-        self, parts: NodeParts, transport: Transport, *,
+        self,
+        parts: NodeParts,
+        transport: Transport,
+        *,
         request: Callable[[], JoinClusterRequest],
         admit: Callable[[JoinClusterRequest], Awaitable[JoinClusterResponse]],
         introduce: Callable[[dict[int, Address]], None],
         withdraw: Callable[[], None],
         expelled: Callable[[], None],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """``request`` is this node's own join request. ``admit`` handles it locally.
 
         ``introduce`` receives the controller's member list, which may be ahead of the local log. ``withdraw`` is called
@@ -201,7 +217,8 @@ class Membership:
 
     async def watch(self) -> None:
         """Run until a controller says that this node isn't a member, or its id is live elsewhere."""
-        leaderless, wait = 0, 1
+        leaderless = 0
+        wait = 1
         for check in count(1):
             await asyncio.sleep(in_step(CHECK_EVERY_S))
             leaderless = leaderless + 1 if self._proposer.log.leader == NOBODY else 0
@@ -209,10 +226,12 @@ class Membership:
                 wait = 1
                 if check % CHECKS_PER_GREETING == 0:
                     await self._greet_seeds()
+
             is_due = leaderless >= LEADERLESS_CHECKS and (leaderless - LEADERLESS_CHECKS) % wait == 0
             has_moved = (check == 1 or not leaderless) and not self._proposer.log.is_alone and self.is_elsewhere
             if not (self.is_removed or is_due or has_moved):
                 continue
+
             wait = min(wait + 1, MAX_CHECKS_BETWEEN)
             try:
                 if await self._is_no_member():
@@ -245,16 +264,19 @@ class Membership:
         seeds = [Address(seed.host, seed.port) for seed in self._settings.join or ()]
         to_ask: list[Address | None] = [None, *self._transport.addresses, *seeds]
         asked: set[Address | None] = set()
+
         while to_ask and len(asked) < MAX_ASKED:
             address = to_ask.pop(0)
             if address in asked:
                 continue
             asked.add(address)
+
             try:
                 response = await self._ask(address)
             except TransportError as error:
                 logger.debug("asking %s whether this node is a member: %s", address, error)
                 continue
+
             if response.error_code == ErrorCode.BROKER_ID_NOT_REGISTERED:
                 return True
             if response.error_code == ErrorCode.DUPLICATE_BROKER_REGISTRATION:

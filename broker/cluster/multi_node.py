@@ -61,9 +61,15 @@ class MultiNode:
     """Assembles the components that talk to other nodes."""
 
     def __init__(
-        self, parts: NodeParts, callbacks: ClusterCallbacks, registration: Registration, run: NodeRun,
-        counters: TransportCounters, secrecy: Secrecy, streamed: StreamHandler,
-    ) -> None:  # fmt: skip
+        self,
+        parts: NodeParts,
+        callbacks: ClusterCallbacks,
+        registration: Registration,
+        run: NodeRun,
+        counters: TransportCounters,
+        secrecy: Secrecy,
+        streamed: StreamHandler,
+    ) -> None:
         self._parts = parts
         self._me = parts.me
         self._awake = parts.awake
@@ -72,33 +78,58 @@ class MultiNode:
         self._registration = registration
         self._is_started = False
         self._tasks = Tasks(logger)
+
         self.handlers = PeerHandlers(streamed)
         self.applied_here = AppliedHere()
         self._applied_elsewhere = AppliedElsewhere(self.request, self._tasks)
         self._abstention = abstention = Abstention(parts, run, self.request)
+
         self.peers = Peers(
-            parts, self.handlers, counters, when_moved=registration.renew_if_moved, when_lost=self._lost,
-            when_connected=self._connected, drops=abstention.drops, secret=secrecy.secret,
-        )  # fmt: skip
+            parts,
+            self.handlers,
+            counters,
+            when_moved=registration.renew_if_moved,
+            when_lost=self._lost,
+            when_connected=self._connected,
+            drops=abstention.drops,
+            secret=secrecy.secret,
+        )
+
         self.controller = Controller(parts)
         self._crashes = Crashes(parts, self.peers.transport, self.controller)
         self.admission = Joins(parts)
         self.removal = Removal(parts, self.request, self.controller.has_no_lease)
         self.membership = Membership(
-            parts, self.peers.transport, request=self.peers.own_request, admit=self._answer_join,
-            introduce=self.peers.introduce, withdraw=callbacks.withdraw, expelled=callbacks.expelled,
-        )  # fmt: skip
+            parts,
+            self.peers.transport,
+            request=self.peers.own_request,
+            admit=self._answer_join,
+            introduce=self.peers.introduce,
+            withdraw=callbacks.withdraw,
+            expelled=callbacks.expelled,
+        )
+
         self.status = NodeStatus(
-            parts, send_request=self.request, holdings=callbacks.holdings, heard_ms_ago=self.controller.heard_ms_ago,
-            is_copy=lambda: abstention.is_behind, disk_problem=lambda: self._aside.problem,
+            parts,
+            send_request=self.request,
+            holdings=callbacks.holdings,
+            heard_ms_ago=self.controller.heard_ms_ago,
+            is_copy=lambda: abstention.is_behind,
+            disk_problem=lambda: self._aside.problem,
             internal_address=lambda: self.peers.bound_address,
             unreachable=lambda: self.peers.transport.peers_impaired,
-        )  # fmt: skip
-        self._aside = SteppingAside(
-            parts, registration, self.controller.sick_nodes, callbacks.turn_clients_away, self.peers.cannot_replicate
         )
+        self._aside = SteppingAside(
+            parts=parts,
+            registration=registration,
+            sick_nodes=self.controller.sick_nodes,
+            turn_clients_away=callbacks.turn_clients_away,
+            cannot_replicate=self.peers.cannot_replicate,
+        )
+
         self._heartbeats = Heartbeats(parts, registration, self._aside, self.request, callbacks.live_until)
         parts.disk.on_fault = self._heartbeats.wake_if_needed  # so that the controller soon learns of the fault
+
         self.handlers.add(
             {
                 AwaitAppliedRequest: lambda request, _: self.applied_here.answer(request),
@@ -120,6 +151,7 @@ class MultiNode:
         self._image.subscribe(self._registration.follow)
         self._tasks.run(self._registration.store_run(), "storing the id of this run")
         self.controller.start()
+
         self._tasks.run(self.membership.watch(), "monitoring the membership")
         self._tasks.run(self._abstention.watch(), "waiting for the right to vote")
         self._tasks.run(remove_predecessor(self._parts, self.removal), "removing the node that this one replaces")
@@ -131,6 +163,7 @@ class MultiNode:
         await self._heartbeats.stop()
         await self._aside.stop()
         await self._tasks.end()
+
         if self._is_started:
             self._image.unsubscribe(self._follow)
             self._image.unsubscribe(self._registration.follow)
@@ -143,16 +176,19 @@ class MultiNode:
         """Called when the metadata log advances."""
         if not self._is_started:
             return
+
         log = self._proposer.log
         self.peers.follow_members()
         if not log.is_alone:
             self._heartbeats.start()
         self._heartbeats.wake_if_needed()
+
         if not self._image.supports(Feature.IDLE_HEARTBEATS) and log.core.leadership is not None:
             log.core.leadership.hurry()
         if self.controller.on_change(now_s):
             self.admission.on_change(now_s)
             self.removal.on_change()
+
         self._crashes.probe_disconnected()
         self.applied_here.on_change(log.applied_index)
 
@@ -177,7 +213,8 @@ class MultiNode:
         await self._proposer.log.wait_until(lambda: not self._awaits_promotion(), PROMOTION_WAIT_S)
 
     def _awaits_promotion(self) -> bool:
-        log, image = self._proposer.log, self._image
+        log = self._proposer.log
+        image = self._image
         members = log.core.configuration
         able = {learner for learner in members.learners if image.is_live(learner)}
         nobody: set[int] = set()
@@ -196,6 +233,7 @@ class MultiNode:
         """Send a request to any node, even this one. Raises NotSent, OutcomeUnknown."""
         if node_id != self._me.node_id:
             return await self.peers.request(node_id, request, timeout_ms)
+
         identity = self.peers.transport.identity
         me = Peer(node_id, identity.incarnation, identity.start_id, Purpose.CONTROL, LAST_VERSION, is_proven=True)
         try:
@@ -206,7 +244,7 @@ class MultiNode:
 
     async def have_applied(self) -> None:
         """Wait until the other live nodes have caught up with this one. Nodes that lag too far are skipped."""
-        others = [each.id for each in self._image.live_nodes if each.id != self._me.node_id]
+        others = [node.id for node in self._image.live_nodes if node.id != self._me.node_id]
         await self._applied_elsewhere.reached(self._proposer.log.applied_index, others)
 
     async def catch_up(self, timeout_s: float) -> None:
@@ -221,9 +259,11 @@ class MultiNode:
         """Handle a join request, from a new node or from a member that reports its address."""
         if request.cluster_id is not None and request.node_id != peer.node_id:
             raise InvalidRequest(f"node {peer.node_id} can't change the address of node {request.node_id}")
+
         log = self._proposer.log
         if request.cluster_id is not None:
             await self._check_not_live_elsewhere(request, peer)
+
         if Address(request.host, request.port).is_possible and log.is_alone and log.core.may_serve:
             # the first peer will be given this node's address, so the log must have it by then
             self.peers.find_own_address([(request.host, request.port)])
@@ -242,16 +282,19 @@ class MultiNode:
 
         Raises DuplicateBrokerRegistration.
         """
-        known, transport = self._proposer.log.core.configuration.member(request.node_id), self.peers.transport
+        known = self._proposer.log.core.configuration.member(request.node_id)
+        transport = self.peers.transport
         if known is None or (known.host, known.port) == (request.host, request.port):
             return
         if transport.start_id_of(known.node_id) in (None, peer.start_id):
             return
+
         try:
             await transport.request(known.node_id, AwaitAppliedRequest(index=0, timeout_ms=0), STILL_ANSWERS_MS)
         except TransportError as error:
             logger.debug("node %d has moved, and its old process doesn't answer: %s", known.node_id, error)
             return
+
         raise DuplicateBrokerRegistration(
             f"node {known.node_id} is already running at {Address(known.host, known.port)}, so this data folder is a "
             "copy of its folder. Stop that node first if this one is to replace it. To try a backup, start it where it "

@@ -59,7 +59,9 @@ class NodeStatus:
     """Reports this node's status, and collects that of the others. Concurrent callers share one round of requests."""
 
     def __init__(
-        self, parts: NodeParts, *,
+        self,
+        parts: NodeParts,
+        *,
         send_request: SendRequest,
         holdings: Callable[[], Coroutine[Any, Any, tuple[int, int]]],
         heard_ms_ago: Callable[[], dict[int, int]],
@@ -67,7 +69,7 @@ class NodeStatus:
         disk_problem: Callable[[], str],
         internal_address: Callable[[], HostPort],
         unreachable: Callable[[], list[int]],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """``holdings`` counts the entries and bytes held here.
 
         ``heard_ms_ago`` returns the time since each node's last heartbeat. It is empty unless this node is the
@@ -95,6 +97,8 @@ class NodeStatus:
     async def _own_details(self) -> DescribeNodeResponse:
         entries, size_bytes = await self._holdings()
         space = self._disk.space()
+        sync_s = self._disk.usual_sync_s
+
         return DescribeNodeResponse(
             version=walrusmq.__version__,
             segments_led=self._image.led_counts[self._me.node_id],
@@ -108,7 +112,7 @@ class NodeStatus:
             partitions_to_move=self._metrics.partitions_to_move,
             bytes_to_move=self._metrics.bytes_to_move,
             unreachable_nodes=self._unreachable(),
-            slow_sync_ms=round(sync_s * 1000) if (sync_s := self._disk.usual_sync_s) >= SLOW_SYNC_S else 0,
+            slow_sync_ms=round(sync_s * 1000) if sync_s >= SLOW_SYNC_S else 0,
         )
 
     async def answer_members(self, request: DescribeMembersRequest, peer: Peer) -> DescribeMembersResponse:
@@ -131,9 +135,12 @@ class NodeStatus:
         core = self._proposer.log.core
         state = MemberState(node_id=member.node_id, is_voter=member.is_voter, log_end=UNKNOWN)
         if member.node_id == self._me.node_id:
-            state.log_end, state.heard_ms_ago, state.has_committed = core.log.persisted_index + 1, 0, True
+            state.log_end = core.log.persisted_index + 1
+            state.heard_ms_ago = 0
+            state.has_committed = True
         elif core.leadership is not None:
-            match_index, heard_s = core.leadership.match_index(member.node_id), core.leadership.heard_s(member.node_id)
+            match_index = core.leadership.match_index(member.node_id)
+            heard_s = core.leadership.heard_s(member.node_id)
             state.log_end = match_index + 1
             state.has_committed = match_index >= core.commit
             ago_s = self._awake.monotonic() - heard_s
@@ -170,23 +177,27 @@ class NodeStatus:
         log = self._proposer.log
         ids = sorted(self._image.nodes.keys() | {member.node_id for member in log.core.configuration.members})
         responses = dict(zip(ids, await asyncio.gather(*map(self._details_of, ids)), strict=True))
-        info = {node_id: each for node_id, each in responses.items() if isinstance(each, DescribeNodeResponse)}
+        info = {
+            node_id: response for node_id, response in responses.items() if isinstance(response, DescribeNodeResponse)
+        }
         problems = [
-            f"node {node_id} didn't report its status: {each}"
-            for node_id, each in responses.items()
-            if isinstance(each, str) and self._image.is_live(node_id)
+            f"node {node_id} didn't report its status: {response}"
+            for node_id, response in responses.items()
+            if isinstance(response, str) and self._image.is_live(node_id)
         ]
+
         controller = log.leader
-        heard = {each.node_id: each.heard_ms_ago for each in info[controller].heard} if controller in info else {}
+        heard = {node.node_id: node.heard_ms_ago for node in info[controller].heard} if controller in info else {}
         if log.is_alone:
             heard = {self._me.node_id: 0}
         elif controller == NOBODY:
             problems.append("there is no controller now: showing the last known state of the nodes")
         elif controller not in info:
             problems.append(f"the controller, node {controller}, doesn't answer: heartbeat times are unknown")
+
         details = [self._details(node_id, info.get(node_id), heard) for node_id in ids]
-        for each in details:
-            each.host, each.port = address_of(each.node_id) or ("", 0)
+        for row in details:
+            row.host, row.port = address_of(row.node_id) or ("", 0)
         return Described(details, problems)
 
     async def _details_of(self, node_id: int) -> DescribeNodeResponse | str:
@@ -203,25 +214,34 @@ class NodeStatus:
             state = State.SILENT
         elif state is State.LIVE and is_draining(self._image, node_id):
             state = State.DRAINING
+
         details = NodeDetails(node_id=node_id, state=state.value, session_age_ms=heard.get(node_id, -1))
         log = self._proposer.log
         registered = self._image.nodes.get(node_id)
         member = log.core.configuration.member(node_id)
+
         if member is not None:
             details.is_voter = member.is_voter
-            details.internal_host, details.internal_port = member.host, member.port
+            details.internal_host = member.host
+            details.internal_port = member.port
         if log.is_alone:  # its log may hold an outdated address
             details.internal_host, details.internal_port = self._internal_address()
+
         if registered is not None:
             details.version = registered.software_version
             details.segments_led = self._image.led_counts[node_id]
-            details.rack, details.highest_feature_level = registered.rack or "", registered.highest_feature_level
+            details.rack = registered.rack or ""
+            details.highest_feature_level = registered.highest_feature_level
+
         if info is not None:
             details.partitions_to_move = info.partitions_to_move
             details.bytes_to_move = info.bytes_to_move
-            details.version, details.disk_problem = info.version, info.disk_problem
-            details.entries, details.size_bytes = info.entries, info.size_bytes
-            details.slow_sync_ms, details.is_abstaining = info.slow_sync_ms, info.is_abstaining
+            details.version = info.version
+            details.disk_problem = info.disk_problem
+            details.entries = info.entries
+            details.size_bytes = info.size_bytes
+            details.slow_sync_ms = info.slow_sync_ms
+            details.is_abstaining = info.is_abstaining
             details.unreachable_nodes = info.unreachable_nodes
         return details
 

@@ -75,23 +75,30 @@ async def set_aside_if_outvoted(parts: NodeParts, store: SegmentStore, flag: Out
     """Carry out step 3, if it is due. This waits for a controller. Raises OSError, and the node's fatal errors."""
     if not (old_metadata := flag.read()):
         return
-    log, image, run = parts.proposer.log, parts.image, store.background.run
+
+    log = parts.proposer.log
+    image = parts.image
+    run = store.background.run
     old = await run(partial(_old_image, store, old_metadata, has_zero_epochs=parts.me.has_zero_epochs))
     await parts.lifecycle.unless_failed(
         log.wait_until(lambda: log.applied_index > 0 and log.core.log.term_at(log.applied_index) == log.term, None)
     )
+
     target = ""
     for key in sorted(await run(store.folders.partitions_on_disk)):
         if key[0] in image.deleted_topics:
             continue
+
         folder = store.folder_of("", *key)
         logs = await run(folder.logs)
-        ours, theirs = _partition(old, key), _partition(image, key)
-        if forgotten := [each for each in logs if not _is_known(each[0], parts.me.node_id, ours, theirs)]:
+        ours = _partition(old, key)
+        theirs = _partition(image, key)
+        if forgotten := [name for name in logs if not _is_known(name[0], parts.me.node_id, ours, theirs)]:
             target = target or await run(partial(path_aside, store.files, f"{store.folder}/{TOPICS_FOLDER}", OUTVOTED))
             await run(partial(folder.move_logs, forgotten, target))
         if theirs is None:
             store.remove(*key)
+
     if target:
         logger.error("%s", outvoted_problem(target))
     else:
@@ -125,12 +132,15 @@ def _is_known(segment_id: int, me: int, ours: PartitionImage | None, theirs: Par
         # If this node is the only replica, no other node can have written later segments. Startup recovers them.
         is_only_member = theirs.open.members == (me,)
         return is_only_member or (segment_id == theirs.open.id and me in theirs.open.members)
+
     if (sealed := _sealed(theirs, segment_id) or merged_over(theirs.sealed, segment_id)) is None:
         return False
+
     # A merge after the divergence leaves nothing to compare. But a later segment may show that the piece is older.
-    later = (each.holders for each in theirs.sealed if each.id > segment_id)
+    later = (segment.holders for segment in theirs.sealed if segment.id > segment_id)
     if sealed.epochs and any(me in nodes for nodes in chain(later, [theirs.open.members])):
         return True
+
     own = None if ours is None else _sealed(ours, segment_id)
     return me in sealed.holders or (own is not None and _content_of(own) == _content_of(sealed))
 

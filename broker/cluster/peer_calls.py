@@ -48,10 +48,17 @@ class Peers:
     """Handles ``internal.listen``. It acts as the transport's `Receiver`, and as the metadata log's `Peers`."""
 
     def __init__(
-        self, parts: NodeParts, handlers: PeerHandlers,
-        counters: TransportCounters, *, when_moved: Callable[[], None], when_lost: Callable[[int], None],
-        when_connected: Callable[[int], None], drops: Callable[[Message], bool], secret: Secret | None,
-    ) -> None:  # fmt: skip
+        self,
+        parts: NodeParts,
+        handlers: PeerHandlers,
+        counters: TransportCounters,
+        *,
+        when_moved: Callable[[], None],
+        when_lost: Callable[[int], None],
+        when_connected: Callable[[int], None],
+        drops: Callable[[Message], bool],
+        secret: Secret | None,
+    ) -> None:
         """``when_moved`` is called if this machine's address may have changed, ``when_lost`` if a peer may be down."""
         self._me = parts.me
         self._settings = parts.settings
@@ -63,11 +70,13 @@ class Peers:
         self._when_lost = when_lost
         self._when_connected = when_connected
         self._drops = drops
+
         self._bound: HostPort = ("", 0)
         self._towards: HostPort | None = None
         """The address of another machine. The route to it determines this node's advertised address."""
         if parts.settings.join and not is_name(parts.settings.join[0].host):  # a lookup would block the event loop
             self._towards = parts.settings.join[0].host, parts.settings.join[0].port
+
         self._start_id = os.urandom(START_ID_BYTES)
         self._names = PeerNames(parts, lambda: self.transport, self._dialing)
         # before it has joined, a node has neither id nor cluster
@@ -81,8 +90,10 @@ class Peers:
             awake=parts.awake,
             directory=self._names,
         )
+
         self._relays = Relays(self.transport, self.serve, self.received)
         handlers.add({RelayRequest: self._relays.answer})
+
         self._members: Configuration | None = None
         self._introduced: dict[int, Address] = {}
         """The controller's member list, used until the local log includes the leader."""
@@ -161,18 +172,24 @@ class Peers:
             self.transport.registered(self._me.incarnation)
         if self._image.supports(Feature.REPLICATION):
             self.transport.link_streams()
+
         core = self._proposer.log.core
         members = core.configuration
         if self._introduced and members.member(core.leader) is not None:
-            self._introduced, self._members = {}, None
+            self._introduced = {}
+            self._members = None
+
         if members is not self._members:
-            before, self._members = self._members, members
+            before = self._members
+            self._members = members
             known = {member.node_id: Address(member.host, member.port) for member in members.members}
             self.transport.set_peers(self._introduced | known, are_current=self._lifecycle.is_serving)
+
             # Check the DNS name of each peer whose address in the log has changed.
             for node_id in self.transport.peers_up:
                 if before is None or before.member(node_id) != members.member(node_id):
                     self._names.connected(node_id)
+
             others = (node_id for node_id in known if node_id != self._me.node_id)
             # Skip peers that are dialed by DNS name, because their stored addresses may be in a network that is gone.
             self.find_own_address([known[node_id] for node_id in others if not self._names.is_named(node_id)])
@@ -187,7 +204,8 @@ class Peers:
 
     def find_own_address(self, others: Sequence[HostPort]) -> None:
         """If this node listens on all interfaces, find the address that routes to these peers."""
-        before, self._towards = self._towards, farthest(others) or self._towards
+        before = self._towards
+        self._towards = farthest(others) or self._towards
         self._advertise()
         if self._towards != before:
             self._when_moved()
@@ -214,7 +232,8 @@ class Peers:
         """
         for member in response.members:
             member.name = self._names.names.get(member.node_id, "")
-            if member.node_id == response.controller_id != self._me.node_id and self._names.is_named(member.node_id):
+            is_other_controller = member.node_id == response.controller_id and member.node_id != self._me.node_id
+            if is_other_controller and self._names.is_named(member.node_id):
                 if (address := self.transport.connected_at(member.node_id)) is None:
                     response.controller_id = NOBODY
                 else:
@@ -234,11 +253,17 @@ class Peers:
         host, port = self.reached_at(self._bound)
         advertised_host, advertised_port = self._settings.advertised_listener or ("", 0)
         return JoinClusterRequest(
-            node_id=node_id, cluster_id=cluster_id, start_id=self._start_id, host=host, port=port,
-            version=walrusmq.__version__, format_version=FORMAT_VERSION,
+            node_id=node_id,
+            cluster_id=cluster_id,
+            start_id=self._start_id,
+            host=host,
+            port=port,
+            version=walrusmq.__version__,
+            format_version=FORMAT_VERSION,
             feature_level=highest_level(self._settings.feature_level_max),
-            advertised_host=advertised_host, advertised_port=advertised_port,
-        )  # fmt: skip
+            advertised_host=advertised_host,
+            advertised_port=advertised_port,
+        )
 
     def received(self, node_id: int, message: Message) -> None:
         """Handle a Raft message, if it is valid and comes from a member."""
@@ -247,6 +272,7 @@ class Peers:
         if not self._is_member(node_id):
             self._ignore(node_id, "it isn't a member of the cluster")
             return
+
         try:
             self._proposer.log.received(message)
         except UnsoundMessage as error:
@@ -327,6 +353,7 @@ class Peers:
             raise NotLeader(NOBODY) from error
         except OutcomeUnknown as error:
             raise ProposalUncertain(f"the controller, node {node_id}, didn't answer: the outcome is unknown") from error
+
         if response.error_code == ErrorCode.NOT_CONTROLLER:
             raise NotLeader(response.controller_id)
         if response.error_code != ErrorCode.NONE:

@@ -57,8 +57,9 @@ class PeerNames:
         self._parts = parts
         self._transport = transport
         self._is_in_image = IMAGE_VARIABLE in os.environ
-        self._seeds = [each.host for each in parts.settings.join or () if is_name(each.host)]
+        self._seeds = [seed.host for seed in parts.settings.join or () if is_name(seed.host)]
         self._path = os.path.join(parts.settings.data_dir, FILE_NAME)
+
         self._saved: dict[int, str] | None = None
         self._doubted: set[int] = set()
         """The peers whose stored addresses are distrusted during `FIRST_START_S`."""
@@ -67,6 +68,7 @@ class PeerNames:
         self._missed_since_s: dict[int, float] = {}
         self._last_hosts: dict[int, str] = {}
         """Where this process last reached each peer, or last found its name. It stands in during a DNS outage."""
+
         self._lookups = SharedWork()
         self._saving = asyncio.Lock()
         self._tasks = Tasks(logger)
@@ -79,9 +81,10 @@ class PeerNames:
             self.names = self._saved | self.names
         except FileNotFoundError:
             if self._is_in_image and self._seeds:
-                self._doubted = {each.node_id for each in self._parts.proposer.log.core.configuration.members}
+                self._doubted = {member.node_id for member in self._parts.proposer.log.core.configuration.members}
         except (OSError, ValueError) as error:
             logger.warning("ignoring %s, so peers are dialed at their last addresses: %s", self._path, error)
+
         if self._is_in_image or self._seeds or self.names:
             self._tasks.every(lambda: CHECK_EVERY_S, self._check, "checking the names of peers")
 
@@ -187,27 +190,38 @@ class PeerNames:
         return None
 
     async def _check(self) -> None:
-        now_s, settings, log = self._parts.clock.monotonic(), self._parts.settings, self._parts.proposer.log
+        now_s = self._parts.clock.monotonic()
+        settings = self._parts.settings
+        log = self._parts.proposer.log
         self._doubted.discard(self._parts.me.node_id)
         if log.leader != NOBODY and not any(map(self._parts.image.is_live, self._doubted)):
             # The distrusted peers are down and aren't needed, so keep distrusting their addresses. When such a peer
             # returns, it connects to this node.
             self._started_s = now_s
+
         for node_id in self._transport().peers_up:
             if node_id not in self.names and now_s >= self._relearn_at_s.get(node_id, now_s):
                 self.connected(node_id)
-        missed = [each for each in self.names if not self._transport().is_up(each) and self._parts.image.is_live(each)]
+
+        missed = [
+            peer_id
+            for peer_id in self.names
+            if not self._transport().is_up(peer_id) and self._parts.image.is_live(peer_id)
+        ]
         since_s = self._missed_since_s
-        self._missed_since_s = {each: since_s.get(each, now_s) for each in missed if log.leader != NOBODY}
+        self._missed_since_s = {peer_id: since_s.get(peer_id, now_s) for peer_id in missed if log.leader != NOBODY}
         for node_id, began_s in self._missed_since_s.items():
             is_overdue = now_s - began_s > SESSIONS_TO_FORGET * (settings.lease_ms + settings.lease_margin_ms) / 1000
-            member, name = log.core.configuration.member(node_id), self.names.get(node_id)
+            member = log.core.configuration.member(node_id)
+            name = self.names.get(node_id)
             if is_overdue and member and name and member.host not in await self._hosts_or_none(name):
                 logger.info("node %d is live, but no longer has the name %s", node_id, name)
                 self.names.pop(node_id, None)
+
         for node_id in self.names.keys() & self._parts.image.removed_nodes:
             if not log.core.is_member(node_id):
                 del self.names[node_id]
+
         if self.names or self._saved:
             await self._save()
 
@@ -251,7 +265,7 @@ def _parse(text: str) -> dict[int, str]:
 
 def _like(host: str, hosts: Iterable[str]) -> set[str]:
     """The ``hosts`` that have the same IP version as ``host``."""
-    return {each for each in hosts if (":" in each) == (":" in host)}
+    return {other for other in hosts if (":" in other) == (":" in host)}
 
 
 def _reverse(host: str) -> str:

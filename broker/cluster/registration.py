@@ -65,6 +65,7 @@ class Registration:
         """Called when a session has begun, before the node serves in it, and when the node gives up a session."""
         self.listen_addresses: dict[str, HostPort] = {}
         """Where this node serves clients, by the key of each listener. The main one is first."""
+
         self._run = run
         self._reports: list[asyncio.Future[None]] = []
         """The callers of `report_loss` that wait for a registration, oldest first."""
@@ -75,6 +76,7 @@ class Registration:
         self._may_register.set()
         self._pause_count = 0
         self._stores_run = False
+
         self._me = parts.me
         self._settings = parts.settings
         self._clock = parts.clock
@@ -111,8 +113,11 @@ class Registration:
             # Registering ends the old incarnation. Stop serving now, since a failing disk may never apply the command.
             if self._reports:
                 self._give_up_session()
+
             pause_count = self._pause_count
-            addresses, asked_s, report_count = self._addresses(), self._clock.monotonic(), len(self._reports)
+            addresses = self._addresses()
+            asked_s = self._clock.monotonic()
+            report_count = len(self._reports)
             try:
                 self._me.incarnation = await self._lifecycle.unless_failed(
                     self._proposer.propose(self._command(addresses))
@@ -131,12 +136,16 @@ class Registration:
                     reported = str(error)
                     logger.warning("this node isn't registered yet, retrying: %s", reported)
                 await asyncio.sleep(REGISTER_RETRY_S)
+
         self._known_at = addresses
         self.session.registered(self._me.incarnation, asked_s)
         self._when_session_changes()
-        covered, self._reports = self._reports[:report_count], self._reports[report_count:]
+
+        covered = self._reports[:report_count]
+        self._reports = self._reports[report_count:]
         if not self._reports:
-            self._run.loss, self._run.lost_segments = Loss.NONE, []
+            self._run.loss = Loss.NONE
+            self._run.lost_segments = []
         for report in covered:
             wake(report)
 
@@ -188,7 +197,9 @@ class Registration:
         self._run.lose_records(only)
         if self._is_stopped:
             raise asyncio.CancelledError
-        self._reports.append(report := asyncio.get_running_loop().create_future())
+
+        report = asyncio.get_running_loop().create_future()
+        self._reports.append(report)
         self.renew()
         await report
         return only is None
@@ -215,10 +226,12 @@ class Registration:
         is silent.
         """
         await self.stop()
-        log, incarnation = self._proposer.log, self.session.incarnation
+        log = self._proposer.log
+        incarnation = self.session.incarnation
         is_removed = self._me.node_id in self._image.removed_nodes
         if incarnation < 0 or is_removed or log.is_alone or log.leader == NOBODY:
             return
+
         now_s = asyncio.get_running_loop().time
         until_s = now_s() + timeout_s
         try:
@@ -228,6 +241,7 @@ class Registration:
             why = str(error) or f"there was no answer within {timeout_s:g} s"
             logger.info("couldn't announce the shutdown, so the other nodes will have to detect it: %s", why)
             return
+
         await log.transfer_leadership({live.id for live in self._image.live_nodes}, max(0.0, until_s - now_s()))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(until_s):
@@ -281,10 +295,11 @@ def advertised_addresses(node: NodeImage, keys: list[str] | None = None) -> list
     """A node's advertised addresses. A loopback address is followed by the listener's network address, if any."""
     addresses = []
     for key in keys or listener_keys(node):
-        reported, actual = node.listeners[key], node.listeners.get(network_key(key))
-        addresses += (
-            [reported, actual] if actual and is_loopback(reported[0]) and not is_loopback(actual[0]) else [reported]
-        )
+        reported = node.listeners[key]
+        actual = node.listeners.get(network_key(key))
+        addresses.append(reported)
+        if actual and is_loopback(reported[0]) and not is_loopback(actual[0]):
+            addresses.append(actual)
     return addresses
 
 

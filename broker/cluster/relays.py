@@ -74,16 +74,18 @@ class Relays:
             self._messages_in_flight -= 1
 
     def _others(self, node_id: int) -> list[int]:
-        return [each for each in self._transport.peers_up if each != node_id]
+        return [peer_id for peer_id in self._transport.peers_up if peer_id != node_id]
 
     async def _relayed(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Raises NotSent, OutcomeUnknown."""
         others = self._others(node_id)
         if not others:  # the last connection has closed since the caller looked
             raise PeerUnreachable(f"there is no connection to node {node_id}, or to a node that could relay")
+
         relay = self._relay_to.get(node_id, -1)
         if relay not in others:
             relay = self._relay_to[node_id] = others[0]
+
         api = INTERNAL_API_BY_KEY[schema_of(type(request)).api_key or 0]
         relayed = RelayRequest(
             sender=self._transport.identity.node_id,
@@ -93,14 +95,18 @@ class Relays:
             version=LAST_VERSION,
             body=codec(api.request, LAST_VERSION).encode(request),
         )
+
         response: RelayResponse = await self._transport.request(relay, relayed, timeout_ms)
         if not response.error_code:
             reply, _ = codec(api.response, LAST_VERSION).decode(response.body)
             return reply
+
         # rotate the relay, since another one may reach the node
         self._relay_to[node_id] = others[(others.index(relay) + 1) % len(others)]
         reported = f"node {relay} couldn't relay a request to node {node_id}: {response.error_message}"
-        raise (PeerUnreachable if response.error_code == ErrorCode.BROKER_NOT_AVAILABLE else OutcomeUnknown)(reported)
+        if response.error_code == ErrorCode.BROKER_NOT_AVAILABLE:
+            raise PeerUnreachable(reported)
+        raise OutcomeUnknown(reported)
 
     async def answer(self, request: RelayRequest, peer: Peer) -> RelayResponse:
         """Handle a relay request, as the relay or as its destination. Raises KafkaErrors."""
@@ -108,6 +114,7 @@ class Relays:
             return await self._deliver(request, peer)
         if request.sender != peer.node_id:
             raise InvalidRequest(f"node {peer.node_id} can't relay a request on behalf of node {request.sender}")
+
         timeout_ms = min(request.timeout_ms, CALL_TIMEOUT_MS)
         try:
             response: RelayResponse = await self._transport.request(request.to, request, timeout_ms)
@@ -122,10 +129,12 @@ class Relays:
         is_served = api is not None and Purpose.CONTROL in api.purposes and api.key != RELAY_KEY
         if api is None or not is_served or request.version != LAST_VERSION:
             raise InvalidRequest(f"API {request.api_key} v{request.version} can't be relayed to this node")
+
         try:
             inner, _ = codec(api.request, request.version).decode(request.body)
         except MalformedMessage as error:
             raise InvalidRequest(f"node {request.sender} sent a malformed {api.name} request: {error}") from error
+
         if api.key == RAFT_MESSAGES_KEY:
             for message in from_wire(inner, request.sender, request.to):
                 self._received(request.sender, message)

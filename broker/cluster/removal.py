@@ -57,6 +57,7 @@ def check_removable(node_id: int, image: ClusterImage, members: Configuration, r
     if node_id not in image.nodes and members.member(node_id) is None:
         known = ", ".join(map(str, sorted(image.nodes)))
         raise NodeNotRegistered(f"there is no node {node_id}: the cluster has {known}")
+
     if image.is_live(node_id):  # a crashed node is declared dead before the controller misses its answers
         reached = reached - {node.id for node in image.nodes.values() if not node.is_live}
     if node_id in members.voters:
@@ -115,33 +116,40 @@ class Removal:
 
         If the controller dies meanwhile, the outcome is unknown, so the next controller is asked.
         """
-        node_id, log, now_s = request.node_id, self._proposer.log, asyncio.get_running_loop().time
+        node_id = request.node_id
+        log = self._proposer.log
+        now_s = asyncio.get_running_loop().time
         until_s = now_s() + REMOVE_TIMEOUT_S
         outcome = await self._ask_controllers(request, until_s)
         if outcome.code != ErrorCode.NONE:
             return outcome
+
         if not await log.wait_until(lambda: self._is_known(node_id), until_s - now_s()):
             return Outcome(
                 ErrorCode.REQUEST_TIMED_OUT, f"node {node_id} was removed; this node hasn't applied the change yet"
             )
         if node_id == self._me.node_id:  # it won't receive the remaining entries
             return outcome
+
         if not await log.wait_until(lambda: not self._is_member(node_id), until_s - now_s()):
             return Outcome(
                 ErrorCode.REQUEST_TIMED_OUT,
                 f"node {node_id} was removed, but remains a voter until there is a controller",
             )
+
         await self._proposer.others_have_applied()
         return outcome
 
     async def _ask_controllers(self, request: RemoveNodeRequest, until_s: float) -> Outcome:
         """Retry until a controller reports the outcome, or the timeout expires."""
-        node_id, is_uncertain = request.node_id, False
+        node_id = request.node_id
+        is_uncertain = False
         while True:
             outcome = await self._ask_controller(request)
             is_uncertain = is_uncertain or outcome.code == ErrorCode.REQUEST_TIMED_OUT
             if outcome.code not in (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT):
                 break
+
             if is_uncertain and self._is_known(node_id):
                 return DONE
             if asyncio.get_running_loop().time() >= until_s:
@@ -150,6 +158,7 @@ class Removal:
                     return Outcome(ErrorCode.REQUEST_TIMED_OUT, message)
                 return outcome
             await asyncio.sleep(RETRY_S)
+
         if is_uncertain and outcome.code == ErrorCode.BROKER_ID_NOT_REGISTERED:
             # the previous controller removed it, and this node may not have applied that yet
             is_known = await self._proposer.log.wait_until(lambda: self._is_known(node_id), CALL_TIMEOUT_MS / 1000)
@@ -185,17 +194,20 @@ class Removal:
         Raises NoController if this node isn't the controller, DecommissionInProgress, NodeInUse, and the errors of
         `check_removable` and `Proposer.propose`.
         """
-        node_id, image = request.node_id, self._image
+        node_id = request.node_id
+        image = self._image
         async with self._is_deciding:
             core = self._proposer.log.core
             if not core.may_serve:
                 raise NoController("this node isn't the controller, or isn't ready yet: nothing was done")
             if node_id in image.removed_nodes and core.configuration.member(node_id) is not None:
                 return RemoveNodeResponse()  # its removal is already in progress
+
             check_removable(node_id, image, core.configuration, self._reached())
             incarnation = image.nodes[node_id].incarnation if node_id in image.nodes else NEVER_REGISTERED
             if request.replaced_incarnation not in (0, incarnation):
                 raise StaleIncarnation(f"node {node_id} has started again")
+
             lost = ""
             if not image.is_live(node_id):
                 lost = await self._check_dead(request)
@@ -203,6 +215,7 @@ class Removal:
                 raise DecommissionInProgress(f"node {node_id} hasn't been declared dead yet")
             else:
                 await self._check_live(node_id)
+
             self._proposed[node_id] = lost
             await self._propose(node_id, incarnation, loses_records=bool(lost))
         return RemoveNodeResponse()
@@ -212,7 +225,8 @@ class Removal:
         command = change.command
         if not isinstance(command, UnregisterNode | RemoveNode) or command.node_id not in self._proposed:
             return
-        node_id, lost = command.node_id, self._proposed.pop(command.node_id)
+        node_id = command.node_id
+        lost = self._proposed.pop(command.node_id)
         if lost and isinstance(command, RemoveNode) and command.loses_records:
             logger.error("node %d was removed from the cluster, with the only replica of %s", node_id, lost)
         elif node_id != self._me.node_id:  # a removed node logs its own removal
@@ -223,21 +237,26 @@ class Removal:
 
         Raises NodeInUse unless the request accepts the loss, and DecommissionInProgress if the caller must retry.
         """
-        node_id, image = request.node_id, self._image
+        node_id = request.node_id
+        image = self._image
         lost = await self._slicer.run(lost_with(image, node_id))
         if not lost:
             return ""
+
         can_give_up = image.supports(Feature.REPLICATION)
         outdated = [node.id for node in image.live_nodes if node.highest_feature_level < Feature.REPLICATION.level]
         if request.loses_records and not can_give_up and not outdated:
             await raise_level_past_dead_nodes(image, self._proposer)
             raise DecommissionInProgress(f"the upgrade is finished without node {node_id}")
+
         if request.loses_records and can_give_up:
             if not self._has_no_lease(node_id):  # it may only look dead, and still acknowledge records
                 raise DecommissionInProgress(f"waiting until the lease of node {node_id} has ended")
             return lost
+
         if request.replaced_incarnation and can_give_up:
             await self._marks.keep(node_id)  # so that its other segments are repaired now
+
         way_out = f"give them up with `walrusmq node remove {node_id} --lose-records`"
         if outdated:
             way_out = f"upgrade node {', '.join(map(str, outdated))}, without feature.level.max, and then {way_out}"
@@ -254,10 +273,11 @@ class Removal:
                 f"node {node_id} can't hand over its data below feature level {Feature.REPLICATION.level}: "
                 "upgrade all nodes first, and leave out feature.level.max"
             )
+
         held = await self._slicer.run(held_by(image, node_id))
         if any(held):
             await self._marks.keep(node_id)
-            dead = ", ".join(str(each.id) for each in image.nodes.values() if not each.is_live)
+            dead = ", ".join(str(node.id) for node in image.nodes.values() if not node.is_live)
             hint = f" (it may have to wait for nodes that are down: {dead})" if dead else ""
             raise DecommissionInProgress(
                 f"node {node_id} is handing over its data before it leaves. Left: {held}{hint}"
@@ -267,12 +287,15 @@ class Removal:
         image = self._image
         command: UnregisterNode | RemoveNode = UnregisterNode(node_id=node_id, incarnation=incarnation)
         if image.supports(Feature.REPLICATION):
-            others = [each for each in image.nodes.values() if each.id != node_id]
-            heirs = [each for each in others if each.is_live and not each.is_leaving] or others
+            others = [node for node in image.nodes.values() if node.id != node_id]
+            heirs = [node for node in others if node.is_live and not node.is_leaving] or others
             command = RemoveNode(
-                node_id=node_id, incarnation=incarnation, loses_records=loses_records,
-                heirs=sorted(each.id for each in heirs),
-            )  # fmt: skip
+                node_id=node_id,
+                incarnation=incarnation,
+                loses_records=loses_records,
+                heirs=sorted(node.id for node in heirs),
+            )
+
         try:
             await self._proposer.propose(command)
         except NodeInUse as error:
@@ -285,12 +308,14 @@ class Removal:
         self._marks.on_change()
         if not self._image.removed_nodes:
             return
+
         core = self._proposer.log.core
-        gone = [each.node_id for each in core.configuration.members if each.node_id in self._image.removed_nodes]
+        gone = [member.node_id for member in core.configuration.members if member.node_id in self._image.removed_nodes]
         if not gone or core.configuration_index > core.commit:
             return
         if self._is_changing:
             return
+
         self._is_changing = True
         others = [node_id for node_id in gone if node_id != self._me.node_id]
         if others:

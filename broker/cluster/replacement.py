@@ -32,9 +32,13 @@ def predecessor(
     """The registered node that a joining node with an empty folder replaces, if any."""
     if request.cluster_id is not None:
         return None
-    found, advertised = namesakes(request, image), _advertised(request)
+
+    found = namesakes(request, image)
+    advertised = _advertised(request)
     if not found or any(node.id in running for node in found):
-        here = {each.node_id for each in members.members if (each.host, each.port) == (request.host, request.port)}
+        here = {
+            member.node_id for member in members.members if (member.host, member.port) == (request.host, request.port)
+        }
         found = [node for node in image.nodes.values() if node.id in here and not _has_other_name(node, advertised)]
     return max(found, key=lambda node: node.incarnation, default=None)
 
@@ -62,12 +66,16 @@ def _main_address(node: NodeImage) -> list[tuple[str, int]]:
 
 async def remove_predecessor(parts: NodeParts, removal: Removal) -> None:
     """Keep asking until the node that this one has replaced is removed, or has started again."""
-    me, image = parts.me, parts.image
+    me = parts.me
+    image = parts.image
     if me.replaces is None:
         return
+
     node_id, incarnation = me.replaces
     await parts.proposer.log.wait_until(lambda: image.is_current(me.node_id, me.incarnation), None)
-    request, has_warned = RemoveNodeRequest(node_id=node_id, replaced_incarnation=incarnation), False
+
+    request = RemoveNodeRequest(node_id=node_id, replaced_incarnation=incarnation)
+    has_warned = False
     while node_id in image.nodes and image.nodes[node_id].incarnation == incarnation:
         code, message = await removal.remove_node(request)
         is_refused = code == ErrorCode.POLICY_VIOLATION

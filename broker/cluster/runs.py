@@ -60,7 +60,8 @@ class NodeRun:
         """Read the last run's file, and add what it says. Raises OSError."""
         previous, _, pending = (read_whole(self._files, self._path) or b"").partition(NEXT_MARK)
         self.previous_id = _parse_id(previous.removesuffix(UNSYNCED_MARK)) or ZERO_UUID
-        self._pending_id, self._is_marked = _parse_id(pending), previous.endswith(UNSYNCED_MARK)
+        self._pending_id = _parse_id(pending)
+        self._is_marked = previous.endswith(UNSYNCED_MARK)
         return found._replace(has_run=self.previous_id != ZERO_UUID, has_unreported_power_loss=self._is_marked)
 
     def begin(self, verdict: FolderVerdict) -> None:
@@ -68,6 +69,7 @@ class NodeRun:
         self.adopt(verdict)
         if self.loss is Loss.ANY:
             return
+
         self.id = self._pending_id or self.id
         marks = (UNSYNCED_MARK if self.loss else b"") + NEXT_MARK
         try:

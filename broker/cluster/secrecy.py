@@ -52,7 +52,8 @@ class Secrecy:
 
     def require_if_proven(self, drop_unproven: Callable[[], None]) -> None:
         """Require the secret if all members have proven it. Only a node that has registered knows all members."""
-        parts, secret = self._parts, self.secret
+        parts = self._parts
+        secret = self.secret
         if (
             not isinstance(secret, MadeSecret)
             or secret.is_required
@@ -60,8 +61,10 @@ class Secrecy:
             or parts.me.incarnation < 0
         ):
             return
-        others = {each.node_id for each in parts.proposer.log.core.configuration.members} - {parts.me.node_id}
-        is_held = bool(others) and (parts.settings.feature_level_max or LAST_LEVEL_WITHOUT + 1) <= LAST_LEVEL_WITHOUT
+
+        others = {member.node_id for member in parts.proposer.log.core.configuration.members} - {parts.me.node_id}
+        max_level = parts.settings.feature_level_max
+        is_held = bool(others and max_level and max_level <= LAST_LEVEL_WITHOUT)
         unproven = secret.unproven(others)
         if not unproven and not is_held:
             secret.require()

@@ -60,27 +60,35 @@ class SickNodes:
 
         If there is no recent proof, this appends a new entry for the voters to sync.
         """
-        log, now_s = self._proposer.log, self._awake.monotonic()
-        leadership, voters = log.core.leadership, log.core.configuration.voters
+        log = self._proposer.log
+        now_s = self._awake.monotonic()
+        leadership = log.core.leadership
+        voters = log.core.configuration.voters
         if leadership is None:
             return set()
+
         if log.term != self._term:
-            self._term, self._term_since_s, self._proof = log.term, now_s, _Proof(0, -inf)
+            self._term = log.term
+            self._term_since_s = now_s
+            self._proof = _Proof(0, -inf)
+
         since_s = now_s - RECENT_S
         has_heard_all = self._term_since_s <= since_s  # a node that is starting sends no heartbeats
         candidates = {
-            each
-            for each in voters - self.problems().keys()
-            if (has_heard_all or self._heard_s.get(each, -inf) > since_s)
-            and (each == log.core.node_id or leadership.heard_s(each) > since_s)
+            voter
+            for voter in voters - self.problems().keys()
+            if (has_heard_all or self._heard_s.get(voter, -inf) > since_s)
+            and (voter == log.core.node_id or leadership.heard_s(voter) > since_s)
         }
         if 2 * len(candidates) <= len(voters):
             return set()
+
         if now_s > self._proof.renewed_s + PROOF_S:
             if (index := log.add_empty_entry()) is not None:
                 self._proof = _Proof(index, now_s)
             return set()
-        proven = {each for each in candidates if leadership.match_index(each) >= self._proof.entry_index}
+
+        proven = {voter for voter in candidates if leadership.match_index(voter) >= self._proof.entry_index}
         if 2 * len(proven) > len(voters):
             return proven
         self._proof = self._proof._replace(renewed_s=now_s)

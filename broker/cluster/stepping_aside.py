@@ -109,7 +109,8 @@ class SteppingAside:
             self._registration.resume()
         elif self._registration.session.is_valid(now_s):
             logger.warning("this node is back, and serves clients again")
-            self._lifecycle.is_aside, self._returned_s = False, now_s
+            self._lifecycle.is_aside = False
+            self._returned_s = now_s
             self._turn_clients_away(False)
 
     def answered(self, response: NodeHeartbeatResponse) -> None:
@@ -125,10 +126,12 @@ class SteppingAside:
         lifecycle = self._lifecycle
         if not self._fault or lifecycle.is_aside or lifecycle.is_stopping or not lifecycle.is_serving:
             return
+
         is_relapse = self._parts.clock.monotonic() < self._returned_s + RELAPSE_S
         if not is_relapse:
             self._rests.reset()
         self._rest_s = self._rests.advance_s() if is_relapse else 0.0
+
         logger.error(
             "this node steps aside, and other nodes take over its partitions and clients. It comes back by itself "
             "once the %s works. For now, %s",

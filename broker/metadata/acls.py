@@ -54,7 +54,9 @@ class Acls:
         """Add a rule, unless it is there."""
         if rule in self.rules:
             return
-        self.rules[rule], self.version = None, object()
+
+        self.rules[rule] = None
+        self.version = object()
         for index in (self.by_principal, self._by_pattern.setdefault(_pattern(rule), {})):
             index.setdefault(rule.principal, {})[rule] = None
         if rule.pattern_type is PatternType.PREFIXED:
@@ -64,14 +66,17 @@ class Acls:
         """Remove a rule, if it is there."""
         if rule not in self.rules:
             return
+
         del self.rules[rule]
         self.version = object()
+
         for index in (self.by_principal, self._by_pattern[_pattern(rule)]):
             del index[rule.principal][rule]
             if not index[rule.principal]:
                 del index[rule.principal]
         if not self._by_pattern[_pattern(rule)]:
             del self._by_pattern[_pattern(rule)]
+
         if rule.pattern_type is PatternType.PREFIXED:
             self._prefix_lengths[len(rule.name)] -= 1
             if not self._prefix_lengths[len(rule.name)]:
@@ -102,10 +107,12 @@ def _loaded(saved: SavedAcl) -> Acl:
 
 def change_acls(acls: Acls, command: ChangeAcls) -> None:
     """Apply the command. Raises InvalidRequest, PolicyViolation."""
-    removed, added = set(map(_loaded, command.removed)), list(map(_loaded, command.added))
+    removed = set(map(_loaded, command.removed))
+    added = list(map(_loaded, command.added))
     new_count = len({rule for rule in added if rule not in acls.rules})
     if new_count and len(acls.rules) + new_count > MAX_ACLS:
         raise PolicyViolation(f"a cluster has at most {MAX_ACLS} ACLs: use prefixed ones")
+
     for rule in removed:
         acls.remove(rule)
     for rule in added:
@@ -124,7 +131,7 @@ def saved_acls(acls: Acls) -> Steps[list[SavedAcl]]:
 def loaded_acls(saved: Iterable[SavedAcl]) -> Steps[Acls]:
     """The rules of a snapshot."""
     acls = Acls()
-    for each in saved:
-        acls.add(_loaded(each))
+    for saved_rule in saved:
+        acls.add(_loaded(saved_rule))
         yield
     return acls

@@ -94,6 +94,7 @@ def _register_node(image: ImageState, index: int, command: RegisterNode) -> int:
             f"node {command.node_id} supports feature levels up to {command.highest_feature_level}, and the "
             f"cluster is at {image.feature_level}: start it with a newer version"
         )
+
     before = image.nodes.get(command.node_id)
     node = image.nodes[command.node_id] = NodeImage(
         id=command.node_id,
@@ -103,12 +104,15 @@ def _register_node(image: ImageState, index: int, command: RegisterNode) -> int:
         software_version=command.software_version,
         highest_feature_level=command.highest_feature_level,
     )
+
     if image.supports(Feature.REPLICATION):
         node.run_id = command.run_id
         if before is not None:
-            node.is_leaving, node.losses = before.is_leaving, _losses(before, index, command)
-    for lost in command.lost_segments if image.supports(Feature.SEGMENT_LOSSES) else ():
-        _distrust(image, command.node_id, lost)
+            node.is_leaving = before.is_leaving
+            node.losses = _losses(before, index, command)
+    if image.supports(Feature.SEGMENT_LOSSES):
+        for lost in command.lost_segments:
+            _distrust(image, command.node_id, lost)
     return index
 
 
@@ -118,7 +122,9 @@ def _distrust(image: ImageState, node_id: int, lost: LostSegment) -> None:
         partition = topic.partitions[lost.partition]
         if partition.open.id == lost.segment_id:
             members = zip(partition.open.members, partition.member_incarnations, strict=True)
-            partition.member_incarnations = image.intern(DISTRUSTED if each == node_id else at for each, at in members)
+            partition.member_incarnations = image.intern(
+                DISTRUSTED if member == node_id else at for member, at in members
+            )
 
 
 def _losses(before: NodeImage, index: int, command: RegisterNode) -> tuple[int, ...]:
@@ -152,6 +158,7 @@ def _create_topic(image: ImageState, index: int, command: CreateTopic) -> Steps[
         raise TopicAlreadyExists(f"Topic '{command.name}' already exists.")
     if command.topic_id in image.topics:
         raise TopicAlreadyExists(f"a topic with id {command.topic_id.hex()} already exists")
+
     epoch = _first_epoch(image, index, command, image.first_epochs.of(command.name))
     topic = TopicImage(
         id=command.topic_id,
@@ -160,6 +167,7 @@ def _create_topic(image: ImageState, index: int, command: CreateTopic) -> Steps[
         partitions=(yield from _new_partitions(image, command, epoch, 0)),
         epoch_floor=epoch if image.supports(Feature.EXPLICIT_EPOCHS) else FIRST_EPOCH,
     )
+
     image.first_epochs.created(topic)
     image.topics[topic.id] = topic
     image.deleted_topics.pop(topic.id, None)
@@ -176,6 +184,7 @@ def _create_partitions(image: ImageState, index: int, command: CreatePartitions)
         )
     if command.first_offset < 0:
         raise OffsetOutOfRange(f"{command.first_offset} isn't a valid offset")
+
     epoch = _first_epoch(image, index, command, topic.epoch_floor)
     added = yield from _new_partitions(image, command, epoch, command.first_offset)
     topic.partitions += added
@@ -199,14 +208,16 @@ def _new_partitions(
     if not command.partitions:
         raise InvalidPartitions("at least one partition is needed")
     _check_replicas(command.copies)
+
     # thousands of partitions share a few node sets, so each set is checked once
     places: dict[tuple[tuple[int, ...], tuple[int, ...]], _Place] = {}
     added = []
-    for each in command.partitions:
-        key = tuple(each.assigned), tuple(each.members)
+    for requested in command.partitions:
+        key = tuple(requested.assigned), tuple(requested.members)
         place = places.get(key)
         if place is None:
             place = places[key] = _place(image, *key, epoch, offset, is_synced=command.is_synced)
+
         partition = PartitionImage(place.assigned, 0, [], place.open, place.member_incarnations, command.copies)
         partition.is_automatic = command.is_automatic
         added.append(partition)
@@ -227,6 +238,7 @@ def _place(
     members = node_set(image, wanted_members, "the members") if wanted_members else assigned
     if not set(members) <= set(assigned):
         raise InvalidReplicaAssignment(f"the members {members} aren't all among the assigned nodes {assigned}")
+
     first = OpenSegment(FIRST_SEGMENT_ID, members[0], epoch, offset, members, is_synced)
     return _Place(assigned, first, incarnations_of(image, members))
 
@@ -256,10 +268,12 @@ def _delete_topic(image: ImageState, index: int, command: DeleteTopic) -> TopicI
     topic = image.existing_topic(command.topic_id)
     del image.topics[topic.id]
     del image.topics_by_name[topic.name]
+
     image.first_epochs.deleted(topic)
     image.deleted_topics[topic.id] = None
     if len(image.deleted_topics) > MAX_DELETED_TOPICS:
         del image.deleted_topics[next(iter(image.deleted_topics))]
+
     image.partition_count -= len(topic.partitions)
     image.sealed_segment_count -= sum(len(partition.sealed) for partition in topic.partitions)
     image.led_counts -= Counter(partition.open.leader for partition in topic.partitions)
@@ -311,18 +325,22 @@ def _set_feature_level(image: ImageState, index: int, command: SetFeatureLevel) 
             f"the feature level is {image.feature_level}, and the nodes support levels up to {known}: it can't be "
             f"{command.level}"
         )
+
     if image.feature_level < Feature.EXPLICIT_EPOCHS.level <= command.level:
         # At level 1, nodes may disagree about leader epochs. A common floor makes them agree from the next epoch on.
         for topic in image.topics.values():
             topic.epoch_floor = min(index, HIGHEST_FIRST_EPOCH)
+
     if image.feature_level < Feature.REPLICATION.level <= command.level and OFFSETS_TOPIC in image.topics_by_name:
         for partition in image.topics_by_name[OFFSETS_TOPIC].partitions:
             partition.copies = AUTO_REPLICAS
+
     if image.feature_level < Feature.BALANCED_PLACEMENT.level <= command.level:
         # The coordinators' partitions were balanced at lower levels too, whoever had assigned them.
         for name in image.topics_by_name.keys() & {OFFSETS_TOPIC, TRANSACTIONS_TOPIC}:
             for partition in image.topics_by_name[name].partitions:
                 partition.is_automatic = True
+
     image.feature_level = command.level
 
 
@@ -330,9 +348,11 @@ def _raise_floors(image: ImageState, index: int, command: RaiseFloors) -> None:
     epoch = checked_epoch(command.leader_epoch)
     image.next_producer_id = max(image.next_producer_id, command.producer_id)
     image.first_epochs.floor = max(image.first_epochs.floor, epoch)
+
     # The original cluster may still be using the object store's folder, so this copy needs a new folder.
     if not command.keeps_folder:
         _change_claim(image, image.store._replace(folder=""))
+
     for topic in image.topics.values():
         topic.epoch_floor = max(topic.epoch_floor, epoch)
         topic.offset_floor = max(topic.offset_floor, command.offset)

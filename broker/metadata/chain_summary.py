@@ -37,18 +37,24 @@ def summarize(sealed: Sequence[SealedSegment], open_first_offset: int) -> ChainS
     """Sum up a chain in one pass."""
     if not sealed and not open_first_offset:
         return NEW_CHAIN
+
     sums: dict[tuple[tuple[int, ...], bool, bool], list[int]] = {}
-    gaps, reached = [], 0
-    for each in sealed:
-        if each.first_offset > reached:
-            gaps.append((reached, each.first_offset))
-        reached, kind = each.end_offset, (each.holders, each.stored_key != "", each.size_bytes > 0)
+    gaps = []
+    reached = 0
+    for segment in sealed:
+        if segment.first_offset > reached:
+            gaps.append((reached, segment.first_offset))
+
+        reached = segment.end_offset
+        kind = (segment.holders, segment.stored_key != "", segment.size_bytes > 0)
         alike = sums.get(kind) or sums.setdefault(kind, [0, 0, 0])
         alike[0] += 1
-        alike[1] += reached - each.first_offset
-        alike[2] += each.size_bytes
+        alike[1] += reached - segment.first_offset
+        alike[2] += segment.size_bytes
+
     if open_first_offset > reached:
         gaps.append((reached, open_first_offset))
+
     tallies = tuple(Tally(holders, is_stored, *alike) for (holders, is_stored, _), alike in sums.items())
-    holder_sets = frozenset(each.holders for each in tallies if each.size_bytes and not each.is_stored)
+    holder_sets = frozenset(tally.holders for tally in tallies if tally.size_bytes and not tally.is_stored)
     return ChainSummary(tallies, holder_sets, tuple(gaps))

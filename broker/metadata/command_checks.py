@@ -45,10 +45,10 @@ def check_incarnation(image: ImageState, node_id: int, incarnation: int) -> None
 
 def check_confirmed(image: ImageState, confirmations: list[Confirmation], needed: Iterable[int]) -> None:
     """Raise StaleIncarnation if a node has restarted or died since it confirmed, InvalidRequest if one is missing."""
-    for each in confirmations:
-        if not image.is_current(each.node_id, each.incarnation):
-            raise StaleIncarnation(f"incarnation {each.incarnation} of node {each.node_id} has ended")
-    if missing := set(needed) - {each.node_id for each in confirmations}:
+    for confirmation in confirmations:
+        if not image.is_current(confirmation.node_id, confirmation.incarnation):
+            raise StaleIncarnation(f"incarnation {confirmation.incarnation} of node {confirmation.node_id} has ended")
+    if missing := set(needed) - {confirmation.node_id for confirmation in confirmations}:
         raise InvalidRequest(f"nodes {sorted(missing)} haven't confirmed this")
 
 

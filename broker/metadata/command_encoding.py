@@ -104,8 +104,8 @@ COMMAND_TYPES = (
 """A command's number is never reused."""
 
 
-_BY_NUMBER = {each.number: each for each in COMMAND_TYPES}
-_BY_CLASS = {each.command: each for each in COMMAND_TYPES}
+_BY_NUMBER = {kind.number: kind for kind in COMMAND_TYPES}
+_BY_CLASS = {kind.command: kind for kind in COMMAND_TYPES}
 
 
 def encode_command(command: Command, feature_level: int = FIRST_FEATURE_LEVEL) -> bytes:
@@ -119,11 +119,13 @@ def encode_command(command: Command, feature_level: int = FIRST_FEATURE_LEVEL) -
 def encode_command_in_steps(command: Command, feature_level: int) -> Steps[bytes]:
     """Like `encode_command`. Only a command that creates many partitions takes more than one step."""
     kind = _BY_CLASS[type(command)]
-    version = sum(level <= feature_level for level in kind.levels) - 1
+    allowed_versions = [level for level in kind.levels if level <= feature_level]
+    version = len(allowed_versions) - 1
     if version < 0:
         raise UnsupportedVersion(
             f"{kind.command.__name__} needs feature level {kind.levels[0]}, and the cluster is at {feature_level}"
         )
+
     parts = [_PREFIX.pack(kind.number, version)]
     if isinstance(command, CreateTopic | CreatePartitions) and len(command.partitions) > MANY_PARTITIONS:
         yield from codec(kind.command, version).encode_in_steps(command, parts)
@@ -146,6 +148,7 @@ def decode_command_in_steps(payload: bytes, feature_level: int = FEATURE_LEVEL) 
     """Read a command that may be long: one can create 10,000 partitions."""
     if len(payload) < _PREFIX.size:
         raise UnreadableCommand(f"a metadata command has at least {_PREFIX.size} bytes, not {len(payload)}")
+
     number, version = _PREFIX.unpack_from(payload)
     kind = _BY_NUMBER.get(number)
     if kind is None:
@@ -153,6 +156,7 @@ def decode_command_in_steps(payload: bytes, feature_level: int = FEATURE_LEVEL) 
     name = kind.command.__name__
     if not 0 <= version < len(kind.levels) or kind.levels[version] > feature_level:
         raise UnreadableCommand(f"there is no {name} of version {version} at feature level {feature_level}")
+
     try:
         if len(payload) < LONG_COMMAND_BYTES:
             command, end = codec(kind.command, version).decode(payload, _PREFIX.size)

@@ -98,6 +98,7 @@ class ConfigPlanner:
             raise InvalidRequest(
                 f"Configs of a {what} need feature level {Feature.GROUP_CONFIGS.level}: upgrade all nodes first."
             )
+
         values: dict[str, str | None] = {}
         for change in alteration.changes:
             if change.operation in (Operation.APPEND, Operation.SUBTRACT):
@@ -108,12 +109,14 @@ class ConfigPlanner:
         return values
 
     def _metrics_command(self, alteration: Alteration) -> SetConfigs:
-        name, values = alteration.resource_name, self._named_values(alteration, "subscription", client_metrics.validate)
+        name = alteration.resource_name
+        values = self._named_values(alteration, "subscription", client_metrics.validate)
         present = self._image.metrics_configs.get(name, {})
         return _command(ResourceType.CLIENT_METRICS, name, values, present, alteration.is_whole)
 
     def _group_command(self, alteration: Alteration) -> SetConfigs:
-        name, values = alteration.resource_name, self._named_values(alteration, "group", group_configs.validate)
+        name = alteration.resource_name
+        values = self._named_values(alteration, "group", group_configs.validate)
         present = self._image.group_configs.get(name, {})
         changed = values if alteration.is_whole else {**present, **values}
         group_configs.check_together({key: text for key, text in changed.items() if text is not None}, self._settings)
@@ -124,11 +127,13 @@ class ConfigPlanner:
         if name == "":
             raise InvalidRequest("Default topic resources are not allowed.")
         validate_topic_name(name)
+
         topic = self._image.topics_by_name.get(name)
         present = topic.configs if topic is not None else {}
         values = {change.name: self._topic_value(change, present) for change in alteration.changes}
         if topic is None:
             raise missing_topic(name)
+
         command = _command(ResourceType.TOPIC, name, values, present, alteration.is_whole)
         changed = {**present, **{config.name: config.value for config in command.configs}}
         check_together({name: value for name, value in changed.items() if value is not None}, self._settings)
@@ -142,6 +147,7 @@ class ConfigPlanner:
             validate_is_list(change)
             before = present.get(change.name)
             value = _edited(change, inherited_text(change.name, self._settings) if before is None else before)
+
         validate(change.name, value, self._settings)
         check_known_to_all(self._image, change.name)
         return value
@@ -155,7 +161,9 @@ class ConfigPlanner:
     def _node_value(self, change: Change, present: Mapping[str, str]) -> str | None:
         if change.operation == Operation.DELETE:
             return None
-        name, value = change.name, change.value
+
+        name = change.name
+        value = change.value
         assert value is not None
         try:
             setting = find_setting(name)
@@ -163,14 +171,17 @@ class ConfigPlanner:
             raise InvalidRequest(f"Unknown broker config name: {name}") from None
         if not self._settings.can_change(name, value):
             raise InvalidRequest(f"Cannot update these configs dynamically: [{name}]. Restart each node with it")
+
         if change.operation != Operation.SET:
             if setting.type.config_type is not ConfigType.LIST:
                 raise InvalidConfig(_no_list(change))
             value = _edited(change, present.get(name, node_synonyms(name, self._settings)[0].value or ""))
+
         try:
             parsed = setting.type.parse(value)
         except ValueError:
             raise InvalidRequest(invalid_value(name, HIDDEN if setting.is_secret else value, setting.type)) from None
+
         if name == "compression.type" and (missing := missing_codec(value)) is not None:
             raise InvalidRequest(f"Invalid value {value} for configuration {name}: {missing}")
         if name == MECHANISMS and self._settings.has_logins:
@@ -230,9 +241,8 @@ def _no_list(change: Change) -> str:
 
 def _check_form(alteration: Alteration) -> None:
     """Raise InvalidRequest for contradictory or malformed changes."""
-    twice = next(
-        (name for name, count in Counter(change.name for change in alteration.changes).items() if count > 1), None
-    )
+    counts = Counter(change.name for change in alteration.changes)
+    twice = next((name for name, count in counts.items() if count > 1), None)
     if twice is not None:
         raise InvalidRequest(f"Error due to duplicate config keys: {twice}")
     for change in alteration.changes:
@@ -262,8 +272,8 @@ def _command(
         resource_type=kind,
         name=name,
         configs=[
-            NamedValue(name=each, value=changed[each])
-            for each in sorted(changed)
-            if changed[each] is not None or each in present
+            NamedValue(name=key, value=changed[key])
+            for key in sorted(changed)
+            if changed[key] is not None or key in present
         ],
     )

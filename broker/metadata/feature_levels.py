@@ -43,14 +43,19 @@ async def raise_level_past_dead_nodes(image: ClusterImage, proposer: Proposer) -
         node = image.nodes.get(node_id)
         if node is None or node.is_live or node.highest_feature_level >= level:
             continue
+
         listeners = [CommandListener(name=name, host=host, port=port) for name, (host, port) in node.listeners.items()]
         incarnation = await proposer.propose(
             RegisterNode(
-                node_id=node_id, rack=node.rack, listeners=listeners, software_version=node.software_version,
+                node_id=node_id,
+                rack=node.rack,
+                listeners=listeners,
+                software_version=node.software_version,
                 highest_feature_level=level,
             )
-        )  # fmt: skip
+        )
         await proposer.propose(EndSession(node_id=node_id, incarnation=incarnation))
+
     await proposer.propose(SetFeatureLevel(level=level))
 
 

@@ -35,8 +35,8 @@ def shortage(image: ClusterImage, partition: PartitionImage, segment: SealedSegm
 
 def short_segments(image: ClusterImage, partition: PartitionImage) -> int:
     """How many of the partition's sealed segments have a `shortage`."""
-    unstored = (each for each in partition.summary.tallies if not each.is_stored)
-    return sum(each.segments for each in unstored if _shortage(image, partition, each) is not None)
+    unstored = (tally for tally in partition.summary.tallies if not tally.is_stored)
+    return sum(tally.segments for tally in unstored if _shortage(image, partition, tally) is not None)
 
 
 def _shortage(image: ClusterImage, partition: PartitionImage, unstored: SealedSegment | Tally) -> Shortage | None:
@@ -54,11 +54,16 @@ def in_sync_nodes(image: ClusterImage, partition: PartitionImage) -> list[int]:
     of the least replicated segment.
     """
     members = image.current_members(partition)
-    held = [[each for each in holders if image.is_live(each)] for holders in partition.summary.holder_sets]
+    held = [[node_id for node_id in holders if image.is_live(node_id)] for holders in partition.summary.holder_sets]
     short = [holders for holders in held if len(holders) < len(members)]
     if not short:
         return members
-    return sorted(members, key=lambda member: sum(member not in holders for holders in short))[: min(map(len, short))]
+
+    def lacking(member: int) -> int:
+        return sum(member not in holders for holders in short)
+
+    fewest_holders = min(map(len, short))
+    return sorted(members, key=lacking)[:fewest_holders]
 
 
 def is_gathered(config: LogConfig) -> bool:
@@ -68,5 +73,6 @@ def is_gathered(config: LogConfig) -> bool:
 
 def is_left_to_store(segment: SealedSegment, config: LogConfig) -> bool:
     """Whether local retention has dropped an uploaded segment's replicas. A compacted topic's leader keeps one."""
-    left = int(config.compaction is not None and config.has_local_retention)
+    leader_keeps_one = config.compaction is not None and config.has_local_retention
+    left = 1 if leader_keeps_one else 0
     return bool(segment.stored_key) and config.relies_on_store and len(segment.holders) <= left

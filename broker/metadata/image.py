@@ -97,6 +97,7 @@ class ClusterImage(ImageState):
     def _apply_in_steps(self, index: int, payload: bytes) -> Steps[Any]:
         if self.feature_level > FEATURE_LEVEL:
             raise NewerFeatureLevel(self.feature_level)
+
         try:
             command = yield from decode_command_in_steps(payload, self.feature_level)
         except UnreadableCommand as error:
@@ -134,6 +135,7 @@ class ClusterImage(ImageState):
         except KafkaError:
             self.applied_index = index
             raise
+
         self.applied_index = index
         self._notify(index, command, result)
         return result
@@ -142,6 +144,7 @@ class ClusterImage(ImageState):
         """Subscribers see the commands of a batch, and never the batch."""
         if len(batch.commands) > MAX_BATCHED:
             raise UnreadableCommand(f"a batch has {len(batch.commands)} commands, and {MAX_BATCHED} are allowed")
+
         self.applied_index = index
         outcomes: list[Any] = []
         for payload in batch.commands:
@@ -191,32 +194,39 @@ class ClusterImage(ImageState):
     def load_in_steps(self, snapshot: bytes) -> Steps[None]:
         """Like `load`, in steps. The image is unchanged until the last step."""
         decoded = yield from decode_image(snapshot)
+
         led_counts: Counter[int] = Counter()
         sealed_segment_count = 0
         for topic in decoded.topics:
             led_counts.update(partition.open.leader for partition in topic.partitions)
             sealed_segment_count += sum(len(partition.sealed) for partition in topic.partitions)
             yield
+
         self._interned = decoded.interned
         self.applied_index = decoded.applied_index
         self.feature_level = decoded.feature_level
         self.next_producer_id = decoded.next_producer_id
-        self.acls, self.quotas = decoded.acls, decoded.quotas
+        self.acls = decoded.acls
+        self.quotas = decoded.quotas
         self.nodes = {node.id: node for node in decoded.nodes}
         self.removed_nodes = set(decoded.removed_nodes)
         self.deleted_topics = dict.fromkeys(decoded.deleted_topics)
         self.first_epochs = decoded.first_epochs
         self.has_zero_epochs &= decoded.may_have_zero_epochs
+
         self.topics = {topic.id: topic for topic in decoded.topics}
         self.topics_by_name = {topic.name: topic for topic in decoded.topics}
         self.node_configs = decoded.node_configs
         self.group_configs = decoded.group_configs
         self.metrics_configs = decoded.metrics_configs
         self.users = decoded.users
-        self.store, self.store_lineage = decoded.store, decoded.store_lineage
+        self.store = decoded.store
+        self.store_lineage = decoded.store_lineage
+
         self.partition_count = led_counts.total()
         self.sealed_segment_count = sealed_segment_count
         self.led_counts = led_counts
+
         # Errors aren't caught here: a node that can't handle a snapshot must stop.
         for callback in tuple(self._subscribers):
             callback(MetadataChange(self.applied_index, ImageReplaced()))

@@ -131,8 +131,9 @@ class PartitionImage:
         """Whether a reassignment has yet to make the first assigned node the leader, or to move a segment."""
         if not self.former_assigned:
             return False
-        assigned, limit = set(self.assigned), max(self.copies, len(self.assigned))
-        moving = (each.holders for each in reversed(self.sealed) if each.size_bytes and not each.stored_key)
+        assigned = set(self.assigned)
+        limit = max(self.copies, len(self.assigned))
+        moving = (segment.holders for segment in reversed(self.sealed) if segment.size_bytes and not segment.stored_key)
         places = chain([self.open.members], moving)
         return self.open.leader != self.assigned[0] or any(
             len(at) > limit or not assigned.issubset(at) for at in places
@@ -143,7 +144,8 @@ class PartitionImage:
         if not is_reassignment:
             self.former_assigned = ()
         elif not self.is_reassigning:
-            self.former_assigned, self.former_copies = self.assigned, self.copies
+            self.former_assigned = self.assigned
+            self.former_copies = self.copies
         if is_reassignment:
             self.is_automatic = False
 
@@ -193,6 +195,7 @@ class PartitionImage:
             was_replicated=old.is_replicated,
             absent_members=absent_members,
         )
+
         opened = OpenSegment(
             id=old.id + 1,
             leader=command.next_leader,
@@ -202,11 +205,14 @@ class PartitionImage:
             is_synced=command.next_is_synced,
             transactions=image_transactions(command.open_transactions),
         )
+
         stays = command.next_leader == old.leader and command.next_assigned is None
         if command.end_offset > old.first_offset or stays:
             self.sealed.append(sealed)
-        self.open, self._summary = opened, None
+        self.open = opened
+        self._summary = None
         self.prune_tails()
+
         if self.former_assigned:
             self.segments_changed()
         elif command.next_assigned:

@@ -107,7 +107,11 @@ class ImageState:
         """The open segment's members, live or not, that have reported no loss of acknowledged records."""
         loss = Loss.ANY if partition.open.is_synced else Loss.UNSYNCED
         members = zip(partition.open.members, partition.member_incarnations, strict=True)
-        return [each for each, since in members if each in self.nodes and not self.nodes[each].has_lost(loss, since)]
+        return [
+            node_id
+            for node_id, since in members
+            if node_id in self.nodes and not self.nodes[node_id].has_lost(loss, since)
+        ]
 
     @property
     def live_nodes(self) -> list[NodeImage]:
@@ -134,7 +138,11 @@ class ImageState:
 
     def partitions_led_by(self, node_id: int) -> Iterator[tuple[TopicImage, int, PartitionImage]]:
         """The partitions whose open segment the node leads."""
-        return (each for each in self.partitions() if each[2].open.leader == node_id)
+        return (
+            (topic, index, partition)
+            for topic, index, partition in self.partitions()
+            if partition.open.leader == node_id
+        )
 
     def partitions_on(self, node_id: int) -> Iterator[tuple[TopicImage, int, PartitionImage]]:
         """The partitions that are assigned to the node, or have a segment on it."""
@@ -142,7 +150,7 @@ class ImageState:
             holders = (
                 partition.assigned,
                 partition.open.members,
-                *(each.holders for each in partition.summary.tallies),
+                *(tally.holders for tally in partition.summary.tallies),
             )
             if any(node_id in nodes for nodes in holders):
                 yield topic, index, partition

@@ -43,7 +43,7 @@ def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Containe
 
     def first_at_risk(segment: SealedSegment | OpenSegment, *, uses_tails: bool = True) -> int:
         tails = stored_of(partition.tails, segment.id) if uses_tails else ()
-        return max(segment.first_offset, partition.log_start_offset, *(each.end_offset for each in tails))
+        return max(segment.first_offset, partition.log_start_offset, *(tail.end_offset for tail in tails))
 
     ranges = [
         Offsets(first, segment.end_offset)
@@ -51,18 +51,20 @@ def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Containe
         if segment.size_bytes and not segment.stored_key and all(holder in gone for holder in segment.holders)
         if (first := first_at_risk(segment)) < segment.end_offset
     ]
+
     opened = partition.open
     if any(member in gone for member in opened.members):
         trusted = image.trusted_members(partition) if opened.is_replicated else ()
         if all(member in gone for member in trusted):
             has_heir = any(member not in gone and member in image.nodes for member in opened.members)
             ranges.append(Offsets(first_at_risk(opened, uses_tails=not has_heir), None))
+
     merged: list[Offsets] = []
-    for each in ranges:
-        if merged and merged[-1].end == each.first:
-            merged[-1] = Offsets(merged[-1].first, each.end)
+    for offsets in ranges:
+        if merged and merged[-1].end == offsets.first:
+            merged[-1] = Offsets(merged[-1].first, offsets.end)
         else:
-            merged.append(each)
+            merged.append(offsets)
     return merged
 
 
@@ -88,7 +90,8 @@ def remove_node(image: ImageState, index: int, command: RemoveNode) -> Steps[Non
     node_id = command.node_id
     check_registration(image, node_id, command.incarnation)
     may_lose = command.loses_records and not image.is_live(node_id)
-    heirs = cycle(node_set(image, [each for each in command.heirs if each != node_id], "the heirs"))
+    heirs = cycle(node_set(image, [heir for heir in command.heirs if heir != node_id], "the heirs"))
+
     changes: list[tuple[PartitionImage, PartitionImage]] = []
     for topic, number, partition in image.partitions():
         if not may_lose and offsets_only_on(image, partition, (node_id,)):
@@ -96,15 +99,19 @@ def remove_node(image: ImageState, index: int, command: RemoveNode) -> Steps[Non
         changed = yield from _without(image, topic, partition, node_id, heirs)
         if changed is not None:
             changes.append((partition, changed))
+
     for partition, changed in changes:
         image.sealed_segment_count += len(changed.sealed) - len(partition.sealed)
         image.led_counts[partition.open.leader] -= 1
         image.led_counts[changed.open.leader] += 1
-        partition.assigned, partition.sealed = changed.assigned, changed.sealed
+        partition.assigned = changed.assigned
+        partition.sealed = changed.sealed
         partition.segments_changed()
-        partition.open, partition.member_incarnations = changed.open, changed.member_incarnations
+        partition.open = changed.open
+        partition.member_incarnations = changed.member_incarnations
         partition.prune_tails()
-    image.led_counts = +image.led_counts
+
+    image.led_counts = +image.led_counts  # drops the counts of 0
     forget_node(image, node_id)
 
 
@@ -118,8 +125,9 @@ def _without(
         if node_id not in segment.holders:
             sealed.append(segment)
             continue
+
         is_named = True
-        if (holders := [each for each in segment.holders if each != node_id]) or segment.stored_key:
+        if (holders := [holder for holder in segment.holders if holder != node_id]) or segment.stored_key:
             sealed.append(replace(segment, holders=image.intern(holders), version=segment.version + 1))
         elif tails := stored_of(partition.tails, segment.id):  # the heir lacks the log, and repairs it from the tails
             heir = image.intern([next(heirs)])
@@ -130,11 +138,12 @@ def _without(
     yield
     if not is_named:
         return None
+
     changed = replace(partition, sealed=sealed)
-    assigned = [each for each in partition.assigned if each != node_id]
-    members = [each for each in partition.open.members if each != node_id and each in image.nodes]
+    assigned = [other for other in partition.assigned if other != node_id]
+    members = [member for member in partition.open.members if member != node_id and member in image.nodes]
     if not members:
-        leader = next((each for each in assigned if image.is_live(each)), None)
+        leader = next((other for other in assigned if image.is_live(other)), None)
         members = [next(heirs) if leader is None else leader]
         changed.open = _after_gap(image, topic, partition, members[0])
         _keep_tails(partition, changed)
@@ -144,6 +153,7 @@ def _without(
         # The stand-in takes the node's place for good. Otherwise the stand-in of the next restart would.
         preferred = members[:1] if node_id == partition.assigned[0] else []
         assigned = list(dict.fromkeys([*preferred, *assigned, *members]))[: len(partition.assigned)]
+
     changed.assigned = image.intern(assigned or members[:1])
     return changed
 
@@ -163,11 +173,12 @@ def _after_gap(image: ImageState, topic: TopicImage, partition: PartitionImage, 
 
 def _keep_tails(partition: PartitionImage, changed: PartitionImage) -> None:
     """Put the tails of the lost open segment before its successor, as sealed segments."""
-    tails, opened = stored_of(partition.tails, partition.open.id), changed.open
-    kept = [each for each in tails if each.end_offset > partition.log_start_offset]
+    tails = stored_of(partition.tails, partition.open.id)
+    opened = changed.open
+    kept = [tail for tail in tails if tail.end_offset > partition.log_start_offset]
     changed.sealed += [
-        replace(each.as_segment(), id=number, leader=partition.open.leader)
-        for number, each in enumerate(kept, opened.id)
+        replace(tail.as_segment(), id=number, leader=partition.open.leader)
+        for number, tail in enumerate(kept, opened.id)
     ]
     if tails:
         changed.open = replace(opened, id=opened.id + len(kept) + 1, transactions=tails[-1].transactions)

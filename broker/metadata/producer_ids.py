@@ -39,4 +39,5 @@ class ProducerIds:
             async with self._lock:
                 if self._next == self._end:
                     first = await allocate(BLOCK_SIZE)
-                    self._next, self._end = first, first + BLOCK_SIZE
+                    self._next = first
+                    self._end = first + BLOCK_SIZE

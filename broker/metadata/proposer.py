@@ -69,6 +69,7 @@ class Proposer:
         """Like `propose`, for the types in `BATCHED`. Concurrent commands share a log entry, and may be reordered."""
         if not self._image.supports(Feature.REPLICATION) or self.log.is_alone or is_too_long_to_batch(command):
             return await self.propose(command)
+
         with self.shares.admitted(command, BATCHED_BYTES):
             outcome = await self._batcher.call(command)
         if isinstance(outcome, KafkaError):
@@ -132,6 +133,7 @@ async def propose_each(
     """
     if not commands:
         return []
+
     loop = asyncio.get_running_loop()
     until_s = loop.time() + timeout_ms / 1000
     tasks: list[asyncio.Task[Any]] = []
@@ -139,6 +141,7 @@ async def propose_each(
         if tasks:
             await slicer.next()
         tasks += [loop.create_task(propose(command)) for command in batch]
+
     async for batch_of_tasks in slicer.each(batches(tasks, COMMANDS_PER_ITERATION)):
         for task in batch_of_tasks:
             task.add_done_callback(_retrieve_error)

@@ -84,7 +84,7 @@ def saved_quotas(quotas: Quotas) -> Steps[list[SavedQuotas]]:
 def loaded_quotas(saved: Iterable[SavedQuotas]) -> Steps[Quotas]:
     """The quotas of a snapshot."""
     quotas: Quotas = {}
-    for each in saved:
-        set_quotas(quotas, each)
+    for entity in saved:
+        set_quotas(quotas, entity)
         yield
     return quotas

@@ -61,9 +61,10 @@ def share_of(command: Any, image: ClusterImage) -> Share:
         return Share.MARKING
     if not isinstance(command, MoveLogStart | RolloverSegment) or command.topic_id not in image.topics:
         return Share.ORDINARY
+
     partition = image.partition(command.topic_id, command.partition)
     if isinstance(command, MoveLogStart):
-        oldest = next((each for each in partition.sealed if each.size_bytes), None)
+        oldest = next((segment for segment in partition.sealed if segment.size_bytes), None)
         return Share.FREEING if oldest and oldest.end_offset <= command.log_start_offset else Share.MARKING
     if command.is_discard:
         return Share.FREEING
@@ -110,6 +111,7 @@ class ReserveShares:
         share = self._share_of(command) if self._lifecycle.is_serving else Share.ALL
         if share is not Share.ALL and self._would_exceed(share, size_bytes):
             raise ReserveSpent("the disk is full, and its last space is kept for deleting topics and records")
+
         self._proposed_bytes += size_bytes
         try:
             yield

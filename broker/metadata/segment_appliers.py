@@ -74,6 +74,7 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
             f"segment {old.id} can't end at offset {command.end_offset}: the log starts at "
             f"{partition.log_start_offset}, and earlier offsets can't be reused"
         )
+
     _check_holders(image, old, command)
     next_members = node_set(image, command.next_members, "the next members")
     if command.next_leader not in next_members:
@@ -82,11 +83,14 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
         node_set(image, command.next_assigned, "the assigned nodes")
     if command.next_leader_epoch != DERIVED_EPOCH:
         checked_epoch(command.next_leader_epoch)
+
     if command.reason == RolloverReason.LEADER_LOST:
         witnesses = image.current_members(partition)
-        if not any(each.node_id in witnesses for each in command.confirmed_by):
+        if not any(confirmation.node_id in witnesses for confirmation in command.confirmed_by):
             partition.unwitnessed_id = old.id
-    before, epoch_floor = len(partition.sealed), image.topics[command.topic_id].epoch_floor
+
+    before = len(partition.sealed)
+    epoch_floor = image.topics[command.topic_id].epoch_floor
     rolled = partition.roll_over(
         command,
         members=image.intern(command.members),
@@ -95,6 +99,7 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
         epoch_floor=epoch_floor,
         absent_members=_absent(image, partition, old.members, command.members),
     )
+
     partition.assigned = image.intern(partition.assigned)
     image.sealed_segment_count += len(partition.sealed) - before
     if rolled.open.leader != old.leader:
@@ -127,6 +132,7 @@ def _check_holders(image: ImageState, old: OpenSegment, command: RolloverSegment
         if not set(command.members) <= set(old.members):
             raise InvalidReplicaAssignment(f"{command.members} aren't all members of segment {old.id}: {old.members}")
         return
+
     if command.size_bytes:
         node_set(image, command.members, "the holders")
     if command.next_members[:1] != [command.next_leader]:
@@ -160,10 +166,12 @@ def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> 
         raise StaleCompaction(f"segment {command.segment_id} has left node {command.written_by}, which compacted it")
     if command.size_bytes < 0:
         raise InvalidRequest(f"segment {command.segment_id} can't have {command.size_bytes} bytes")
+
     compacted = partition.compact(place, command)
     if compacted is None:
         image.sealed_segment_count -= 1
         return None
+
     if image.supports(Feature.REPLICATION):  # no other holder has confirmed the new log
         writer = command.written_by if command.written_by >= 0 else partition.open.leader
         compacted = replace(compacted, holders=image.intern([writer]))
@@ -200,21 +208,25 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
     place = place_of(partition.sealed, command.segment_id)
     if place is None or partition.sealed[place].version != command.version:
         raise StaleMove(f"segment {command.segment_id} is gone, or has changed since version {command.version}")
+
     old = partition.sealed[place]
     is_same_log = command.generation == old.generation
-    stored_key, pieces = _stored_key(image, old, command), _merged_pieces(partition, place, command)
+    stored_key = _stored_key(image, old, command)
+    pieces = _merged_pieces(partition, place, command)
     if not command.holders and not stored_key:
         del partition.sealed[place]
         pass_on_aborts(partition.sealed, place, old, is_lost=is_same_log)
         image.sealed_segment_count -= 1
         partition.segments_changed()
         return HoldersChanged(old, None)
+
     if command.generation < old.generation or command.size_bytes < 0:
         raise InvalidRequest(
             f"segment {old.id} can't have generation {command.generation}, of {command.size_bytes} bytes"
         )
     holders = node_set(image, command.holders, "the holders") if command.holders else ()
     check_confirmed(image, command.confirmed_by, set(holders) - set(old.holders if is_same_log else ()))
+
     new = merged([*pieces, old], set(command.merged_epochs)) if pieces else old
     new = replace(
         new,
@@ -226,6 +238,7 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
         new = with_log_of(new, command)
         if not command.is_compaction:
             _erase_cleaned(image, index, partition)
+
     del partition.sealed[place - len(pieces) : place]
     image.sealed_segment_count -= len(pieces)
     return HoldersChanged(old, _changed_segment(image, partition, place - len(pieces), new), pieces)
@@ -233,7 +246,9 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
 
 def _merged_pieces(partition: PartitionImage, place: int, command: SetHolders) -> tuple[SealedSegment, ...]:
     pieces = tuple(partition.sealed[max(0, place - len(command.merged)) : place])
-    if [(each.id, each.version) for each in pieces] != [(each.segment_id, each.version) for each in command.merged]:
+    if [(piece.id, piece.version) for piece in pieces] != [
+        (piece.segment_id, piece.version) for piece in command.merged
+    ]:
         raise StaleMove(f"a segment that was merged into segment {command.segment_id} is gone, or has changed")
     if pieces and not (command.holders and command.generation > partition.sealed[place].generation):
         raise InvalidRequest(f"a merge into segment {command.segment_id} needs a new generation, and holders")
@@ -256,6 +271,7 @@ def _move_segment(image: ImageState, index: int, command: MoveSegment) -> Sealed
     place = place_of(partition.sealed, command.segment_id)
     if place is None or partition.sealed[place].generation != command.generation:
         raise StaleMove(f"segment {command.segment_id} is gone, or isn't of generation {command.generation} now")
+
     members = partition.sealed[place].holders
     if command.source not in members or command.target in members:
         raise StaleMove(
@@ -263,31 +279,38 @@ def _move_segment(image: ImageState, index: int, command: MoveSegment) -> Sealed
             f" node {command.target}"
         )
     check_incarnation(image, command.target, command.target_incarnation)
+
     moved = image.intern(command.target if member == command.source else member for member in members)
     return _changed_segment(image, partition, place, replace(partition.sealed[place], holders=moved))
 
 
 def _record_tails(image: ImageState, index: int, command: RecordTails) -> bool:
-    return True in [_record_tail(image, index, each) for each in command.tails]
+    replaced_unreliable = [_record_tail(image, index, tail) for tail in command.tails]
+    return any(replaced_unreliable)
 
 
 def _record_tail(image: ImageState, index: int, new: NewTail) -> bool:
     """Returns whether the tail replaces one that can't be relied on."""
-    topic, tail = image.topics.get(new.topic_id), image_tail(new.tail)._replace(recorded_at=index)
+    topic = image.topics.get(new.topic_id)
+    tail = image_tail(new.tail)._replace(recorded_at=index)
     if topic is None or not 0 <= new.partition < len(topic.partitions) or not image.store.admits(tail.stored_key):
         return False
+
     partition = topic.partitions[new.partition]
-    before, opened = partition.tails, partition.open
+    before = partition.tails
+    opened = partition.open
     if tail.segment_id != opened.id or (tails := with_tail(before, tail, opened.first_offset)) is None:
         return False
+
     partition.tails = tails
-    return any(not is_in_folder(each.stored_key, image.store.folder) for each in before if each not in tails)
+    return any(not is_in_folder(old.stored_key, image.store.folder) for old in before if old not in tails)
 
 
 def _forget_tails(image: ImageState, index: int, command: ForgetTails) -> None:
-    partition, key = image.partition(command.topic_id, command.partition), command.lost_key
+    partition = image.partition(command.topic_id, command.partition)
+    key = command.lost_key
     kept = partition.tails if key else ()
-    partition.tails = tuple(each._replace(stored_key="") if each.stored_key == key else each for each in kept)
+    partition.tails = tuple(tail._replace(stored_key="") if tail.stored_key == key else tail for tail in kept)
 
 
 SEGMENT_APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {

@@ -234,7 +234,8 @@ class DecodedImage(NamedTuple):
 
 def encode_image(image: ImageState) -> Steps[bytes]:
     """Write an image that doesn't change meanwhile, in a version that every node of its feature level can read."""
-    return (yield from _encode((yield from _saved_image(image)), _version_for(image)))
+    saved = yield from _saved_image(image)
+    return (yield from _encode(saved, _version_for(image)))
 
 
 def capture_image(image: ImageState) -> Steps[Steps[bytes]]:
@@ -253,10 +254,12 @@ def _saved_image(image: ImageState) -> Steps[SavedImage]:
     for topic in image.topics.values():
         topics.append(_saved_topic(topic))
         yield
+
     group_configs = []
     for group_id, configs in image.group_configs.items():
         group_configs.append(SavedConfigs(name=group_id, configs=_saved_configs(configs)))
         yield
+
     return SavedImage(
         applied_index=image.applied_index,
         feature_level=image.feature_level,
@@ -292,11 +295,13 @@ def _saved_image(image: ImageState) -> Steps[SavedImage]:
 
 def _encode(saved: SavedImage, version: int) -> Steps[bytes]:
     if version >= BLOCKS_VERSION:
-        segments = chain.from_iterable(each.sealed for topic in saved.topics for each in topic.partitions)
+        segments = chain.from_iterable(partition.sealed for topic in saved.topics for partition in topic.partitions)
         while some := list(islice(segments, SEGMENTS_PER_BLOCK)):
             saved.blocks.append(_packed(some, version))
             yield
-    encoded, parts = io.BytesIO(), [_PREFIX.pack(version)]
+
+    encoded = io.BytesIO()
+    parts = [_PREFIX.pack(version)]
     for _ in codec(SavedImage, version).encode_in_steps(saved, parts):
         encoded.writelines(parts)
         parts.clear()
@@ -340,26 +345,34 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
             f"the snapshot of the cluster image has version {version}, which this version of WalrusMQ can't read:"
             " start the newer version that wrote it"
         )
+
     try:
         saved, end = yield from codec(SavedImage, version).decode_in_steps(snapshot, _PREFIX.size)
     except MalformedMessage as error:
         raise UnreadableSnapshot(f"the snapshot of the cluster image is malformed: {error}") from error
     if end != len(snapshot):
         raise UnreadableSnapshot(f"the snapshot of the cluster image has {len(snapshot) - end} bytes too many")
+
     interned: dict[tuple[int, ...], tuple[int, ...]] = {}
-    topics, from_blocks = [], _unpacked(saved.blocks, version)
+    topics = []
+    from_blocks = _unpacked(saved.blocks, version)
     for topic in saved.topics:
         topics.append((yield from _topic(topic, from_blocks, interned)))
     if next(from_blocks, None) is not None:
         raise UnreadableSnapshot("the snapshot of the cluster image has more segments than its partitions count")
+
     group_configs = {}
     for group in saved.group_configs:
         group_configs[group.name] = _configs(group.configs)
         yield
-    first_epochs = FirstEpochs(saved.first_epoch_floor, {each.name: each.leader_epoch for each in saved.first_epochs})
+
+    first_epochs = FirstEpochs(
+        saved.first_epoch_floor, {first.name: first.leader_epoch for first in saved.first_epochs}
+    )
     # This version lacks the names of deleted topics. But at level 1, no epoch exceeded the applied index.
     if version == LEVEL_1_VERSION and saved.deleted_topics:
         first_epochs.floor = saved.applied_index
+
     return DecodedImage(
         applied_index=saved.applied_index,
         feature_level=saved.feature_level,
@@ -368,20 +381,20 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
         quotas=(yield from loaded_quotas(saved.quotas)),
         nodes=[_node(node) for node in saved.nodes],
         topics=topics,
-        node_configs={each.name: _configs(each.configs) for each in saved.node_configs},
+        node_configs={resource.name: _configs(resource.configs) for resource in saved.node_configs},
         group_configs=group_configs,
-        metrics_configs={each.name: _configs(each.configs) for each in saved.metrics_configs},
+        metrics_configs={resource.name: _configs(resource.configs) for resource in saved.metrics_configs},
         removed_nodes=saved.removed_nodes,
         deleted_topics=saved.deleted_topics,
         first_epochs=first_epochs,
         users=(yield from loaded_users(saved.users, saved.decoy_key)),
         store=StoreClaim(saved.store_owner, saved.store_folder, saved.store_floor, saved.store_snapshot_index),
         store_lineage=StoreLineage(
-            saved.store_turn,
-            saved.store_writer,
-            tuple(saved.store_missed_by),
-            saved.store_former_folder,
-            saved.store_origins,
+            turn=saved.store_turn,
+            writer=saved.store_writer,
+            missed_by=tuple(saved.store_missed_by),
+            former_folder=saved.store_former_folder,
+            origins=saved.store_origins,
         ),
         may_have_zero_epochs=version != LEVEL_1_VERSION,
         interned=interned,
@@ -432,7 +445,7 @@ def _saved_topic(topic: TopicImage) -> SavedTopic:
 
 
 def _spans(saved: list[SavedEpochSpan]) -> tuple[EpochSpan, ...]:
-    return tuple(EpochSpan(each.epoch, each.first_offset, each.end_offset) for each in saved)
+    return tuple(EpochSpan(span.epoch, span.first_offset, span.end_offset) for span in saved)
 
 
 def _sealed(
@@ -440,20 +453,36 @@ def _sealed(
 ) -> Steps[list[SealedSegment]]:
     """Equal numbers share one object where they are common, since each would take 32 bytes."""
     sealed: list[SealedSegment] = []
-    offset, shared = 0, numbers.setdefault
-    for each in saved:
-        first_offset = offset if each.first_offset == offset else each.first_offset
-        latest_offset = first_offset if each.max_timestamp_offset == first_offset else each.max_timestamp_offset
-        offset, holders = each.end_offset, tuple(each.holders)
+    offset = 0
+    shared = numbers.setdefault
+    for segment in saved:
+        first_offset = offset if segment.first_offset == offset else segment.first_offset
+        latest_offset = first_offset if segment.max_timestamp_offset == first_offset else segment.max_timestamp_offset
+        offset = segment.end_offset
+        holders = tuple(segment.holders)
+
+        # The arguments are positional for speed: a start may load a million segments.
         sealed.append(
             SealedSegment(
-                shared(each.id, each.id), each.leader, shared(each.leader_epoch, each.leader_epoch), first_offset,
-                offset, each.size_bytes, each.max_timestamp, latest_offset, interned.setdefault(holders, holders),
-                each.generation, each.version, each.abort_count,
-                image_aborts(each.crossing_aborts) if each.crossing_aborts else (), each.stored_key,
-                each.was_replicated, _spans(each.epochs) if each.epochs else (), tuple(each.absent_members),
+                shared(segment.id, segment.id),
+                segment.leader,
+                shared(segment.leader_epoch, segment.leader_epoch),
+                first_offset,
+                offset,
+                segment.size_bytes,
+                segment.max_timestamp,
+                latest_offset,
+                interned.setdefault(holders, holders),
+                segment.generation,
+                segment.version,
+                segment.abort_count,
+                image_aborts(segment.crossing_aborts) if segment.crossing_aborts else (),
+                segment.stored_key,
+                segment.was_replicated,
+                _spans(segment.epochs) if segment.epochs else (),
+                tuple(segment.absent_members),
             )
-        )  # fmt: skip
+        )
         if not len(sealed) % SEGMENTS_PER_BLOCK:
             yield
     return sealed
@@ -471,24 +500,36 @@ def _topic(
     saved.partitions.reverse()
     while saved.partitions:
         # Free each partition now. Freeing them all at the end would block the event loop.
-        each = saved.partitions.pop()
-        sealed = yield from _sealed(each.sealed or islice(from_blocks, max(each.sealed_count, 0)), interned, numbers)
-        if not each.sealed and len(sealed) != each.sealed_count:
-            raise UnreadableSnapshot(f"the snapshot of the cluster image lacks segments of the topic {saved.name}")
-        last = each.open
-        opened = OpenSegment(
-            last.id, last.leader, last.leader_epoch, last.first_offset, intern(last.members), last.is_synced,
-            image_transactions(last.transactions) if last.transactions else (),
-        )  # fmt: skip
-        incarnations = intern(each.member_incarnations)
-        partition = PartitionImage(
-            intern(each.assigned), each.log_start_offset, sealed, opened, incarnations, each.copies
+        stored = saved.partitions.pop()
+        sealed = yield from _sealed(
+            stored.sealed or islice(from_blocks, max(stored.sealed_count, 0)), interned, numbers
         )
-        partition.former_assigned, partition.former_copies = intern(each.former_assigned), each.former_copies
-        partition.unwitnessed_id, partition.tails = each.unwitnessed_id, tuple(map(image_tail, each.tails))
-        partition.is_automatic = each.is_automatic
-        if each.cleaned.offset or each.cleaned.erased_index:
-            partition.cleaned = Cleaned(each.cleaned.offset, each.cleaned.expiry_ms, each.cleaned.erased_index)
+        if not stored.sealed and len(sealed) != stored.sealed_count:
+            raise UnreadableSnapshot(f"the snapshot of the cluster image lacks segments of the topic {saved.name}")
+
+        last = stored.open
+        opened = OpenSegment(
+            last.id,
+            last.leader,
+            last.leader_epoch,
+            last.first_offset,
+            intern(last.members),
+            last.is_synced,
+            image_transactions(last.transactions) if last.transactions else (),
+        )
+
+        incarnations = intern(stored.member_incarnations)
+        partition = PartitionImage(
+            intern(stored.assigned), stored.log_start_offset, sealed, opened, incarnations, stored.copies
+        )
+        partition.former_assigned = intern(stored.former_assigned)
+        partition.former_copies = stored.former_copies
+        partition.unwitnessed_id = stored.unwitnessed_id
+        partition.tails = tuple(map(image_tail, stored.tails))
+        partition.is_automatic = stored.is_automatic
+        if stored.cleaned.offset or stored.cleaned.erased_index:
+            partition.cleaned = Cleaned(stored.cleaned.offset, stored.cleaned.expiry_ms, stored.cleaned.erased_index)
+
         partitions.append(partition)
         yield
     return TopicImage(saved.id, saved.name, _configs(saved.configs), partitions, saved.epoch_floor, saved.offset_floor)
@@ -499,4 +540,4 @@ def _saved_configs(configs: dict[str, str]) -> list[NamedValue]:
 
 
 def _configs(saved: list[NamedValue]) -> dict[str, str]:
-    return {each.name: each.value for each in saved if each.value is not None}
+    return {config.name: config.value for config in saved if config.value is not None}

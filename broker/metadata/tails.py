@@ -55,20 +55,32 @@ class Tail(NamedTuple):
 
     def unfinished(self, marker_offset: int) -> tuple[Abort, ...]:
         """Aborts for the transactions that are open at its end. If what follows is lost, their outcome is unknown."""
-        return tuple(Abort(each.producer_id, each.first_offset, marker_offset) for each in self.transactions)
+        return tuple(
+            Abort(transaction.producer_id, transaction.first_offset, marker_offset) for transaction in self.transactions
+        )
 
     def as_segment(self) -> SealedSegment:
         """The tail as a segment that only the object store has."""
         return SealedSegment(
-            self.segment_id, -1, self.leader_epoch, self.first_offset, self.end_offset, self.size_bytes,
-            self.max_timestamp, self.max_timestamp_offset, (), abort_count=self.abort_count,
-            crossing_aborts=self.crossing_aborts, stored_key=self.stored_key,
-        )  # fmt: skip
+            id=self.segment_id,
+            leader=-1,
+            leader_epoch=self.leader_epoch,
+            first_offset=self.first_offset,
+            end_offset=self.end_offset,
+            size_bytes=self.size_bytes,
+            max_timestamp=self.max_timestamp,
+            max_timestamp_offset=self.max_timestamp_offset,
+            holders=(),
+            abort_count=self.abort_count,
+            crossing_aborts=self.crossing_aborts,
+            stored_key=self.stored_key,
+        )
 
 
 def command_tail(tail: Tail) -> CommandTail:
     """Convert a tail for a command."""
-    aborts, transactions = command_aborts(tail.crossing_aborts), command_transactions(tail.transactions)
+    aborts = command_aborts(tail.crossing_aborts)
+    transactions = command_transactions(tail.transactions)
     return CommandTail(**{**tail._asdict(), "crossing_aborts": aborts, "transactions": transactions})
 
 
@@ -80,7 +92,7 @@ def image_tail(saved: CommandTail) -> Tail:
 
 
 def of_segment(tails: Iterable[Tail], segment_id: int) -> list[Tail]:
-    return [each for each in tails if each.segment_id == segment_id]
+    return [tail for tail in tails if tail.segment_id == segment_id]
 
 
 def stored_of(tails: Iterable[Tail], segment_id: int) -> list[Tail]:
@@ -92,13 +104,16 @@ def extended(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:
     """The metadata of a segment that ends with its tails, because its file has lost the records in the last ones."""
     newest = max(tails, key=attrgetter("max_timestamp"))
     return replace(
-        segment, end_offset=tails[-1].end_offset, size_bytes=tails[-1].end_position,
-        max_timestamp=newest.max_timestamp, max_timestamp_offset=newest.max_timestamp_offset,
-        abort_count=sum(each.abort_count for each in tails),
+        segment,
+        end_offset=tails[-1].end_offset,
+        size_bytes=tails[-1].end_position,
+        max_timestamp=newest.max_timestamp,
+        max_timestamp_offset=newest.max_timestamp_offset,
+        abort_count=sum(tail.abort_count for tail in tails),
         crossing_aborts=tuple(
-            abort for each in tails for abort in each.crossing_aborts if abort.first_offset < segment.first_offset
+            abort for tail in tails for abort in tail.crossing_aborts if abort.first_offset < segment.first_offset
         ),
-    )  # fmt: skip
+    )
 
 
 def end_of(tails: Sequence[Tail], started_ms: int) -> RecoveryPoint:
@@ -131,7 +146,7 @@ def shortened(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:
 
 def with_aborts_of(tails: Sequence[Tail], segment: SealedSegment, size_bytes: int) -> SealedSegment:
     """For the salvage of a log that has this size: the segment with the aborts that only its tails still know."""
-    aborts = {*segment.crossing_aborts, *(abort for each in tails for abort in each.crossing_aborts)}
+    aborts = {*segment.crossing_aborts, *(abort for tail in tails for abort in tail.crossing_aborts)}
     if size_bytes <= tails[-1].end_position < segment.size_bytes:
         aborts.update(tails[-1].unfinished(segment.end_offset))
     return replace(segment, crossing_aborts=tuple(sorted(aborts, key=attrgetter("marker_offset", "producer_id"))))
@@ -156,13 +171,14 @@ def with_tail(tails: tuple[Tail, ...], new: Tail, first_offset: int) -> tuple[Ta
     A late command must not take back what a later one has recorded, so the tails never get shorter.
     """
     own = of_segment(tails, new.segment_id)
-    before = [each for each in own if each.position < new.position]
+    before = [tail for tail in own if tail.position < new.position]
     begin = (before[-1].end_position, before[-1].end_offset) if before else (0, first_offset)
+
     if (new.position, new.first_offset) != begin or len(before) >= MAX_TAILS:
         return None
     if new.size_bytes <= 0 or new.end_offset <= new.first_offset or (own and new.end_position < own[-1].end_position):
         return None
-    return (*(each for each in tails if each.segment_id != new.segment_id), *before, new)
+    return (*(tail for tail in tails if tail.segment_id != new.segment_id), *before, new)
 
 
 def still_needed(tails: tuple[Tail, ...], sealed: Sequence[SealedSegment], open_id: int) -> tuple[Tail, ...]:
@@ -187,5 +203,7 @@ def held_from(tails: Iterable[Tail]) -> int:
 
     A restore aborts the transactions that are open where the tails end, so their records must not replace others yet.
     """
-    offsets = (min([tail.first_offset, *(each.first_offset for each in tail.transactions)]) for tail in tails)
+    offsets = (
+        min([tail.first_offset, *(transaction.first_offset for transaction in tail.transactions)]) for tail in tails
+    )
     return min(offsets, default=sys.maxsize)

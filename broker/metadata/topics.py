@@ -45,7 +45,8 @@ TRANSACTIONS_TOPIC = appliers.TRANSACTIONS_TOPIC
 # The schema registry's topic. With the built-in registry off, it is an ordinary topic for an external registry.
 SCHEMAS_TOPIC = "_schemas"
 INTERNAL_TOPICS = frozenset((OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"))
-DEFAULT_FACTOR, OFFSETS_FACTOR = "default.replication.factor", "offsets.topic.replication.factor"
+DEFAULT_FACTOR = "default.replication.factor"
+OFFSETS_FACTOR = "offsets.topic.replication.factor"
 COORDINATORS_FACTORS = {OFFSETS_TOPIC: OFFSETS_FACTOR, TRANSACTIONS_TOPIC: "transaction.state.log.replication.factor"}
 
 _LEGAL_NAME = re.compile(r"[a-zA-Z0-9._-]+")
@@ -151,10 +152,8 @@ def check_command_total(commands: Iterable[CreateTopic]) -> None:
 
 def check_known_to_all(image: ClusterImage, config_name: str) -> None:
     """Raise InvalidConfig for a topic's or node's config that a node of an older version would ignore."""
-    if not image.supports(Feature.TOPIC_PROTECTION) and config_name in (
-        PROTECTION,
-        TOPIC_CONFIGS[PROTECTION].node_config,
-    ):
+    is_protection = config_name in (PROTECTION, TOPIC_CONFIGS[PROTECTION].node_config)
+    if is_protection and not image.supports(Feature.TOPIC_PROTECTION):
         raise InvalidConfig(
             f"{config_name} needs feature level {Feature.TOPIC_PROTECTION.level}: "
             "upgrade all nodes, and check feature.level.max"

@@ -20,15 +20,18 @@ MAX_BATCHED_TRANSACTIONS = 200
 
 def is_too_long_to_batch(command: object) -> bool:
     """Whether a command names very many transactions, segments or epochs."""
-    count = len(command.open_transactions) if isinstance(command, RolloverSegment) else 0
-    count += len(command.crossing_aborts) if isinstance(command, RolloverSegment | SetHolders) else 0
-    count += len(command.merged) + len(command.merged_epochs) if isinstance(command, SetHolders) else 0
+    if isinstance(command, RolloverSegment):
+        count = len(command.crossing_aborts) + len(command.open_transactions)
+    elif isinstance(command, SetHolders):
+        count = len(command.crossing_aborts) + len(command.merged) + len(command.merged_epochs)
+    else:
+        return False
     return count > MAX_BATCHED_TRANSACTIONS
 
 
 def command_aborts(aborts: Iterable[Abort]) -> list[CommandAbort]:
     """Convert aborted transactions for a command."""
-    return [CommandAbort(**each._asdict()) for each in aborts]
+    return [CommandAbort(**abort._asdict()) for abort in aborts]
 
 
 def compaction_command(topic_id: bytes, index: int, new: SealedSegment) -> CompactSegment:
@@ -48,17 +51,20 @@ def compaction_command(topic_id: bytes, index: int, new: SealedSegment) -> Compa
 
 def command_transactions(transactions: Iterable[OpenTransaction]) -> list[CommandTransaction]:
     """Convert open transactions for a command."""
-    return [CommandTransaction(**each._asdict()) for each in transactions]
+    return [CommandTransaction(**transaction._asdict()) for transaction in transactions]
 
 
 def image_aborts(aborts: Iterable[CommandAbort]) -> tuple[Abort, ...]:
     """Convert the aborted transactions in a command or a snapshot for the image."""
-    return tuple(Abort(each.producer_id, each.first_offset, each.marker_offset) for each in aborts)
+    return tuple(Abort(abort.producer_id, abort.first_offset, abort.marker_offset) for abort in aborts)
 
 
 def image_transactions(transactions: Iterable[CommandTransaction]) -> tuple[OpenTransaction, ...]:
     """Convert the open transactions in a command or a snapshot for the image."""
-    return tuple(OpenTransaction(each.producer_id, each.epoch, each.first_offset) for each in transactions)
+    return tuple(
+        OpenTransaction(transaction.producer_id, transaction.epoch, transaction.first_offset)
+        for transaction in transactions
+    )
 
 
 def pass_on_aborts(earlier: list[SealedSegment], place: int, gone: SealedSegment, *, is_lost: bool) -> None:
@@ -68,7 +74,7 @@ def pass_on_aborts(earlier: list[SealedSegment], place: int, gone: SealedSegment
     compaction emptied the segment, the markers in it are obsolete: compaction drops a marker only after the
     transaction's records.
     """
-    aborts = [each for each in gone.crossing_aborts if is_lost or each.marker_offset >= gone.end_offset]
+    aborts = [abort for abort in gone.crossing_aborts if is_lost or abort.marker_offset >= gone.end_offset]
     if aborts and place:
         heir = earlier[place - 1]
         earlier[place - 1] = replace(heir, crossing_aborts=(*heir.crossing_aborts, *aborts), version=heir.version + 1)

@@ -113,7 +113,7 @@ class Users:
         seed = hmac.digest(self.decoy_key, bytes([mechanism]) + name.encode(errors="surrogatepass"), "sha256")
         shapes = list(islice(self._shapes[mechanism], MAX_SHAPES)) or [Shape(MIN_ITERATIONS, SALT_BYTES)]
         # Rendezvous hashing, so that most names keep their shape when another shape is added or removed.
-        shape = max(shapes, key=lambda each: hashlib.sha256(seed + b"%d,%d" % each).digest())
+        shape = max(shapes, key=lambda candidate: hashlib.sha256(seed + b"%d,%d" % candidate).digest())
         salt = hashlib.shake_256(seed).digest(shape.salt_bytes) or _java_salt(seed)
         return Credential(mechanism, shape.iterations, salt, bytes(mechanism.key_bytes), bytes(mechanism.key_bytes))
 
@@ -139,7 +139,8 @@ class HasUsers(Protocol):
 
 
 def _java_salt(seed: bytes) -> bytes:
-    number, digits = int.from_bytes(hashlib.sha256(seed).digest()) % (1 << _JAVA_SALT_BITS), bytearray()
+    number = int.from_bytes(hashlib.sha256(seed).digest()) % (1 << _JAVA_SALT_BITS)
+    digits = bytearray()
     while number:
         number, digit = divmod(number, len(_BASE_36))
         digits.insert(0, _BASE_36[digit])
@@ -175,16 +176,17 @@ def check_hashing(mechanism: ScramMechanism, iterations: int, salt: bytes, *keys
 
 def _set_credentials(image: HasUsers, index: int, command: SetCredentials) -> None:
     users = image.users
-    for each in command.credentials:
-        mechanism = checked_mechanism(command.name, each.mechanism)
-        check_hashing(mechanism, each.iterations, each.salt, each.stored_key, each.server_key)
+    for saved in command.credentials:
+        mechanism = checked_mechanism(command.name, saved.mechanism)
+        check_hashing(mechanism, saved.iterations, saved.salt, saved.stored_key, saved.server_key)
     if command.is_first and users.by_name:
         raise DuplicateResource("the cluster already has a user")
     if command.name not in users.by_name and len(users.by_name) >= MAX_USERS:
         raise PolicyViolation(f"a cluster has at most {MAX_USERS} users")
+
     users.decoy_key = users.decoy_key or bytes(command.decoy_key)
-    for each in command.credentials:
-        users.put(command.name, _credential(each))
+    for saved in command.credentials:
+        users.put(command.name, _credential(saved))
 
 
 def _delete_credential(image: HasUsers, index: int, command: DeleteCredential) -> None:
@@ -213,8 +215,8 @@ def loaded_users(saved: list[SavedUser], decoy_key: bytes) -> Steps[Users]:
     """The users of a snapshot."""
     users = Users(bytes(decoy_key))
     for user in saved:
-        for each in user.credentials:
-            users.put(user.name, _credential(each))
+        for credential in user.credentials:
+            users.put(user.name, _credential(credential))
         yield
     return users
 
@@ -222,13 +224,13 @@ def loaded_users(saved: list[SavedUser], decoy_key: bytes) -> Steps[Users]:
 def _saved(credentials: Iterable[Credential]) -> list[SavedCredential]:
     return [
         SavedCredential(
-            mechanism=each.mechanism,
-            iterations=each.iterations,
-            salt=each.salt,
-            stored_key=each.stored_key,
-            server_key=each.server_key,
+            mechanism=credential.mechanism,
+            iterations=credential.iterations,
+            salt=credential.salt,
+            stored_key=credential.stored_key,
+            server_key=credential.server_key,
         )
-        for each in credentials
+        for credential in credentials
     ]
 
 

@@ -96,7 +96,9 @@ FOLLOWERS = "broker.replication.followers:Followers"
 IMAGE = "broker.metadata.image_state:ImageState"
 
 IGNORES_RESTARTS = Edit(
-    "broker.metadata.command_checks:check_confirmed", "not image.is_current(each.node_id, each.incarnation)", "False"
+    "broker.metadata.command_checks:check_confirmed",
+    "not image.is_current(confirmation.node_id, confirmation.incarnation)",
+    "False",
 )
 ANY_MEMBER_CLOSES = Edit(
     "broker.replication.failover_end:closers",
@@ -480,7 +482,7 @@ DAMAGE = (
         "a damaged replica stays trusted after a clean stop",
         failovers.a_log_is_shortened_after_a_clean_stop,
         checks.KEEPS_OFFSET,
-        (Edit("broker.metadata.appliers:_distrust", "each == node_id", "False"),),
+        (Edit("broker.metadata.appliers:_distrust", "member == node_id", "False"),),
     ),
     Mistake(
         "a bad frame is the end of the journal",

@@ -551,7 +551,7 @@ STORE_MISTAKES = (
         HEALED,
         (
             Edit(
-                "broker.metadata.holders:wanted_holders",
+                "broker.placement.holders:wanted_holders",
                 "    count = possible_replicas(image, partition.copies)\n",
                 "    count = possible_replicas(image, partition.copies)\n"
                 "    if segment.stored_key:\n        return [each for each in staying if each not in given_up]\n",
