@@ -10,7 +10,7 @@ from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import DELETE, each_topic
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import MoveLogStart
-from walrusmq.broker.metadata.proposer import propose_each
+from walrusmq.broker.metadata.proposer import propose_each, propose_with_retries
 from walrusmq.broker.metadata.reserve_shares import ReserveSpent
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH
@@ -108,15 +108,13 @@ async def _move(node: Services, until_s: float, move: _Move) -> int:
         await _make_durable(partition, offset)
 
         command = MoveLogStart(topic_id=partition.topic_id, partition=partition.index, log_start_offset=offset)
-        while True:
-            try:
-                await node.proposer.propose(command)
-                break
-            except ReserveSpent:  # retention soon frees the partitions that have gone before this one
-                if asyncio.get_running_loop().time() + 2 * RESERVE_RETRY_S > until_s:
-                    raise
-                await asyncio.sleep(RESERVE_RETRY_S)
-
+        await propose_with_retries(
+            node.proposer.propose,
+            lambda: command,
+            retry_on=ReserveSpent,  # retention soon frees the partitions that have gone before this one
+            pause_s=RESERVE_RETRY_S,
+            until_s=until_s - RESERVE_RETRY_S,
+        )
     return partition.log_start_offset
 
 

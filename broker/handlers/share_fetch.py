@@ -34,6 +34,7 @@ from walrusmq.protocol.messages.share_fetch import (
     ShareFetchResponse,
 )
 from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.waits import wake
 
 #: How long a fetch waits for its partitions' state, even if it doesn't wait for records.
 LOAD_WAIT_S = 5.0
@@ -103,8 +104,7 @@ class _Fetch:
 
     def end(self) -> None:
         """Stop waiting."""
-        if self._over is not None and not self._over.done():
-            self._over.set_result(None)
+        wake(self._over)
 
     def _find_queues(self) -> Steps[list[LedQueue]]:
         """Find the queue of each partition in the session. Returns the queues whose state is still loading."""

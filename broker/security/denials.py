@@ -10,15 +10,13 @@ from walrusmq.broker.settings import Settings
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.acls import Operation, ResourceType
 from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.log_budget import LogBudget, LogInterval
 
 logger = logging.getLogger("walrusmq.authorizer")
 
 LINES_PER_S = 5
 #: Clients retry, so the same denial is logged only this often.
 REPEAT_S = 60.0
-#: The limit on denials that are remembered to suppress repeats. When it is reached, all are forgotten.
-MAX_REMEMBERED = 1000
 MAX_LOGGED_NAME_LENGTH = 255
 
 
@@ -37,22 +35,19 @@ class Denials:
         self._metrics = metrics
         self._monotonic = clock.monotonic
         self._lines = LogBudget(LINES_PER_S)
-        self._logged_at_s: dict[int, float] = {}
+        self._repeats = LogInterval(REPEAT_S)
 
     def __call__(self, principal: str, host: str, operation: Operation, kind: ResourceType, name: str) -> None:
         self._metrics.denials[kind.name.lower(), operation.name.lower()] += 1
 
         key = hash((principal, host, operation, kind, name))
         now_s = self._monotonic()
-        if key in self._logged_at_s and now_s - self._logged_at_s[key] < REPEAT_S:
+        if not self._repeats.is_due(now_s, key):
             return
         more = self._lines.admit(now_s)
         if more is None:
             return
 
-        if len(self._logged_at_s) >= MAX_REMEMBERED:
-            self._logged_at_s.clear()
-        self._logged_at_s[key] = now_s
-
+        self._repeats.admit(now_s, key)
         resource = kind.name.lower().replace("_", " "), name[:MAX_LOGGED_NAME_LENGTH]
         logger.warning("denied %s on %s %r to %r from %s%s", operation.name, *resource, principal, host, more)

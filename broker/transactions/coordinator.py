@@ -43,6 +43,7 @@ from walrusmq.protocol.errors import (
     TransactionalIdNotFound,
 )
 from walrusmq.runtime.fair_share import FairBudget
+from walrusmq.runtime.log_budget import LogInterval
 from walrusmq.runtime.tasks import SharedWork, Tasks
 from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.runtime.waits import Deadlines, Deferred
@@ -91,7 +92,7 @@ class TransactionCoordinator:
         self._new_producer_id = new_producer_id
         self._tasks = Tasks(logger)
         self._evictions = SharedWork()
-        self._warn_from_ms: dict[str, int] = {}
+        self._warnings = LogInterval(WARNING_PAUSE_MS / 1000)
 
         self.memory = FairBudget(settings.max_transactions_bytes)
         self.counts: Counter[str] = Counter()
@@ -434,8 +435,7 @@ class TransactionCoordinator:
             self._warn("refusing a transactional producer", str(error))
 
     def _warn(self, what: str, why: str) -> None:
-        if self.shards.now_ms() >= self._warn_from_ms.get(what, 0):
-            self._warn_from_ms[what] = self.shards.now_ms() + WARNING_PAUSE_MS
+        if self._warnings.admit(self.shards.now_ms() / 1000, what):
             logger.warning("%s: %s", what, why)
 
     def _new_shard(self, index: int) -> TransactionShard:

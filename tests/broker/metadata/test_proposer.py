@@ -11,7 +11,7 @@ import pytest
 
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.proposer import Proposer, propose_each
+from walrusmq.broker.metadata.proposer import Proposer, propose_each, propose_with_retries
 from walrusmq.protocol.errors import ErrorCode, KafkaError, KafkaStorageError, TopicAlreadyExists
 from walrusmq.runtime.time_slicer import TimeSlicer
 
@@ -81,3 +81,21 @@ def test_each_resource_has_one_config_lock_that_is_freed_after_use() -> None:
     del held
     gc.collect()
     assert released() is None
+
+
+@pytest.mark.parametrize(
+    ("limits", "expected"),
+    [({"max_tries": 3}, [1, 2, 3]), ({"until_s": -1.0}, [1]), ({"retry_on": TopicAlreadyExists}, [1])],
+)
+async def test_a_failing_proposal_is_rebuilt_and_retried_within_its_limits(limits: Any, expected: list[int]) -> None:
+    commands = iter([1, 2, 3, 4, None])
+    proposed = []
+
+    async def propose(command: int) -> None:
+        proposed.append(command)
+        raise KafkaStorageError("the disk is full")
+
+    with pytest.raises(KafkaStorageError):
+        await propose_with_retries(propose, lambda: next(commands), pause_s=0, **limits)
+
+    assert proposed == expected
