@@ -6,5 +6,5 @@
 - ``clients`` lists the connections, and finds the producers and groups that ``walrusmq doctor`` warns of.
   ``unmoved_offsets`` is its evidence of stuck groups.
 - ``load`` measures how long requests wait, and each connection's rates. ``busy_clients`` names the causes.
-- ``own_findings`` has the findings for ``doctor`` and the page that only this node can compute.
+- ``own_findings`` has the findings for ``walrusmq doctor`` and the page that only this node can compute.
 """
