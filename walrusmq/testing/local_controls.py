@@ -32,13 +32,13 @@ from walrusmq.testing.aims import Aim
 from walrusmq.testing.commit_check import CommitCheck
 from walrusmq.testing.contents import OWN_CLIENT_ID, Span, View, no_group
 from walrusmq.testing.crashes.status import Command
-from walrusmq.testing.crashes.supervisor import Supervisor
+from walrusmq.testing.crashes.supervisor import Supervisable, Supervisor
 from walrusmq.testing.groups import delete_group_configs, delete_groups, expire_session, groups_in, rebalance
 from walrusmq.testing.host import Host
 from walrusmq.testing.network import Network, in_parallel
 from walrusmq.testing.offset_lookups import Lookup
 from walrusmq.testing.planned_fault import Fault, Request
-from walrusmq.testing.readers import Readers, Watchable
+from walrusmq.testing.readers import Readers
 from walrusmq.testing.records import records_in, span_of
 from walrusmq.testing.results import Group, Member, with_ssl_context
 from walrusmq.testing.topics import create_topic, delete_quotas, delete_topics, plain_configs
@@ -58,7 +58,7 @@ Question = Callable[[Services, Partition], Awaitable[T]]
 """Runs on a partition's leader."""
 
 
-class LocalControls(Watchable):
+class LocalControls(Supervisable):
     """What `LocalBroker` and `LocalCluster` share. `Controls` describes the public methods."""
 
     _hosts: Sequence[Host]

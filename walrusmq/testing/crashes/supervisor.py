@@ -6,6 +6,7 @@ import copy
 import os
 import shutil
 import threading
+from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import IO, TYPE_CHECKING, Any
@@ -20,10 +21,11 @@ from walrusmq.testing.crashes.service_run import ServiceRun
 from walrusmq.testing.crashes.status import Behaviour, Command, Moment, Position, Status
 from walrusmq.testing.faults import Handler
 from walrusmq.testing.held_output import HeldOutput
+from walrusmq.testing.readers import Watchable
+from walrusmq.testing.results import Member
 
 if TYPE_CHECKING:
     from walrusmq.client import Producer
-    from walrusmq.testing.local_controls import LocalControls
 
 __tracebackhide__ = True
 
@@ -35,10 +37,26 @@ OUTPUT_END_S = 2.0
 """How long to wait for the end of the output after that. A process that has escaped the kill keeps the pipe open."""
 
 
+class Supervisable(Watchable):
+    """What a `Supervisor` needs from a broker or a cluster."""
+
+    @abstractmethod
+    def expire_session(self, member: Member) -> None:
+        """Remove a member from its group. Raises LookupError."""
+
+    @abstractmethod
+    def expire_locks(self, group: str) -> int:
+        """Free the records that a share group's members hold. Raises LookupError."""
+
+    @abstractmethod
+    def time_out_transaction(self, transactional_id: str) -> None:
+        """Abort an open transaction. Raises LookupError."""
+
+
 class Supervisor:
     """The test's process calls `open` first, and always `close`. After Ctrl-C, that may overlap with another call."""
 
-    def __init__(self, controls: LocalControls, command: Command, *, group: str | None, topic: str) -> None:
+    def __init__(self, controls: Supervisable, command: Command, *, group: str | None, topic: str) -> None:
         self._controls = controls
         self._command = command
         self._group = group
