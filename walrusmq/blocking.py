@@ -180,7 +180,10 @@ def delivering(
         thread = self._thread
 
         async def work() -> DeliveryFuture:
-            return DeliveryFuture(await method(self._client, *args, **kwargs), thread)
+            delivery = await method(self._client, *args, **kwargs)
+            assert isinstance(self._client, AsyncProducer)
+            await self._client._wait_if_deferred()  # the next call runs in another task
+            return DeliveryFuture(delivery, thread)
 
         future = self._run(work())
         if _exit.has_begun:  # no later exit hook would deliver this record

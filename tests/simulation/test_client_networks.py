@@ -114,6 +114,26 @@ async def test_a_slow_link_slows_a_producer_down_and_fails_no_record(world: Time
 
 
 @in_virtual_time
+async def test_an_enqueue_that_times_out_on_a_slow_link_has_not_accepted_its_record(world: TimedWorld) -> None:
+    address = await create_topic(world)
+    slow_down(world, world.machines[0])
+    accepted = timeouts = 0
+
+    async with Producer(address, compression_type=None) as producer:
+        while timeouts < 3:
+            assert accepted < BULK_RECORDS
+            try:
+                async with asyncio.timeout(0.05):
+                    await producer.enqueue("t", VALUE, key=b"key")
+            except TimeoutError:
+                timeouts += 1
+            else:
+                accepted += 1
+
+    assert len(await read_values(address, "t")) == accepted
+
+
+@in_virtual_time
 async def test_fast_leaders_do_not_hide_a_slow_one(world: TimedWorld) -> None:
     await world.grow_to_three_nodes()
     address = await create_topic(world, replication_factor=1)

@@ -4,7 +4,7 @@ Each leader has a *window*: the bytes that it has acknowledged within the last q
 is *backlogged* while more than that waits for it. A window starts small and doubles with each round trip, as in TCP's
 slow start. So on a fast link, only the size of the buffer limits the producer.
 
-A caller waits after its record was accepted. So pacing can't reorder records, or hide them from a flush or a commit.
+A task waits between two of its own records, so pacing can't reorder the records of concurrent calls.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import Counter, deque
-from typing import NamedTuple
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
 
 from walrusmq.client.accumulator import STALL_S, Accumulator
 from walrusmq.client.batch import Batch, Delivery, PartitionQueue
@@ -55,6 +56,7 @@ class Pacer:
         self._counted_at = -math.inf
         self._waiters: dict[tuple[Batch, bool], asyncio.Event] = {}
         """The waiting callers, by their record's batch and `has_choice`."""
+        self._deferred: WeakKeyDictionary[asyncio.Task[Any], tuple[Delivery, bool]] = WeakKeyDictionary()
 
     def acknowledged(self, batch: Batch) -> None:
         """Add a stored batch to its leader's window."""
@@ -78,6 +80,24 @@ class Pacer:
     def is_backlogged(self, queue: PartitionQueue) -> bool:
         """Whether more waits for a partition's leader than its window allows."""
         return bool(self.backlogged) and self._working_leader(queue) in self.backlogged
+
+    def defer(self, delivery: Delivery, *, has_choice: bool) -> None:
+        """Make the present task `wait` before its next record.
+
+        If it waited now, a timeout could cancel a call whose record is accepted, and a retry would double the record.
+        """
+        self._recount_if_due()
+        if self.backlogged and (task := asyncio.current_task()) is not None:
+            self._deferred[task] = delivery, has_choice
+            self._accumulator.allow(0)
+
+    async def wait_if_deferred(self) -> None:
+        """Do the wait that `defer` has put off. If it is cancelled, it is still due."""
+        task = asyncio.current_task()
+        if task is not None and task in self._deferred:
+            delivery, has_choice = self._deferred[task]
+            await self.wait(delivery, has_choice=has_choice)
+            del self._deferred[task]
 
     async def wait(self, delivery: Delivery, *, has_choice: bool) -> None:
         """Wait while a record is pending and its leader is backlogged. The record's deadline limits the wait.

@@ -270,8 +270,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
     ) -> Delivery:
         """Accept a record, and wait only if the brokers can't keep up. The delivery reports the outcome.
 
-        It waits for room in a full buffer. After accepting the record, it also waits while further records could expire
-        in the buffer. So a cancelled call may still deliver its record.
+        It waits for room in a full buffer, and while the records that this task has enqueued are about to pile up
+        for longer than their deadline allows.
 
         >>> async with Producer("localhost:9092") as producer:
         ...     deliveries = [await producer.enqueue("logs", f"line {number}") for number in range(1000)]
@@ -299,6 +299,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                 if key is None and headers is None:
                     return self._accept_keyless(topic, value)
 
+        if accumulator.allowance_bytes <= 0:
+            await self._wait_if_deferred()
         if self._loading is not None:
             await self._load(self._loading, topic, key, value)
         checked = self._checked(topic, value, key, headers, partition, timestamp_ms)
@@ -307,9 +309,14 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
 
         await self._wait_for_room(topic, partition, checked[1])
         delivery = self._accept(topic, partition, *checked)
-        await self._keep_pace(delivery, has_choice=partition is None and key is None)
+        self._started().pacer.defer(delivery, has_choice=partition is None and key is None)
         await asyncio.sleep(0)
         return delivery
+
+    async def _wait_if_deferred(self) -> None:
+        """See `Pacer.defer`."""
+        if self._sender is not None and self._sender.pacer.backlogged:
+            await self._sender.pacer.wait_if_deferred()
 
     def _keep_pace(self, delivery: Delivery, *, has_choice: bool) -> Awaitable[None]:
         """See `Pacer.wait`."""
