@@ -181,7 +181,7 @@ def delivering(
 
         async def work() -> DeliveryFuture:
             delivery = await method(self._client, *args, **kwargs)
-            assert isinstance(self._client, AsyncProducer)
+            assert isinstance(self._client, client.Producer)
             await self._client._wait_if_deferred()  # the next call runs in another task
             return DeliveryFuture(delivery, thread)
 

@@ -209,5 +209,5 @@ def _records_of(response: ReadSegmentResponse) -> bytes:
     if not response.aborts:
         return bytes(response.records)
     records = RecordsWithAborts(response.records)
-    records.aborts = [Abort(each.producer_id, each.first_offset, each.marker_offset) for each in response.aborts]
+    records.aborts = [Abort(abort.producer_id, abort.first_offset, abort.marker_offset) for abort in response.aborts]
     return records
