@@ -1,5 +1,7 @@
 """A fault that is aimed at a topic, a partition, a group or a client hits nothing else."""
 
+import warnings
+
 import pytest
 from aiokafka import AIOKafkaConsumer
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
@@ -169,3 +171,13 @@ def test_a_fault_for_a_misspelt_topic_gets_a_warning(is_reset, recwarn):
     (warning,) = [warning for warning in recwarn if warning.category is UserWarning]
     assert "topic='invioces') has hit no request" in str(warning.message)
     assert warning.filename == __file__
+
+
+@pytest.mark.parametrize(("action", "count"), [("error", 1), ("ignore", 0)])
+def test_the_warning_can_be_ignored_and_is_never_an_error(walrus, action, count):
+    walrus.delay("Produce", 0.01, topic="invioces")
+
+    with warnings.catch_warnings(record=True, action=action, category=UserWarning) as shown:
+        walrus.reset()
+
+    assert [warning.filename for warning in shown] == [__file__] * count

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import warnings
 from contextlib import ExitStack, closing
 
 import pytest
@@ -348,6 +349,7 @@ def test_a_commit_after_each_output_passes_for_several_records(broker):
 
 @pytest.mark.parametrize("start", ["earliest", "latest"])
 def test_a_new_group_that_starts_at_the_end_gets_a_warning(broker, start, recwarn):
+    warnings.simplefilter("error", UserWarning)
     with running_service(broker, waits_and_commits, {"auto.offset.reset": start}):
         broker.wait_until_reading("billing", timeout=PATIENCE_S)
         check(broker)

@@ -7,6 +7,7 @@ In the test's process, which doesn't import the broker:
 - ``broker`` and ``cluster`` are the public classes. Their common methods are in ``controls`` and ``waits``.
 - ``at_least_once`` is the ``with`` block of ``assert_at_least_once``.
 - ``arguments`` checks what a test passes. ``results``, ``errors`` and ``planned_fault`` define what it gets back.
+- ``hints`` shows warnings that never fail a test.
 - ``child`` starts the child process, ``handles`` forwards calls to it, and ``messages`` encodes those calls.
 - ``unpatched`` has threads and sleeps that work whatever the test has mocked.
 

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import warnings
-
 from walrusmq.testing.handles import Handle
+from walrusmq.testing.hints import hint
 from walrusmq.testing.unpatched import InThread, running_library
 
 __tracebackhide__ = True
@@ -57,7 +56,7 @@ class AtLeastOnce:
 
     def _warn(self) -> None:
         if warning := self._handle.get("warning"):
-            warnings.warn(warning, stacklevel=3)
+            hint(warning, stacklevel=3)
 
     def _end(self, error: BaseException | None) -> None:
         if isinstance(error, Exception):

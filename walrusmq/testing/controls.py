@@ -20,6 +20,7 @@ from walrusmq.testing.crashes.crash_test import CrashTest
 from walrusmq.testing.crashes.options import Options, checked_command
 from walrusmq.testing.errors import ProcessDied
 from walrusmq.testing.handles import Handle, RemoteClock, RemoteFault, RemoteUndo
+from walrusmq.testing.hints import hint
 from walrusmq.testing.planned_fault import Fault, Request
 from walrusmq.testing.results import Group, Member, with_ssl_context
 from walrusmq.testing.unpatched import InThread
@@ -537,7 +538,7 @@ def warn_of_data_dir(settings: Mapping[str, object]) -> None:
 
 def _warn_of_missed_faults(calls: list[str]) -> None:
     for call in calls:
-        warnings.warn(f"{call} has hit no request: check the names that it is aimed at", stacklevel=3)
+        hint(f"{call} has hit no request: check the names that it is aimed at", stacklevel=3)
 
 
 def _past_the_proxy(url: str) -> str:
