@@ -6,9 +6,8 @@ from collections.abc import Callable, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor
 
 from walrusmq.consensus.raft.configuration import Configuration
-from walrusmq.testing.disk import KILLED
 from walrusmq.testing.host import Host
-from walrusmq.testing.logs import without_logs
+from walrusmq.testing.logs import without_logs_of_kills
 
 __tracebackhide__ = True
 
@@ -40,7 +39,7 @@ class Network:
         links = self.links_of(hosts) - self.cut_links
         self.set_cut_links(self.cut_links | links)
         try:
-            with without_logs(lambda record: KILLED in record.getMessage()):
+            with without_logs_of_kills():
                 in_parallel(Host.kill, hosts)
         finally:
             self.set_cut_links(self.cut_links - links)
