@@ -104,7 +104,11 @@ def test_a_stall_that_blocks_nothing_gets_a_warning():
         {"record": lambda n: {"id": n}},
         {"results": []},
         {"results": lambda: [(1,)]},
+        {"results": lambda: None},
+        {"results": lambda: "12"},
+        {"results": set, "duplicates": False},
         {"stall": nullcontext()},
+        {"stall": lambda: (yield)},
         {"env": {"PORT": 80}},
         {"grace": 0},
     ],
@@ -139,6 +143,18 @@ def test_a_service_that_escapes_its_kill_gets_no_verdict(walrus, tmp_path):
             walrus.assert_survives_crashes(service("as_daemon"), cwd=tmp_path, **ARGUMENTS)
     finally:
         psutil.Process(int((tmp_path / "daemon").read_text())).kill()
+
+
+@pytest.mark.posix("forks")
+def test_an_escaped_service_without_a_group_gets_no_verdict(tmp_path):
+    pids = tmp_path / "daemons"
+    try:
+        failure = verdict(service("as_assigned_daemon"), group=None, env={"PIDS": pids})
+    finally:
+        for pid in pids.read_text().split():
+            psutil.Process(int(pid)).kill()
+
+    assert "has survived its kill" in str(failure)
 
 
 def has_ended(pid):

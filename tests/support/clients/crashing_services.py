@@ -209,6 +209,21 @@ def as_daemon():
             append(record.value())
 
 
+def as_assigned_daemon():
+    """Each start adds a worker that no kill reaches. A real crash would lose records."""
+    if os.fork():
+        os.wait()
+        input()
+
+    os.setsid()
+    if os.fork() == 0:
+        with open(os.environ["PIDS"], "a") as file:
+            print(os.getpid(), file=file)
+        for record in from_saved_offsets():
+            save_offset(record)
+            append(record.value())
+
+
 def insert_into_postgresql(record):
     postgresql().execute("insert into invoices values (%s)", [json.loads(record.value())["id"]])
 

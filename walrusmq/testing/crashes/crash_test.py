@@ -289,7 +289,7 @@ class CrashTest:
 
     def _read_results(self) -> None:
         try:
-            results = list(self._options.results())
+            results = self._options.read_results()
         except MISTAKES_IN_RESULTS:
             raise
         except Exception as error:

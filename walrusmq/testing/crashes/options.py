@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import os
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from typing import Any
@@ -48,9 +48,21 @@ class Options:
             if function is not None:
                 _check_function(name, function)
 
+        if inspect.isgeneratorfunction(self.stall):
+            raise TypeError("stall must return a context manager: decorate it with @contextlib.contextmanager")
+
         check_seconds("stall_for", self.stall_s)
         check_seconds("grace", self.grace_s)
         check_seconds("timeout", self.timeout_s)
+
+    def read_results(self) -> list[object]:
+        """Call ``results``, which may raise anything."""
+        results = self.results()
+        if results is None or isinstance(results, str | bytes | int):
+            raise TypeError(f"results must return a list of numbers, not {results!r:.80}")
+        if not self.allows_duplicates and isinstance(results, Set | Mapping):
+            raise TypeError("results must return a list with duplicates=False, because a set or a dict hides them")
+        return list(results)
 
     def build_input(self, number: int, partition: int) -> dict[str, Any]:
         """The producer's arguments for an input."""

@@ -31,6 +31,8 @@ class ServiceRun:
         self.kill_moment: Moment | None = None
         self.kill_topic: str | None = None
         """For `Moment.AT_PRODUCE`, the topic that the request must write to."""
+        self.end_offsets: dict[int, int] | None = None
+        """Once it is dead, where the input topic has ended at that time."""
 
         self._group = group
         self._topic = topic
@@ -48,6 +50,17 @@ class ServiceRun:
 
         if self.held_output is not None:
             self.held_output.release()
+
+    def reads_after_death(self, request: Any, context: Context) -> bool:
+        """Whether this request shows that its sender has received inputs which were sent after the kill."""
+        if self.end_offsets is None or api_name(request) != "Fetch":
+            return False
+
+        return any(
+            offset > self.end_offsets.get(partition, 0)
+            for (topic, partition), offset in fetch_offsets(request, context).items()
+            if topic == self._topic and partition is not None
+        )
 
     def __call__(self, serve: Handler, request: Any, context: Context) -> Any:
         if self.held_output is None:

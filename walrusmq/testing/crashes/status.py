@@ -45,7 +45,7 @@ class Behaviour:
     """The highest commit in each partition. One that a kill has dropped doesn't count."""
     is_share_group: bool = False
     has_survived: bool = False
-    """Whether a member has come back after its kill."""
+    """Whether it has gone on after its kill."""
 
 
 class Status(NamedTuple):

@@ -69,6 +69,8 @@ class Supervisor:
         self._lock = threading.RLock()
         """Guards what the nodes' threads use. Its holder must not wait for a node."""
 
+        self._sent_until: dict[int, int] = {}
+        """The offset after the last input in each partition."""
         self._output = b""
         self._cleanup = ExitStack()
         self._is_closed = False
@@ -142,6 +144,7 @@ class Supervisor:
         self._run.processes.root.wait(EXIT_S)
         self._output_reader.join(OUTPUT_END_S)
         self._guard(0)
+        self._run.end_offsets = dict(self._sent_until)
 
         self._expire_sessions()
         self._abort_transactions()
@@ -157,7 +160,10 @@ class Supervisor:
             stored = [await delivery for delivery in deliveries]
             return [Position(record.partition, record.offset) for record in stored]
 
-        return self._controls._run(send_all)
+        positions = self._controls._run(send_all)
+        for partition, offset in positions:
+            self._sent_until[partition] = offset + 1
+        return positions
 
     def status(self) -> Status:
         """The state of the latest run."""
@@ -215,9 +221,15 @@ class Supervisor:
 
         with self._lock:
             run = self._runs_by_connection.setdefault(context.connection, self._run)
-            if not run.is_killed and getattr(request, "member_id", None) in self._killed_member_ids:
+            if self._is_from_survivor(run, request, context):
                 self._behaviour.has_survived = True
         return run(serve, request, context)
+
+    def _is_from_survivor(self, run: ServiceRun, request: Any, context: Context) -> bool:
+        """A group's member is recognized by its id. A service that uses ``assign`` has none, and just goes on."""
+        if self._killed_member_ids:
+            return not run.is_killed and getattr(request, "member_id", None) in self._killed_member_ids
+        return run.reads_after_death(request, context)
 
     def _forget_closed_connections(self) -> None:
         for connection in list(self._runs_by_connection):
