@@ -74,7 +74,8 @@ class AwakeClock:
 
     def monotonic(self) -> float:
         """The time in seconds. Compare it only with other readings of this clock."""
-        before_s, self._read_s = self._read_s, self._monotonic()
+        before_s = self._read_s
+        self._read_s = self._monotonic()
         if (missed_s := self._read_s - before_s - self._max_step_s) > 0:
             self._paused_s += missed_s
         return self._read_s - self._paused_s

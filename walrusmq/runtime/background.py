@@ -32,7 +32,8 @@ BUSY_S = 0.001
 """How long a thread computes before it releases the GIL. The event loop waits at most this long."""
 PAUSE_S = 0.0002
 """How long it releases the GIL. Any shorter, and the waiting thread may not wake in time."""
-FAILURE_LINES, LINES_PER_CAUSE = 10, 2
+FAILURE_LINES = 10
+LINES_PER_CAUSE = 2
 """The limits on one thread's lines about failed jobs. On a full disk, a job may fail for each partition."""
 
 SHARE_S = 0.1
@@ -90,10 +91,12 @@ class Background:
             from concurrent.futures import ThreadPoolExecutor
 
             self._executor = ThreadPoolExecutor(1, thread_name_prefix=self._name)
+
         loop = asyncio.get_running_loop()
         self.queued += 1
         future = self._futures[self.queued] = loop.create_future()
         self._jobs.append((self.queued, work))
+
         if not self._is_work_due:
             self._is_work_due = True
             try:
@@ -159,7 +162,8 @@ class Background:
         """Stop the thread once all queued work is done."""
         if self._executor is not None:
             await self.drained()
-            executor, self._executor = self._executor, None
+            executor = self._executor
+            self._executor = None
             executor.shutdown(wait=True)
         self._lines.flush()
 
@@ -221,7 +225,8 @@ class FairThreads:
         self._begin()
 
     def _queue(self, client: Client) -> None:
-        used_s, address_used_s = self._used_s[client], self._used_s[client[0]]
+        used_s = self._used_s[client]
+        address_used_s = self._used_s[client[0]]
         heappush(self._next, (int(used_s / SHARE_S), int(address_used_s / SHARE_S), next(self._places), client))
 
     def _begin(self) -> None:
@@ -229,12 +234,14 @@ class FairThreads:
 
         if self._executor is None:
             self._executor = ThreadPoolExecutor(self._threads, thread_name_prefix=self._name)
+
         loop = asyncio.get_running_loop()
         while self._next and self._idle_threads:
             client = heappop(self._next)[-1]
             work, done = self._waiting[client].popleft()
             self._idle_threads -= 1
             end = partial(self._ended, client, done, perf_counter())
+
             try:
                 future = self._executor.submit(work)
             except RuntimeError as error:  # no thread can be started
@@ -244,24 +251,28 @@ class FairThreads:
 
     def _ended(self, client: Client, done: Callable[[Any], None], began_s: float, future: Future[Any]) -> None:
         self._idle_threads += 1
+
         now_s = perf_counter()
         if now_s > self._period_ends_s:
             self._used_s.clear()
             self._period_ends_s = now_s + PERIOD_S
         self._used_s[client] += now_s - began_s
         self._used_s[client[0]] += now_s - began_s
+
         if self._waiting[client]:
             self._queue(client)
         else:
             del self._waiting[client]
         self._begin()
+
         error = future.exception()
         done(future.result() if error is None else error)
 
     def stop(self) -> None:
         """End the threads. Call this only when no work is queued."""
         if self._executor is not None:
-            executor, self._executor = self._executor, None
+            executor = self._executor
+            self._executor = None
             executor.shutdown(wait=True)
 
 

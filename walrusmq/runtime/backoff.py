@@ -29,7 +29,8 @@ class Backoff:
 
     def advance_s(self) -> float:
         """Return the next pause, for a caller that sets its own timer. The one after it is twice as long."""
-        pause_s, self.next_s = self.next_s, min(2 * self.next_s, self._longest_s)
+        pause_s = self.next_s
+        self.next_s = min(2 * self.next_s, self._longest_s)
         return pause_s if self._random is None else pause_s * (0.5 + self._random() / 2)
 
     async def sleep(self) -> None:

@@ -9,7 +9,8 @@ from math import inf
 
 BURST = 10
 """How many jobs begin together. They share syncs and metadata commands, and hold up a client only briefly."""
-PERIOD_S, LONGEST_PERIOD_S = 0.2, 1.0
+PERIOD_S = 0.2
+LONGEST_PERIOD_S = 1.0
 JOBS_PER_PERIOD = 4
 """On a busy machine, a period lasts as long as this many jobs in a row. So most of the time, none is running."""
 ACTIVE_S = 1.0
@@ -35,11 +36,15 @@ class Bursts:
         """Count a job, and return 0. Or return the seconds after which to try again."""
         now_s = asyncio.get_running_loop().time()
         if (requests := self._requests()) != self._seen:
-            self._seen, self._active_s = requests, now_s
+            self._seen = requests
+            self._active_s = now_s
+
         if now_s >= self._began_s + self._period_s:
-            self._began_s, self._begun = now_s, 0
+            self._began_s = now_s
+            self._begun = 0
         if self._begun >= BURST and now_s < self._active_s + ACTIVE_S:
             return self._began_s + self._period_s - now_s
+
         self._begun += 1
         return 0.0
 

@@ -91,7 +91,8 @@ def posix_class(name: str) -> NamedClass | None:
 
 def unicode_class(name: str, *, is_negated: bool) -> NamedClass | None:
     """The class with a name such as ``Lu``, ``Greek`` or ``^Greek``, if any."""
-    is_negated, name = is_negated != name.startswith("^"), name.removeprefix("^")
+    is_negated = is_negated != name.startswith("^")
+    name = name.removeprefix("^")
     if name == "Any":
         return NamedClass(ranges="\x00\U0010ffff", is_negated=is_negated)
     if name in _CATEGORIES.split():
@@ -120,7 +121,9 @@ class CharacterClass:
             else:
                 firsts.append(first)
                 lasts.append(last)
-        self._firsts, self._lasts = "".join(firsts), "".join(lasts)
+
+        self._firsts = "".join(firsts)
+        self._lasts = "".join(lasts)
         self._named = tuple(set(named))
         self._is_negated = is_negated
         self._ignores_case = ignores_case
@@ -129,7 +132,7 @@ class CharacterClass:
         cases = {character}
         if self._ignores_case:
             cases.update(other for other in (character.lower(), character.upper()) if len(other) == 1)
-        is_listed = any(map(self._is_in_range, cases)) or any(each.has_any(cases) for each in self._named)
+        is_listed = any(map(self._is_in_range, cases)) or any(named.has_any(cases) for named in self._named)
         return is_listed != self._is_negated
 
     def _is_in_range(self, character: str) -> bool:

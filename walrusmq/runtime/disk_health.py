@@ -164,10 +164,13 @@ class DiskHealth:
     def check(self) -> None:
         """Update ``fault`` from the calls that have hung or failed since the last check."""
         self.check_count += 1
-        hung, failed, probed = self._hung_call(), self._failed_call(), self._pop_probe_result()
+        hung = self._hung_call()
+        failed = self._failed_call()
+        probed = self._pop_probe_result()
         fault = hung or failed or probed
         if fault is None and self.is_log_failing():
             fault = DiskFault("pwrite", LOG_FAILS)
+
         if fault is not None:
             self._last_fault_check = self.check_count
             self._set(self.fault or fault)
@@ -198,33 +201,42 @@ class DiskHealth:
                 self.on_fault()
 
     def _hung_call(self) -> DiskFault | None:
-        for each in self.files.under_way.copy().values():
-            each.checks += 1
-        call, timeout_s = self.slow_call, self.timeout_s()
+        for running in self.files.under_way.copy().values():
+            running.checks += 1
+
+        call = self.slow_call
+        timeout_s = self.timeout_s()
         if call is None or (call.checks - 1) * CHECK_S < timeout_s:
             return None
         return DiskFault(call.name, f"{call.name} of {call.path} has taken more than {timeout_s:g} s")
 
     def _failed_call(self) -> DiskFault | None:
-        failures, fault, unreadable = self.files.failures, None, {}
+        failures = self.files.failures
+        fault = None
+        unreadable = {}
+
         for _ in range(len(failures)):
             name, path, reason, is_write = failures.popleft()
             text = f"{name} of {path} has failed: {reason}"
             if is_write:
                 fault = fault or DiskFault(name, text)
                 continue
+
             unreadable[path] = reason
             if self._record_unreadable(path) >= MAX_UNREADABLE_FILES:
                 self._unreadable.clear()
                 fault = fault or DiskFault(name, f"{text}, as have reads of {MAX_UNREADABLE_FILES - 1} other files")
-        for path, reason in unreadable.items() if not (fault or self.fault) else ():
-            self.on_unreadable(path, reason)
+
+        if not (fault or self.fault):
+            for path, reason in unreadable.items():
+                self.on_unreadable(path, reason)
         return fault
 
     def _record_unreadable(self, path: str) -> int:
         """Record a read error, and probe the disk if it is the file's first. Returns how many files are affected."""
         since = self.check_count - UNREADABLE_S / CHECK_S
-        self._unreadable = {each: check for each, check in self._unreadable.items() if check > since}
+        self._unreadable = {known_path: check for known_path, check in self._unreadable.items() if check > since}
+
         if path not in self._unreadable and self.fault is None:
             self._begin_probe()
         self._unreadable[path] = self.check_count
@@ -239,7 +251,8 @@ class DiskHealth:
     def _pop_probe_result(self) -> DiskFault | None:
         if self._probing is None or not self._probing.done():
             return None
-        probing, self._probing = self._probing, None
+        probing = self._probing
+        self._probing = None
         return probing.result()
 
     def _probe(self) -> DiskFault | None:

@@ -36,19 +36,25 @@ def run_guarded(words: Sequence[str], environment: Mapping[str, str]) -> int:
     with ExitStack() as cleanup:
         guard = cleanup.enter_context(_start_guard())
         _ask(guard, "watch", 0)  # its answer shows that it is ready
-        for each in system.forwarded_signals():
+
+        for forwarded in system.forwarded_signals():
             # An ignored signal, as under nohup, stays ignored so that the command inherits that.
-            if signal.getsignal(each) is not signal.SIG_IGN:
-                cleanup.callback(signal.signal, each, signal.signal(each, lambda number, _: received.append(number)))
+            if signal.getsignal(forwarded) is not signal.SIG_IGN:
+                old_handler = signal.signal(forwarded, lambda number, _: received.append(number))
+                cleanup.callback(signal.signal, forwarded, old_handler)
+
         # Inherited descriptors stay open, because make passes its job server that way.
         command = subprocess.Popen(words, env=environment, close_fds=False)
         _ask(guard, "watch", command.pid)
+
         while command.returncode is None:
             while received:
-                if not _ask(guard, "received", number := received.popleft()) or _has_left_group(command.pid):
+                number = received.popleft()
+                if not _ask(guard, "received", number) or _has_left_group(command.pid):
                     command.send_signal(number)
             with suppress(subprocess.TimeoutExpired):
                 command.wait(POLL_S)
+
         _ask(guard, "watch", 0)  # stop watching, because another process may reuse the pid
         return command.returncode
 
@@ -97,8 +103,9 @@ def _ask(guard: subprocess.Popen[bytes], verb: str, number: int) -> bool:
 
 def _guard() -> None:
     if not system.has_signals:
-        for each in system.forwarded_signals():
-            signal.signal(each, signal.SIG_IGN)
+        for forwarded in system.forwarded_signals():
+            signal.signal(forwarded, signal.SIG_IGN)
+
     watched = 0
     try:
         for line in sys.stdin:

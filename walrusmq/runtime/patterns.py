@@ -88,9 +88,12 @@ class Pattern:
         """The names that match, in their order. ``names`` must not change until the last step."""
         found = []
         transitions: dict[tuple[frozenset[int], str, str], frozenset[int]] = {}
-        remembered, start = 0, frozenset((0,))
+        remembered = 0
+        start = frozenset((0,))
+
         for name in names:
-            current, before = start, ""
+            current = start
+            before = ""
             for place in range(len(name) + 1):
                 character = name[place : place + 1]
                 following = transitions.get((current, before, character))
@@ -98,10 +101,19 @@ class Pattern:
                     following = yield from self._advance(current, before, character)
                     remembered += 1 + len(following)
                     if remembered > MAX_REMEMBERED_STATES:
-                        remembered, transitions = 0, {}
+                        remembered = 0
+                        transitions = {}
                     transitions[current, before, character] = following
+
                 # anchors only tell these three kinds of characters apart
-                current, before = following, "a" if character in _WORD else "\n" if character == "\n" else " "
+                if character in _WORD:
+                    before = "a"
+                elif character == "\n":
+                    before = "\n"
+                else:
+                    before = " "
+
+                current = following
                 if not current or place % 32 == 0:
                     yield
                 if not current:
@@ -112,18 +124,25 @@ class Pattern:
 
     def _advance(self, current: frozenset[int], before: str, character: str) -> Steps[frozenset[int]]:
         """The states that follow a character. The empty string ends the name, and leaves only the accepting state."""
-        states, following = self._states, []
-        seen, waiting = set(current), list(current)
+        states = self._states
+        following = []
+        seen = set(current)
+        waiting = list(current)
+
         while waiting:
             index = waiting.pop()
             if index == len(states):
-                following += [] if character else [index]
+                if not character:
+                    following.append(index)
                 continue
+
             state = states[index]
             if isinstance(state, CharacterClass):
-                following += [index + 1] if character and character in state else []
+                if character and character in state:
+                    following.append(index + 1)
             elif isinstance(state, tuple) or state.holds(before, character):
-                for distance in state if isinstance(state, tuple) else (1,):
+                distances = state if isinstance(state, tuple) else (1,)
+                for distance in distances:
                     if index + distance not in seen:
                         seen.add(index + distance)
                         waiting.append(index + distance)
@@ -173,9 +192,11 @@ class _Compiler:
                 raise self._invalid("a repeat can't be repeated")
             else:
                 self._repeat(*counts)
+
             was_repeat = counts is not None
             self._check_size(len(self._states))
             yield
+
         if len(self._groups) > 1:
             raise self._invalid("a ) is missing")
         self._close_group()
@@ -203,7 +224,8 @@ class _Compiler:
         place = self._text.find(end, self._at)
         if place < 0:
             raise self._invalid(f"a {end} is missing")
-        inside, self._at = self._text[self._at : place], place + len(end)
+        inside = self._text[self._at : place]
+        self._at = place + len(end)
         return inside
 
     def _add(self, state: _State) -> None:
@@ -266,17 +288,20 @@ class _Compiler:
         return end
 
     def _end_branch(self) -> None:
-        group, states = self._groups[-1], self._states
+        group = self._groups[-1]
+        states = self._states
         states.insert(group.branch_start, (1, len(states) - group.branch_start + 2))
         group.exits.append(len(states))
         states.append(())
-        group.branch_start, self._operand = len(states), None
+        group.branch_start = len(states)
+        self._operand = None
 
     def _close_group(self) -> None:
         group = self._groups.pop()
         for index in group.exits:
             self._states[index] = (len(self._states) - index,)
-        self._operand, self._flags = group.start, group.outer_flags
+        self._operand = group.start
+        self._flags = group.outer_flags
 
     def _counts(self) -> tuple[int, int | None] | None:
         """Read a repeat's least and most counts. None if there is no repeat here: then a brace is a literal."""
@@ -297,9 +322,11 @@ class _Compiler:
         if self._operand is None:
             raise self._invalid("there is nothing to repeat")
         self._skip("?")  # preferring fewer repeats doesn't change what matches
+
         once = self._states[self._operand :]
         optional: list[_State] = [(1, len(once) + 1), *once]
         self._check_size(self._operand + len(once) * least + len(optional) * ((most or least) - least))
+
         if most is not None:
             repeated = once * least + optional * (most - least)
         elif least:
@@ -328,15 +355,18 @@ class _Compiler:
             if named is None:
                 raise self._invalid("there is no such Unicode class")
             return named
+
         if letter == "x":
             digits = self._until("}") if self._skip("{") else self._next() + self._next()
             if not digits or not set(digits) <= set(string.hexdigits) or int(digits, 16) > sys.maxunicode:
                 raise self._invalid("\\x needs a character's number in hexadecimal digits")
             return chr(int(digits, 16))
+
         if letter in string.octdigits:
             return self._octal(letter)
         if letter == "_" or letter not in _WORD:
             return letter
+
         escaped = _CONTROLS.get(letter) or perl_class(letter)
         if escaped is None:
             raise self._invalid(f"RE2 has no \\{letter}")
@@ -353,17 +383,20 @@ class _Compiler:
         is_negated = self._skip("^")
         ranges: set[tuple[str, str]] = set()
         named: set[NamedClass] = set()
+
         while not (ranges or named) or not self._skip("]"):
             first = self._in_brackets()
             if isinstance(first, NamedClass):
                 named.add(first)
             elif self._text.startswith("-]", self._at) or not self._skip("-"):
                 ranges.add((first, first))
-            elif isinstance(last := self._escaped() if self._skip("\\") else self._next(), str) and first <= last:
-                ranges.add((first, last))
             else:
-                raise self._invalid("a range must run from one character to a later one")
+                last = self._escaped() if self._skip("\\") else self._next()
+                if not isinstance(last, str) or last < first:
+                    raise self._invalid("a range must run from one character to a later one")
+                ranges.add((first, last))
             yield
+
         return CharacterClass(ranges, named, is_negated=is_negated, ignores_case="i" in self._flags)
 
     def _in_brackets(self) -> str | NamedClass:

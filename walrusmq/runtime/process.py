@@ -93,10 +93,13 @@ class _Survivors:
     def __call__(self, phase: str, info: dict[str, int]) -> None:
         if phase != "stop" or info["generation"] != OLDEST_GENERATION:
             return
+
         gc.freeze()
         count = sys.getallocatedblocks()  # gc.get_freeze_count() would walk over all objects
         if self._looks_at_all:
-            self._known, self._looks_at_all = count, False
+            self._known = count
+            self._looks_at_all = False
+
         if count <= self._known + max(self._known, FULL_SCAN_GROWTH):
             self._large_since_s = None
         elif self._large_since_s is None:

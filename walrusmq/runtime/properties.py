@@ -28,16 +28,20 @@ def entries(text: str, verbatim: Container[str] = ()) -> Iterator[tuple[int, str
     for number, line in lines:
         if not line or line.startswith(("#", "!")):
             continue
+
         entry = _ENTRY.fullmatch(line)
         if entry is None or len(entry[1]) > MAX_NAME_CHARACTERS:
             raise UnreadableText(f"line {number} isn't name=value")
-        name, parts = entry[1].lower().replace("_", "."), [entry[2]]
+
+        name = entry[1].lower().replace("_", ".")
+        parts = [entry[2]]
         while name not in verbatim and (len(parts[-1]) - len(parts[-1].rstrip("\\"))) % 2:
             parts[-1] = parts[-1][:-1]
             after, rest = next(lines, (0, ""))
             if _NEXT_SETTING.match(rest):
                 raise UnreadableText(f"line {after - 1} ends in a backslash, which would swallow the next setting")
             parts.append(rest)
+
         yield number, name, "".join(parts)
 
 

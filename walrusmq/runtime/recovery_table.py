@@ -32,9 +32,13 @@ class Verdict(Enum):
 
 
 def judge(
-    size_bytes: int | None, intact_bytes: int, *, synced_bytes: int = 0, has_existed: bool = False,
+    size_bytes: int | None,
+    intact_bytes: int,
+    *,
+    synced_bytes: int = 0,
+    has_existed: bool = False,
     is_followed: bool = False,
-) -> Verdict:  # fmt: skip
+) -> Verdict:
     """Classify a file whose first ``intact_bytes`` are valid. ``size_bytes`` is None if the file is missing.
 
     ``synced_bytes`` is how much is known to have been synced, and ``has_existed`` says that the file is known to have

@@ -69,10 +69,14 @@ class LineSplitter:
             encoding = _encoding(self._start, is_whole=is_last)
             if encoding is None:
                 return b""
-            chunk, self._start, self._encoding = self._start.removeprefix(_MARKS[encoding]), None, encoding
+            chunk = self._start.removeprefix(_MARKS[encoding])
+            self._start = None
+            self._encoding = encoding
             self._decoder = None if encoding == UTF_8 else codecs.getincrementaldecoder(encoding)()
+
         if self._decoder is None:
             return chunk
+
         try:
             return self._decoder.decode(chunk, is_last).encode()
         except UnicodeDecodeError as error:
@@ -149,11 +153,13 @@ def expand_path(text: str) -> str:
         os.fsencode(path)
     except UnicodeEncodeError:
         raise UnreadableText("the path has a character that this locale can't encode: set PYTHONUTF8=1") from None
+
     first, slash, rest = path.partition("/")
     if first in ("$HOME", "${HOME}"):
         first = "~"
     if first.startswith("$") or "${" in rest:
         raise UnreadableText("the path has a variable that no shell has replaced: write the path in full")
+
     if first.startswith("~"):
         first = os.path.expanduser(first)
         if first.startswith("~"):
@@ -168,11 +174,13 @@ def _encoding(start: bytes, *, is_whole: bool) -> str | None:
             return encoding
         if mark.startswith(start) and not is_whole:
             return None
+
     start = start[:SAMPLE_BYTES]
     end = start.find(b"\n", len(start) - len(start.lstrip(b"\r\n\0")))
     # A typed or piped line of plain text must not wait for the next one. ESC starts a colour.
     if end >= 0 and _is_text(start[:end].replace(b"\x1b", b"").decode(errors="surrogateescape")):
         return UTF_8
+
     wanted_bytes = SAMPLE_BYTES if end < 0 else min(end + 4, SAMPLE_BYTES)  # a whole newline in any encoding
     if len(start) < wanted_bytes and not is_whole:
         return None
@@ -187,12 +195,14 @@ def _encoding_without_mark(sample: bytes) -> str:
             text = codecs.getincrementaldecoder(encoding)().decode(sample)
         except UnicodeDecodeError:
             continue
+
         if encoding == UTF_8 or len(text) < 2 or not _is_text(text):
             continue
         if 2 * sum(map(str.isascii, text)) > len(text):
             return encoding
         if text.rfind("\n") >= MIN_SUSPICIOUS_CHARACTERS:
             suspected = encoding
+
     if suspected:
         raise UnreadableText(f"the text looks like {suspected} without a byte order mark: save it as UTF-8")
     return UTF_8

@@ -14,7 +14,8 @@ from typing import BinaryIO, TypeVar
 from walrusmq.runtime.system import system
 
 #: The retries are limited by count, not by a deadline, so that a stalled machine still gets all of them.
-MAX_PAUSES, PAUSE_S = 200, 0.01
+MAX_PAUSES = 200
+PAUSE_S = 0.01
 
 AnyPath = str | os.PathLike[str]
 Result = TypeVar("Result")

@@ -20,13 +20,14 @@ def capture_stop_signals() -> Callable[[], int]:
         receiver, sender = socket.socketpair()
         sender.setblocking(False)
         signal.set_wakeup_fd(sender.detach())  # Python sends each signal's number there
-        for each in signals:
-            signal.signal(each, lambda *_: None)
+        for number in signals:
+            signal.signal(number, lambda *_: None)
         return lambda: receiver.recv(1)[0]
+
     signal.pthread_sigmask(signal.SIG_BLOCK, signals)  # new threads inherit this
-    for each in signals:  # macOS drops an ignored signal, such as a background job's SIGINT (bsd/kern/kern_sig.c)
-        if signal.getsignal(each) is signal.SIG_IGN:
-            signal.signal(each, signal.SIG_DFL)
+    for number in signals:  # macOS drops an ignored signal, such as a background job's SIGINT (bsd/kern/kern_sig.c)
+        if signal.getsignal(number) is signal.SIG_IGN:
+            signal.signal(number, signal.SIG_DFL)
     return lambda: signal.sigwait(signals)
 
 

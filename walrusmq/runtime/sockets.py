@@ -18,7 +18,8 @@ from walrusmq.runtime.system import native, system
 
 logger = logging.getLogger(__name__)
 
-IPV4_LOOPBACK, IPV6_LOOPBACK = "127.0.0.1", "::1"
+IPV4_LOOPBACK = "127.0.0.1"
+IPV6_LOOPBACK = "::1"
 LOCALHOST_IN_IPV4 = (IPV4_LOOPBACK, "0.0.0.0", "localhost")
 """The hosts to listen on that clients reach as ``localhost``, but only with IPv4."""
 MAX_PORT_PICKS = 32
@@ -85,7 +86,7 @@ def by_holder(port: int) -> str:
     if (holder := system.port_holder(port)) is None:
         return ""
     pid, command = holder
-    words = "".join(each if each.isprintable() else " " for each in command).strip()
+    words = "".join(character if character.isprintable() else " " for character in command).strip()
     if len(words) > MAX_COMMAND_CHARACTERS:
         words = words[:MAX_COMMAND_CHARACTERS] + "…"
     return f" by process {pid} ({words})"
@@ -101,8 +102,8 @@ def is_wildcard(address: HostPort) -> bool:
 
 def farthest(others: Iterable[HostPort]) -> HostPort | None:
     """Choose the peer whose route determines this machine's address. A remote one is preferred."""
-    known = [each for each in others if not is_wildcard(each)]
-    return min(known, key=lambda each: is_loopback(each[0]), default=None)
+    known = [address for address in others if not is_wildcard(address)]
+    return min(known, key=lambda address: is_loopback(address[0]), default=None)
 
 
 def reachable(listen: HostPort, towards: HostPort | None) -> HostPort:
@@ -120,6 +121,7 @@ def bound_socket(host: str, port: int, *, buffer_bytes: int = 0) -> socket.socke
     """A socket bound to the address, with buffers of this size if the kernel allows them. Raises OSError."""
     if port and system.lets_ports_overlap:
         _refuse_overlap(host, port)
+
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     # The protocol must be given: asyncio sets TCP_NODELAY only on sockets that name it, and accepted ones inherit it.
     server_socket = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
@@ -148,6 +150,7 @@ def _refuse_overlap(host: str, port: int) -> None:
         overlapping = [IPV6_LOOPBACK, IPV4_LOOPBACK, "0.0.0.0"] if ":" in host else [IPV4_LOOPBACK, "::"]
     else:
         overlapping = ["::"] if ":" in host else ["0.0.0.0", "::"]
+
     for other in overlapping:
         try:
             with socket.socket(socket.AF_INET6 if ":" in other else socket.AF_INET) as probe:
@@ -173,6 +176,7 @@ def bound_sockets(host: str, port: int, *, buffer_bytes: int = 0) -> list[socket
         first = bound_socket(host, port, buffer_bytes=buffer_bytes)
         if host not in LOCALHOST_IN_IPV4:
             return [first]
+
         real_port = first.getsockname()[1]
         try:
             return [first, bound_socket(IPV6_LOOPBACK, real_port, buffer_bytes=buffer_bytes)]
@@ -180,11 +184,13 @@ def bound_sockets(host: str, port: int, *, buffer_bytes: int = 0) -> list[socket
             if error.errno != errno.EADDRINUSE:
                 logger.debug("not listening on [::1]:%d: %s", real_port, error)
                 return [first]
+
         if not picks_left:
             logger.warning(
                 "[::1]:%d is in use%s, so clients that connect to localhost may not reach this node: use 127.0.0.1",
-                real_port, by_holder(real_port),
-            )  # fmt: skip
+                real_port,
+                by_holder(real_port),
+            )
             return [first]
         first.close()
 

@@ -56,7 +56,8 @@ class ThreadReader:
     """Reads on Windows. A read that has timed out continues, and the next call returns its bytes."""
 
     def __init__(self, descriptor: int, size_bytes: int) -> None:
-        self._descriptor, self._size_bytes = descriptor, size_bytes
+        self._descriptor = descriptor
+        self._size_bytes = size_bytes
         self._reading: asyncio.Future[bytes] | None = None
 
     async def read(self, timeout_s: float | None) -> bytes | None:
@@ -105,7 +106,8 @@ def _write_on_windows(descriptor: int, piece: bytes) -> int:
 async def _writable(descriptor: int) -> None:
     if select.select([], [descriptor], [], 0)[1]:
         return
-    loop, is_writable = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    is_writable = asyncio.Event()
     loop.add_writer(descriptor, is_writable.set)
     try:
         await is_writable.wait()

@@ -35,7 +35,8 @@ class Throttle:
 
     def _count(self) -> int:
         """Reduce the owed bytes by what the elapsed time allows. Returns the current rate."""
-        now_s, rate = asyncio.get_running_loop().time(), self._bytes_per_second()
+        now_s = asyncio.get_running_loop().time()
+        rate = self._bytes_per_second()
         self._owed_bytes = max(0.0, self._owed_bytes - (now_s - self._counted_s) * rate)
         self._counted_s = now_s
         return rate

@@ -90,7 +90,8 @@ class TimeSlicer:
 
     async def each(self, things: Iterable[T]) -> AsyncIterator[T]:
         """Iterate over the items, yielding to the loop whenever the time is up."""
-        clock, ends_s = self.clock, self.deadline()
+        clock = self.clock
+        ends_s = self.deadline()
         for thing in things:
             yield thing
             if clock() >= ends_s:
@@ -99,7 +100,8 @@ class TimeSlicer:
 
     async def run(self, steps: Steps[T]) -> T:
         """Run the steps and return their result, yielding to the loop whenever the time is up."""
-        clock, ends_s = self.clock, self.deadline()
+        clock = self.clock
+        ends_s = self.deadline()
         while True:
             try:
                 next(steps)
@@ -117,7 +119,8 @@ class TimeSlicer:
 
     def work_off(self, step: Callable[[], bool]) -> None:
         """Call ``step`` until it returns False: now for a moment, and then in later slices, even if it raises."""
-        ends_s, has_more = self.deadline(), True
+        ends_s = self.deadline()
+        has_more = True
         try:
             while (has_more := step()) and self.clock() < ends_s:
                 pass
@@ -132,13 +135,15 @@ class TimeSlicer:
 
     def _run_slice(self) -> None:
         """Run the callbacks, unless a coroutine has used this iteration's slice. Then wake the next coroutine."""
-        was_lent, self._is_lent = self._is_lent, False
+        was_lent = self._is_lent
+        self._is_lent = False
         if not (was_lent and self._callbacks):
             self._run_callbacks()
             while self._waiting and not self._is_lent:
                 if not (ready := self._waiting.popleft()).done():
                     ready.set_result(None)
                     self._is_lent = True
+
         self._is_scheduled = False
         if self._is_lent or self._callbacks:
             self._schedule_slice()

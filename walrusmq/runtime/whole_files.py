@@ -97,6 +97,7 @@ def _replace(files: Files, path: str, data: Buffer, folders_to_sync: tuple[str, 
         files.ftruncate(fd, 0)
         write_exactly(files, fd, data, 0)
         files.fdatasync(fd)
+
         files.replace(aside, path)
         for folder in folders_to_sync:
             files.sync_folder(folder)

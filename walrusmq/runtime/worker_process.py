@@ -60,22 +60,29 @@ class WorkerProcess:
         """Call a method of the child's object, and return its result or raise its error. Also raises WorkerLost."""
         timer = threading.Timer(MAX_CALL_S, self._give_up)
         timer.start()
+
         try:
             if not self._has_greeted:
                 # What Python's start-up files print comes before the greeting.
                 self._has_greeted = any(line.endswith(_GREETING) for line in self._answers)
                 _send(self._requests, self._make)
+
             _send(self._requests, (method, arguments))
             result, error = pickle.load(self._answers)
         except (OSError, EOFError, pickle.UnpicklingError):
             self.close()
-            kind, why = WorkerLost, f"it has ended with the code {self._process.returncode}"
+            kind = WorkerLost
+            why = f"it has ended with the code {self._process.returncode}"
             if self._is_late:
-                kind, why = WorkerTooSlow, f"it didn't answer within {MAX_CALL_S:g} s"
-            raise (kind if self._has_greeted else WorkerNotStarted)(why) from None
+                kind = WorkerTooSlow
+                why = f"it didn't answer within {MAX_CALL_S:g} s"
+            if not self._has_greeted:
+                kind = WorkerNotStarted
+            raise kind(why) from None
         finally:
             timer.cancel()
             timer.join()
+
         if error is not None:
             raise error
         return result
@@ -101,10 +108,15 @@ def serve() -> None:
     """The child's program."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the child too, but only its parent ends it.
     skip_slow_imports()
-    requests, answers, sys.stdout = sys.stdin.buffer, sys.stdout.buffer, sys.stderr
+
+    requests = sys.stdin.buffer
+    answers = sys.stdout.buffer
+    sys.stdout = sys.stderr
+
     with suppress(EOFError, OSError, pickle.UnpicklingError), answers:  # These mean that the parent has gone.
         answers.write(_GREETING)
         answers.flush()
+
         worker = pickle.load(requests)()
         while True:
             method, arguments = pickle.load(requests)

@@ -21,7 +21,8 @@ if sys.platform == "win32":
     from walrusmq.runtime.system import win32
     from walrusmq.runtime.system.windows import Windows
 
-    system, native = Windows(), win32
+    system = Windows()
+    native = win32
     PLAIN = WARY = os.O_BINARY | os.O_NOINHERIT
 else:
     if sys.platform == "linux":

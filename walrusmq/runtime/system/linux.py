@@ -18,7 +18,9 @@ from walrusmq.runtime.system.posix import Posix
 
 BOOT_ID_FILE = "/proc/sys/kernel/random/boot_id"
 """See random(4)."""
-AT_FDCWD, STATX_BTIME, STATX_BYTES = -100, 0x800, 256
+AT_FDCWD = -100
+STATX_BTIME = 0x800
+STATX_BYTES = 256
 STATX_BIRTH = Struct("=I76xqI")
 """From Linux's statx(2), which Python lacks: the mask of known fields, and the time of creation."""
 UNPACED = b"reno"
@@ -112,7 +114,10 @@ class Linux(Posix):
 
     def port_holder(self, port: int) -> tuple[int, str] | None:
         sockets = {f"socket:[{inode}]" for inode in _listening_inodes(port)}
-        for folder in Path("/proc").glob("[0-9]*") if sockets else ():
+        if not sockets:
+            return None
+
+        for folder in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):  # another user's process, or one that has just ended
                 if any(os.readlink(link) in sockets for link in (folder / "fd").iterdir()):
                     return int(folder.name), (folder / "cmdline").read_bytes().decode(errors="replace")

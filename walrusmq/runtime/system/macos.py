@@ -103,6 +103,7 @@ def _sysctl(name: bytes) -> bytes:
     """A value of the kernel (sysctlbyname(3)). It is empty if a sandbox hides it."""
     import ctypes
 
-    value, size = ctypes.create_string_buffer(MAX_SYSCTL_BYTES), ctypes.c_size_t(MAX_SYSCTL_BYTES)
+    value = ctypes.create_string_buffer(MAX_SYSCTL_BYTES)
+    size = ctypes.c_size_t(MAX_SYSCTL_BYTES)
     has_failed = ctypes.CDLL(None).sysctlbyname(name, value, ctypes.pointer(size), None, ctypes.c_size_t(0))
     return b"" if has_failed else value.raw[: size.value]

@@ -109,7 +109,8 @@ class Posix(System):
 
         Each process is suspended first, so that it can't start a child after the last search.
         """
-        found, generation = {pid}, {pid}
+        found = {pid}
+        generation = {pid}
         try:
             for _ in range(MAX_TREE_DEPTH):
                 _send(generation, signal.SIGSTOP)
@@ -177,7 +178,8 @@ def _clock_of_c_library() -> Callable[[], int]:
     """Return a wall clock that calls the C library directly. It is loaded lazily, because ctypes is slow to import."""
     import ctypes
 
-    timespec, clock_gettime = ctypes.c_long * 2, ctypes.PyDLL(None).clock_gettime
+    timespec = ctypes.c_long * 2
+    clock_gettime = ctypes.PyDLL(None).clock_gettime
 
     def now_ms() -> int:
         now = timespec()

@@ -18,14 +18,19 @@ if sys.platform == "win32":  # elsewhere this module is empty
 
     from walrusmq.runtime.system.interface import STDIN
 
-    READ_AND_WRITE, SHARE_ALL, OPEN_EXISTING, OPEN_ALWAYS, NORMAL = 0xC0000000, 7, 3, 4, 0x80
+    READ_AND_WRITE = 0xC0000000
+    SHARE_ALL = 7
+    OPEN_EXISTING = 3
+    OPEN_ALWAYS = 4
+    NORMAL = 0x80
     END_OF_FILE = 38
     FILE_END_OF_FILE_INFO = 6
     #: The byte that `set_lock` locks. It lies beyond the file's content, because other processes can't read a locked
     #: byte.
     LOCKED_POSITION = 1 << 30
     #: From mstcpip.h: the control code, and its parameters for an unspecified round trip and no retransmissions.
-    SIO_TCP_INITIAL_RTO, NO_SYN_RETRANSMISSIONS = 0x98000011, struct.pack("HBx", 0xFFFF, 0xFE)
+    SIO_TCP_INITIAL_RTO = 0x98000011
+    NO_SYN_RETRANSMISSIONS = struct.pack("HBx", 0xFFFF, 0xFE)
     ENABLE_VIRTUAL_TERMINAL_PROCESSING = 4
     #: From winnt.h: JOBOBJECT_EXTENDED_LIMIT_INFORMATION's class, and a value with JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE.
     JOB_LIMITS = 9
@@ -51,7 +56,9 @@ if sys.platform == "win32":  # elsewhere this module is empty
 
     def pread(fd: int, size: int, position: int, /) -> bytes:
         """Reads at a position in one call: seeking first would race between threads."""
-        buffer, count, at = ctypes.create_string_buffer(size), DWORD(), _Overlapped(position=position)
+        buffer = ctypes.create_string_buffer(size)
+        count = DWORD()
+        at = _Overlapped(position=position)
         is_read = _kernel.ReadFile(
             HANDLE(msvcrt.get_osfhandle(fd)), buffer, size, ctypes.byref(count), ctypes.byref(at)
         )
@@ -60,7 +67,9 @@ if sys.platform == "win32":  # elsewhere this module is empty
         return ctypes.string_at(buffer, count.value)
 
     def pwrite(fd: int, data: bytes | bytearray | memoryview, position: int, /) -> int:
-        content, count, at = bytes(data), DWORD(), _Overlapped(position=position)
+        content = bytes(data)
+        count = DWORD()
+        at = _Overlapped(position=position)
         handle = HANDLE(msvcrt.get_osfhandle(fd))
         if not _kernel.WriteFile(handle, content, len(content), ctypes.byref(count), ctypes.byref(at)):
             raise ctypes.WinError(ctypes.get_last_error())
@@ -68,7 +77,8 @@ if sys.platform == "win32":  # elsewhere this module is empty
 
     def ftruncate(fd: int, size: int, /) -> None:
         """``os.ftruncate`` cuts at the file pointer, which a read on another thread may have moved meanwhile."""
-        handle, end = HANDLE(msvcrt.get_osfhandle(fd)), ctypes.c_int64(size)
+        handle = HANDLE(msvcrt.get_osfhandle(fd))
+        end = ctypes.c_int64(size)
         if not _kernel.SetFileInformationByHandle(handle, FILE_END_OF_FILE_INFO, ctypes.byref(end), ctypes.sizeof(end)):
             raise ctypes.WinError(ctypes.get_last_error())
 
@@ -94,9 +104,16 @@ if sys.platform == "win32":  # elsewhere this module is empty
     def stop_syn_retransmissions(connection: socket.socket) -> bool:
         """Make a connection attempt fail at the first refusal. Returns whether Windows has accepted the option."""
         return not _winsock.WSAIoctl(
-            HANDLE(connection.fileno()), DWORD(SIO_TCP_INITIAL_RTO), NO_SYN_RETRANSMISSIONS,
-            len(NO_SYN_RETRANSMISSIONS), None, 0, ctypes.byref(DWORD()), None, None,
-        )  # fmt: skip
+            HANDLE(connection.fileno()),
+            DWORD(SIO_TCP_INITIAL_RTO),
+            NO_SYN_RETRANSMISSIONS,
+            len(NO_SYN_RETRANSMISSIONS),
+            None,
+            0,
+            ctypes.byref(DWORD()),
+            None,
+            None,
+        )
 
     def volatile_key_time(name: str) -> int:
         """The creation time of a volatile registry key of this user.
@@ -105,9 +122,16 @@ if sys.platform == "win32":  # elsewhere this module is empty
         """
         key = HANDLE()
         code = ctypes.WinDLL("advapi32").RegCreateKeyExW(
-            HANDLE(winreg.HKEY_CURRENT_USER), name, 0, None, winreg.REG_OPTION_VOLATILE, winreg.KEY_READ, None,
-            ctypes.byref(key), None,
-        )  # fmt: skip
+            HANDLE(winreg.HKEY_CURRENT_USER),
+            name,
+            0,
+            None,
+            winreg.REG_OPTION_VOLATILE,
+            winreg.KEY_READ,
+            None,
+            ctypes.byref(key),
+            None,
+        )
         if code or key.value is None:
             raise ctypes.WinError(code)
         try:
@@ -144,7 +168,8 @@ if sys.platform == "win32":  # elsewhere this module is empty
         _winapi.CloseHandle(job)
 
     def enable_escape_sequences(console: int) -> bool:
-        handle, mode = HANDLE(msvcrt.get_osfhandle(console)), DWORD()
+        handle = HANDLE(msvcrt.get_osfhandle(console))
+        mode = DWORD()
         is_console = _kernel.GetConsoleMode(handle, ctypes.byref(mode))
         return bool(is_console and _kernel.SetConsoleMode(handle, mode.value | ENABLE_VIRTUAL_TERMINAL_PROCESSING))
 

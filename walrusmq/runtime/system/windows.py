@@ -150,6 +150,7 @@ class _UnlimitedSelector(selectors.SelectSelector):
         select = super()._select  # type: ignore[misc]
         if max(len(readers), len(writers)) <= MAX_SELECTED:
             return select(readers, writers, [], timeout_s)
+
         sockets = list(readers | writers)
         readable: list[int] = []
         writable: list[int] = []
@@ -158,6 +159,7 @@ class _UnlimitedSelector(selectors.SelectSelector):
             ready = select(readers & group, writers & group, [], 0)
             readable += ready[0]
             writable += ready[1]
+
         if not (readable or writable or timeout_s == 0):
             time.sleep(SELECT_POLL_S)
         return readable, writable, []

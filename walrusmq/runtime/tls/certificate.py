@@ -61,15 +61,18 @@ def read_certificate(der: bytes) -> Certificate:
 def host_names(der: bytes) -> list[str]:
     """The names and IP addresses that a certificate is for. Raises ValueError."""
     try:
-        lists = [_elements(each.content)[0] for each in _fields(der) if each.tag == _EXTENSIONS]
-        extensions = [_elements(each.content) for found in lists for each in _elements(found.content)]
-        values = [each[-1].content for each in extensions if _dotted(each[0].content) == _ALTERNATIVE_NAMES]
-        return [
-            each.content.decode("ascii") if each.tag == _DNS_NAME else str(ipaddress.ip_address(each.content))
-            for value in values
-            for each in _elements(_elements(value)[0].content)
-            if each.tag in (_DNS_NAME, _IP_ADDRESS)
-        ]
+        lists = [_elements(field.content)[0] for field in _fields(der) if field.tag == _EXTENSIONS]
+        extensions = [_elements(extension.content) for found in lists for extension in _elements(found.content)]
+        values = [parts[-1].content for parts in extensions if _dotted(parts[0].content) == _ALTERNATIVE_NAMES]
+
+        names = []
+        for value in values:
+            for name in _elements(_elements(value)[0].content):
+                if name.tag == _DNS_NAME:
+                    names.append(name.content.decode("ascii"))
+                elif name.tag == _IP_ADDRESS:
+                    names.append(str(ipaddress.ip_address(name.content)))
+        return names
     except (IndexError, ValueError):
         raise ValueError("its host names can't be read") from None
 
@@ -81,17 +84,23 @@ def _fields(der: bytes) -> list[_Element]:
 
 
 def _name(name: _Element) -> str:
-    return ",".join("+".join(map(_attribute, _elements(each.content))) for each in reversed(_elements(name.content)))
+    return ",".join("+".join(map(_attribute, _elements(part.content))) for part in reversed(_elements(name.content)))
 
 
 def _elements(der: bytes) -> list[_Element]:
-    elements, position = [], 0
+    elements = []
+    position = 0
     while position < len(der):
-        tag, size, start = der[position], der[position + 1], position + 2
-        if size & 0x80:
-            size, start = int.from_bytes(der[start : start + (size & 0x7F)]), start + (size & 0x7F)
+        tag = der[position]
+        size = der[position + 1]
+        start = position + 2
+        if size & 0x80:  # the long form: the low bits say how many bytes hold the size
+            size_end = start + (size & 0x7F)
+            size = int.from_bytes(der[start:size_end])
+            start = size_end
         if start + size > len(der):
             raise ValueError("an element is cut off")
+
         elements.append(_Element(tag, der[start : start + size], der[position : start + size]))
         position = start + size
     return elements
@@ -102,19 +111,23 @@ def _attribute(attribute: _Element) -> str:
     number = _dotted(kind.content)
     if number not in _KEYWORDS or value.tag not in _ENCODINGS:
         return f"{_KEYWORDS.get(number, number)}=#{value.whole.hex()}"
+
     text = _SPECIAL.sub(r"\\\g<0>", value.content.decode(_ENCODINGS[value.tag])).replace("\0", "\\00")
-    start, end = len(text) - len(text.lstrip(_BLANKS)), len(text.rstrip(_BLANKS))
-    escaped = "".join(each if start <= index < end else f"\\{each}" for index, each in enumerate(text))
+    start = len(text) - len(text.lstrip(_BLANKS))
+    end = len(text.rstrip(_BLANKS))
+    escaped = "".join(character if start <= index < end else f"\\{character}" for index, character in enumerate(text))
     return f"{_KEYWORDS[number]}={escaped}"
 
 
 def _dotted(identifier: bytes) -> str:
-    numbers, number = [], 0
+    numbers = []
+    number = 0
     for byte in identifier:
         number = number << 7 | byte & 0x7F
         if byte < 0x80:
             numbers.append(number)
             number = 0
+
     first = min(numbers[0] // 40, 2)
     return ".".join(map(str, (first, numbers[0] - 40 * first, *numbers[1:])))
 

@@ -78,8 +78,10 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         super().__init__()
         self._owner = owner
         self._own_certificate = own_certificate
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self.session = context.wrap_bio(self._incoming, self._outgoing, server_side=own_certificate is not None)
+
         self.handshake_bytes = 0
         """How much the peer has sent during the handshake."""
         self.has_replied = False
@@ -87,20 +89,24 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         self.has_failed = False
         self.expected_bytes = 0
         """How much the protocol needs before it can continue. If less arrives, the read may be delayed."""
+
         # Call the C object directly. Python's wrapper would add a third to the time for a small record.
         self._read: Callable[[int, memoryview], int] = cast(Any, getattr(self.session, "_sslobj", self.session)).read
         self._loop = asyncio.get_running_loop()
         self._socket: asyncio.Transport
         self._protocol: asyncio.BufferedProtocol | None = None
+
         #: Received, and not yet given to OpenSSL.
         self._held = _NOTHING
         #: At most this much of an incomplete record is inside OpenSSL.
         self._partial_bytes = 0
         self._low_water = 1
         self._low_water_timer: asyncio.TimerHandle | None = None
+
         #: How many records this loop iteration has decrypted, and whether more may be waiting.
         self._records = 0
         self._has_more = False
+
         self._error: OSError | None = None
         self._is_reading = True
         self._is_resume_due = False
@@ -116,13 +122,17 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
             self._shake_hands()
 
     def connection_lost(self, error: Exception | None) -> None:
-        protocol, self._protocol, self._held = self._protocol, None, _NOTHING
+        protocol = self._protocol
+        self._protocol = None
+        self._held = _NOTHING
         if self._low_water_timer is not None:
             self._low_water_timer.cancel()
+
         if protocol is None:
             self._owner.abandoned(self)
         else:
-            error, self._error = self._error or error, None
+            error = self._error or error
+            self._error = None
             protocol.connection_lost(error)
 
     def get_buffer(self, sizehint: int) -> memoryview:
@@ -166,6 +176,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
     def _shake_hands(self) -> None:
         if self._socket.is_closing():
             return
+
         self._socket.resume_reading()
         try:
             self.session.do_handshake()
@@ -175,11 +186,13 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         except ssl.SSLError as error:
             self._fail(error.with_traceback(None))
             return
+
         self._flush()
         protocol = self._owner.established(self)
         if protocol is None:
             self.abort()
             return
+
         self._protocol = protocol if isinstance(protocol, asyncio.BufferedProtocol) else _Unbuffered(protocol)
         self._protocol.connection_made(self)
         if self._incoming.pending:
@@ -198,7 +211,11 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
 
     def _deliver(self, received: memoryview) -> None:
         """Decrypt into the protocol's buffers, until nothing is left or it pauses."""
-        protocol, self._held, self._records, self._has_more = self._protocol, received, 0, True
+        protocol = self._protocol
+        self._held = received
+        self._records = 0
+        self._has_more = True
+
         while protocol is not None and self._has_more and self._is_reading and not self._socket.is_closing():
             if self._has_peer_ended:
                 protocol.eof_received()
@@ -208,12 +225,15 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
                 break
             elif count := self._decrypt(cast(memoryview, protocol.get_buffer(-1))):
                 protocol.buffer_updated(count)
+
         if self._socket.is_closing():
             self._held = _NOTHING
             return
+
         self._held = memoryview(bytes(self._held)) if self._held else _NOTHING
         if self._outgoing.pending:
             self._flush()
+
         missing = self.expected_bytes - self._partial_bytes
         self._wait_for(missing if missing >= MIN_LOW_WATER_BYTES else 1)
 
@@ -232,17 +252,25 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
 
     def _decrypt(self, buffer: memoryview) -> int:
         """Fill the buffer as far as possible, and return the byte count. librdkafka sends 16 KB in about 90 records."""
-        incoming, read, held, records = self._incoming, self._read, self._held, self._records
-        room, have, pending = len(buffer), 0, incoming.pending
+        incoming = self._incoming
+        read = self._read
+        held = self._held
+        records = self._records
+        room = len(buffer)
+        have = 0
+        pending = incoming.pending
+
         try:
             while have < room and records < MAX_RECORDS_PER_ITERATION:
                 if pending < MAX_RECORD_BYTES and held:
                     pending += incoming.write(held[:DECRYPTED_BYTES])
                     held = held[DECRYPTED_BYTES:]
+
                 records += 1
                 if not (count := read(room, buffer[have:])):
                     self._has_peer_ended = True
                     break
+
                 have += count
                 if not (pending := incoming.pending) and not held:
                     self._has_more = have == room  # if the buffer is full, OpenSSL may hold more plaintext
@@ -255,8 +283,10 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         except ssl.SSLError as error:
             self._break(error)
             return 0
+
         self._partial_bytes = pending if have else self._partial_bytes + pending
-        self._held, self._records = held, records
+        self._held = held
+        self._records = records
         return have
 
     def _deliver_later(self) -> None:

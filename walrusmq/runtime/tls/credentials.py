@@ -24,9 +24,12 @@ MAX_FILE_BYTES = 1 << 20
 #: A folder in memory, so a key that is written here never reaches a disk. It is writable even in a read-only container.
 IN_MEMORY = "/dev/shm"
 
-CERTIFICATE, KEY, CA = "ssl.certificate.location", "ssl.key.location", "ssl.ca.location"
+CERTIFICATE = "ssl.certificate.location"
+KEY = "ssl.key.location"
+CA = "ssl.ca.location"
 _VERIFY_MODES = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
-_BEGIN, _END = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
+_BEGIN = b"-----BEGIN CERTIFICATE-----"
+_END = b"-----END CERTIFICATE-----"
 _LAST_LINE = re.compile(rb"\n-----END [A-Z0-9 ]++-----\s*?(?:\n|\Z)")
 _JAVA_KEYSTORES = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
 #: The start of a PKCS #12 file: an ASN.1 sequence whose first element is the version, 3.
@@ -96,29 +99,34 @@ def load(options: TlsOptions) -> Loaded:
     contents = {name: _read(name, path) for name, path in options.files.items()}
     chain = _certificates(CERTIFICATE, options.certificate, contents[CERTIFICATE])
     first, *issuers = chain.values()
-    if issuers and any(each.issuer == first.subject != each.subject for each in issuers):
+    if any(link.issuer == first.subject and link.subject != first.subject for link in issuers):
         raise BadCredentials(
             f"{options.certificate} (setting {CERTIFICATE}) begins with a CA: put the node's own certificate first"
         )
+
     _check_dates(CERTIFICATE, options.certificate, first)
     for certificate in issuers:
         _check_dates(CERTIFICATE, options.certificate, certificate, "remove it from the file, or get a new chain")
-    expiries_s = {options.certificate: min(each.not_after_s for each in chain.values())}
+
+    expiries_s = {options.certificate: min(link.not_after_s for link in chain.values())}
     trusted: dict[bytes, Certificate] = {}
     if options.ca is not None:
         trusted = _certificates(CA, options.ca, contents[CA])
-        last = max(trusted.values(), key=lambda each: each.not_after_s)
+        last = max(trusted.values(), key=lambda authority: authority.not_after_s)
         _check_dates(CA, options.ca, last._replace(not_before_s=0))
         expiries_s.setdefault(options.ca, last.not_after_s)
+
     _check_key(options, contents.get(KEY, contents[CERTIFICATE]))
     own = next(iter(chain))
     accepting, dialing = _contexts(options, trusted, own)
+
     # A node that could only dial, or only accept, would join and then be of no use.
     if options.is_for_nodes and (why := own_refusal(accepting, dialing)):
         raise BadCredentials(
             f"other nodes would refuse {options.certificate}: {why}. It must allow both serverAuth and clientAuth, and "
             f"come from a CA in {options.ca} (setting {CA})"
         )
+
     if fingerprint(options) != _fingerprint(contents):  # OpenSSL has read the files a second time
         raise BadCredentials(f"the files of {CERTIFICATE} and {KEY} have changed while they were read")
     return Loaded(accepting, dialing, own, expiries_s, _fingerprint(contents), _Contents(contents))
@@ -167,8 +175,8 @@ def client_context(
     """
     if certificate is not None:
         options = TlsOptions(certificate, key, key_password)
-        for each in _certificates(CERTIFICATE, certificate, _read(CERTIFICATE, certificate)).values():
-            _check_dates(CERTIFICATE, certificate, each)
+        for link in _certificates(CERTIFICATE, certificate, _read(CERTIFICATE, certificate)).values():
+            _check_dates(CERTIFICATE, certificate, link)
         _check_key(options, _read(KEY, key or certificate))
         context = _context(ssl.PROTOCOL_TLS_CLIENT, options, b"")
     elif key is not None:
@@ -176,6 +184,7 @@ def client_context(
     else:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+
     try:
         if ca is None:
             context.load_default_certs()
@@ -227,8 +236,10 @@ def _certificates(name: str, path: str, content: bytes) -> dict[bytes, Certifica
 
 
 def _refuse_other_formats(name: str, path: str, content: bytes) -> None:
-    word, target = shlex.quote(path), "ca.pem" if name == CA else "node.pem"
+    word = shlex.quote(path)
+    target = "ca.pem" if name == CA else "node.pem"
     part = "-nokeys" if name == CA else "-nodes"
+
     if content.startswith(_JAVA_KEYSTORES):
         what = "a Java keystore"
         command = (
@@ -236,14 +247,21 @@ def _refuse_other_formats(name: str, path: str, content: bytes) -> None:
             f" && openssl pkcs12 -in store.p12 {part} -out {target}"
         )
     elif _PKCS12.match(content):
-        what, command = "a PKCS #12 keystore", f"openssl pkcs12 -in {word} {part} -out {target}"
+        what = "a PKCS #12 keystore"
+        command = f"openssl pkcs12 -in {word} {part} -out {target}"
     elif b"-----BEGIN TRUSTED CERTIFICATE" in content and _BEGIN not in content and name != KEY:
-        what, command = "in OpenSSL's own TRUSTED CERTIFICATE form", f"openssl x509 -in {word} -out {target}"
+        what = "in OpenSSL's own TRUSTED CERTIFICATE form"
+        command = f"openssl x509 -in {word} -out {target}"
     elif content[:2] in (b"\x30\x81", b"\x30\x82"):
-        tool, target = ("pkey", "node.key") if name == KEY else ("x509", target)
-        what, command = "in DER format", f"openssl {tool} -inform DER -in {word} -out {target}"
+        tool = "x509"
+        if name == KEY:
+            tool = "pkey"
+            target = "node.key"
+        what = "in DER format"
+        command = f"openssl {tool} -inform DER -in {word} -out {target}"
     else:
         return
+
     raise BadCredentials(f"{path} (setting {name}) is {what}, but must be a PEM file. Convert it with `{command}`")
 
 
@@ -279,9 +297,12 @@ def _check_lines(name: str, path: str) -> None:
 
 def own_refusal(accepting: ssl.SSLContext, dialing: ssl.SSLContext) -> str | None:
     """Try a handshake between the two contexts in memory. Returns why it fails, or None if it succeeds."""
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    there = ssl.MemoryBIO()
+    back = ssl.MemoryBIO()
     try:
-        for end in (dialing.wrap_bio(back, there), accepting.wrap_bio(there, back, server_side=True)) * 2:
+        client = dialing.wrap_bio(back, there)
+        server = accepting.wrap_bio(there, back, server_side=True)
+        for end in (client, server, client, server):
             with contextlib.suppress(ssl.SSLWantReadError):
                 end.do_handshake()
     except ssl.SSLError as error:
@@ -295,6 +316,7 @@ def _context(protocol: ssl._SSLMethod, options: TlsOptions, trusted: bytes) -> s
     context.maximum_version = ssl.TLSVersion.TLSv1_3 if "TLSv1.3" in options.versions else ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as in Java, whatever the file lists is trusted
+
     key = f"the key in {options.key or options.certificate} (setting {KEY if options.key else CERTIFICATE})"
     was_asked = False
 
@@ -316,10 +338,12 @@ def _context(protocol: ssl._SSLMethod, options: TlsOptions, trusted: bytes) -> s
             raise BadCredentials(f"{key} doesn't match the first certificate in {options.certificate}") from None
         if reason in ("EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK"):
             raise BadCredentials(f"{options.certificate} is too weak: use RSA 2048 or P-256, with SHA-256") from None
+
         for name in options.files.keys() - {CA}:
             _check_lines(name, options.files[name])
         why = "ssl.key.password is wrong" if was_asked else "it is cut off or damaged"
         raise BadCredentials(f"{key} can't be read: {why}") from None
+
     try:
         if trusted:
             context.load_verify_locations(cadata=trusted)

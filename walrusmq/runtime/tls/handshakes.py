@@ -142,6 +142,7 @@ class TlsAcceptor:
         self._loop = asyncio.get_running_loop()
         self._schedule = schedule or self._loop.call_soon
         self._max_handshakes = max_handshakes
+
         self._handshakes: dict[TlsConnection, _Handshake] = {}
         self._max_pending = max(max_pending, max_handshakes)
         self._in_progress = _ByHost()
@@ -321,12 +322,15 @@ class TlsDialer:
         connection = TlsConnection(self, self._credentials.loaded.dialing, None)
         done: asyncio.Future[None] = loop.create_future()
         self._waiting[connection] = protocol, done
+
         transport = None
         try:
             addresses = await resolve(host)
             async with asyncio.timeout(connect_s):
                 transport = await dial(connection, host, port, addresses=addresses)
-            if not (await asyncio.wait([done], timeout=HANDSHAKE_TIMEOUT_S))[0]:
+
+            finished, _ = await asyncio.wait([done], timeout=HANDSHAKE_TIMEOUT_S)
+            if not finished:
                 raise OSError(f"there was no TLS handshake within {HANDSHAKE_TIMEOUT_S:g} s")
             done.result()
         except BaseException:
