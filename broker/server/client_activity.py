@@ -51,6 +51,7 @@ class ClientActivity:
         self.received_bytes = 0
         self.was_throttled = False
         """Whether a quota has paused it since its wait was last measured. Such a wait is no sign of overload."""
+
         self.writes: dict[str | bytes, Writing] = {}
         self.reads: dict[str | bytes, None] = {}
         self.groups: dict[str, None] = {}
@@ -81,7 +82,8 @@ class ClientActivity:
 
     def comes_back_to(self, group_id: str) -> bool:
         """Record a join, and return whether this is the group that it has left."""
-        left, self.left_group = self.left_group, None
+        left = self.left_group
+        self.left_group = None
         return left == shortened(group_id)
 
     def _keep(self, kept: dict[K, V], key: K, value: V, limit: int) -> None:

@@ -53,12 +53,14 @@ class ClientSocket(asyncio.BufferedProtocol):
         self._clock = clock
         self._closing_lines = closing_lines
         self._transport: asyncio.Transport | None = None
+
         self.peer = ""
         self.peer_host = ""
         #: The address that ACLs and memory limits apply to. On a connection from a gateway, this is the address of the
         #: client behind the gateway.
         self.client_host = ""
         self.is_from_gateway = False
+
         self.is_librdkafka = False
         #: Whether the client is a librdkafka release whose consumer pauses for up to a second after a leader change.
         self.stalls_at_new_leader = False
@@ -67,16 +69,19 @@ class ClientSocket(asyncio.BufferedProtocol):
         self.software_version = ""
         #: The client id of the last request, truncated.
         self.client_id = ""
+
         self.activity = ClientActivity()
         self._is_on_this_machine: bool | None = None
         #: Identifies this client in the memory budgets that clients share.
         self.sender = UNKNOWN_SENDER
+
         self.local_host = ""
         self.local_port = 0
         self.port = port
         self.listener_name = port.key
         #: Who the client is, by its certificate or its login.
         self.principal = port.anonymous
+
         self.is_closing = False
         #: Whether no further request is handled: the connection is closed, or will be once earlier answers are sent.
         self._is_ending = False
@@ -86,10 +91,13 @@ class ClientSocket(asyncio.BufferedProtocol):
         self._transport = transport
         peer = transport.get_extra_info("peername") or ("?", 0)
         local = transport.get_extra_info("sockname") or ("127.0.0.1", 0)
+
         self.peer_host = self.client_host = without_twin(peer[0], self.port.address[0])
         self.sender = sender_id(*peer[:2])
         self.peer = address_text(peer[0], peer[1])
-        self.local_host, self.local_port = without_twin(local[0], self.port.address[0]), local[1]
+        self.local_host = without_twin(local[0], self.port.address[0])
+        self.local_port = local[1]
+
         if is_loopback(self.peer_host):
             system.send_unpaced(transport.get_extra_info("socket"))
 

@@ -139,10 +139,12 @@ class Connection(ClientSocket):
         self.dispatcher = dispatcher
         self.memory = listener.memory
         self.outgoing = ResponseWriter(self, listener.metrics)
+
         #: The SASL state, or None on a port without SASL. Until the login succeeds, it sets the two frame limits below.
         self.login: Login | None = None
         self.min_frame_bytes = MIN_FRAME_BYTES
         self.max_frame_bytes: int = listener.max_frame_bytes
+
         #: The last request's context, reused while the client id and API version stay the same. It is None without a
         #: valid SASL session, which makes the dispatcher check each request against the login.
         self.context: RequestContext | None = None
@@ -151,16 +153,19 @@ class Connection(ClientSocket):
         #: The fast path, which gets each request before it is decoded. It skips the checks of ACLs and quotas, so it
         #: must be dropped when those or the principal change.
         self.repeated: FastPath | None = None
+
         #: When the last whole request came, or the connection was made, in monotonic seconds.
         self.last_request_at = 0.0
         #: When the connection was made, in monotonic seconds.
         self.opened_at = 0.0
         #: When the listener last saw the client wait for an answer. Time spent waiting doesn't count as idle.
         self.last_waited_at = 0.0
+
         #: Called when the connection is lost, to end a waiting fetch and drop what is kept for the next one.
         self.when_lost: Callable[[], None] | None = None
         self._on_closed: Callable[[], None] | None = None
         self._on_next_request: Callable[[], None] | None = None
+
         #: The partial frame, beginning with its size. It is borrowed from the pool, and must be given back once.
         self._frame: Buffer | None = None
         #: How much of the partial frame has arrived. Between reads, this is less than `_frame_need` and than the
@@ -170,10 +175,12 @@ class Connection(ClientSocket):
         self._frame_need = 0
         #: The socket's SO_RCVLOWAT. It must never exceed what the frame still lacks, or the read would never wake up.
         self._low_water = 1
+
         #: The backlog. It begins with a whole frame, and its length counts towards ``memory.kept_bytes``.
         self._backlog: memoryview | None = None
         #: Set during `_handle_frames`. A response that becomes ready meanwhile must not start a second, nested pass.
         self._is_parsing = False
+
         #: The most unanswered requests seen after a read. The client's own limit is at least this high.
         self._most_in_flight = 0
         #: The timer that ends a pause, for a quota or for gathering requests. None unless the connection is muted.
@@ -214,8 +221,11 @@ class Connection(ClientSocket):
 
     def admit(self, principal: str) -> None:
         """Serve all further requests as this principal, without the limits that apply before a login."""
-        self.principal, self.context, self.repeated = principal, None, None
-        self.min_frame_bytes, self.max_frame_bytes = MIN_FRAME_BYTES, self._listener.max_frame_bytes
+        self.principal = principal
+        self.context = None
+        self.repeated = None
+        self.min_frame_bytes = MIN_FRAME_BYTES
+        self.max_frame_bytes = self._listener.max_frame_bytes
         if self.login is not None:
             self.login.mark_logged_in()
 
@@ -262,7 +272,8 @@ class Connection(ClientSocket):
                 self._frame_grew()
                 self._wait_for_rest()
                 return
-            view, outgoing = self.memory.receive_view, self.outgoing
+            view = self.memory.receive_view
+            outgoing = self.outgoing
             (size,) = _unpack_size(view)
             is_one_frame = size == count - PREFIX_BYTES and self.min_frame_bytes <= size <= self.max_frame_bytes
             if not is_one_frame or outgoing.slots or outgoing.parts or outgoing.is_paused or outgoing.is_resume_due:
@@ -270,6 +281,7 @@ class Connection(ClientSocket):
                 if len(outgoing.slots) >= GATHER_FROM_REQUESTS and count < PACKET_BYTES:
                     self._gather_requests()
                 return
+
             self.dispatcher.handle(self, view, PREFIX_BYTES, count)  # the usual case: one frame, and nothing pending
             if outgoing.parts:
                 self._listener.send_soon(self)
@@ -311,32 +323,38 @@ class Connection(ClientSocket):
         position = 0
         began_s = 0.0
         self._is_parsing = True
+
         while end - position >= PREFIX_BYTES:
             (size,) = _unpack_size(view, position)
             if not self.min_frame_bytes <= size <= self.max_frame_bytes:
                 self._is_parsing = False
                 self._refuse_frame(view[position:end])
                 return
+
             frame_end = position + PREFIX_BYTES + size
             if frame_end > end:
                 break
+
             if position:  # the dispatcher has just set last_request_at, so timing the slice needs no call of the clock
                 began_s = began_s or self.last_request_at
                 if self.last_request_at - began_s > self._listener.slice_s:
                     outgoing.resume_later()
             elif frame_end < end and not (self._listener.slice_s or has_queued):
                 outgoing.resume_later()
+
             is_busy = outgoing.slots or outgoing.is_paused or outgoing.is_resume_due or len(parts) >= FLUSH_AT_PARTS
             if (is_busy or self._mute) and not self._may_handle(view, position + PREFIX_BYTES):
                 self._stash(view[position:end], was_backlog=has_queued)
                 self._is_parsing = False
                 outgoing.flush()
                 return
+
             self.dispatcher.handle(self, view, position + PREFIX_BYTES, frame_end)
             if self._is_ending:
                 self._is_parsing = False
                 return
             position = frame_end
+
         self._is_parsing = False
         if position < end:
             self._begin_frame(view, position, end)
@@ -378,7 +396,8 @@ class Connection(ClientSocket):
         have = end - start
         need = PREFIX_BYTES + _unpack_size(view, start)[0] if have >= PREFIX_BYTES else PREFIX_BYTES
         self._frame = self.memory.begin_frame(view, start, end, need)
-        self._frame_have, self._frame_need = have, need
+        self._frame_have = have
+        self._frame_need = need
         self._wait_for_rest()
         self._pause_if_memory_is_short()
 
@@ -393,14 +412,18 @@ class Connection(ClientSocket):
                     return
                 self._enlarge_frame(enlarged(len(frame), self._frame_need))
             return
+
         view = memoryview(frame)
         if self._frame_need == PREFIX_BYTES:
             self._size_is_known(frame, view)
             return
+
         if len(frame) > LARGEST_POOLED_BYTES:
             self.repeated = None  # skip the fast path: the handler serves a large batch in slices
-        have, self._frame = self._frame_have, None
+        have = self._frame_have
+        self._frame = None
         self._frame_have = self._frame_need = 0
+
         self._handle_frames(view, have)
         view.release()
         self.memory.end_frame(frame)  # only now: the handler has used views of this buffer
@@ -465,7 +488,8 @@ class Connection(ClientSocket):
             self._listener.loop.call_soon(callback)
 
     def _forget_backlog(self) -> memoryview | None:
-        backlog, self._backlog = self._backlog, None
+        backlog = self._backlog
+        self._backlog = None
         if backlog is not None:
             self.memory.kept_bytes -= len(backlog)
         return backlog
@@ -515,7 +539,8 @@ class Connection(ClientSocket):
         """Stop throttling the client, and continue with its backlog."""
         if self._mute is not None:
             self._mute.cancel()
-            self._mute, self.last_waited_at = None, self._listener.clock.monotonic()
+            self._mute = None
+            self.last_waited_at = self._listener.clock.monotonic()
             self.resume_after_memory()
             if self._backlog is not None:
                 self.schedule(self.resume)
@@ -584,7 +609,8 @@ class Connection(ClientSocket):
     def abort(self) -> None:
         """Close the connection at once. What hasn't been sent is dropped."""
         self.is_closing = self._is_ending = True
-        transport, self._transport = self._transport, None
+        transport = self._transport
+        self._transport = None
         self.outgoing.stop()
         if transport is not None:
             transport.abort()

@@ -70,7 +70,7 @@ class Dispatcher:
         "_slicer",
         "_slow_imports",
         "_tasks",
-    )  # fmt: skip
+    )
 
     def __init__(
         self,
@@ -102,6 +102,7 @@ class Dispatcher:
         """Serve the request in `view[start:end]`: answer it, queue it for a later answer, or close the connection."""
         connection.last_request_at = self._monotonic()
         connection.activity.requests += 1
+
         repeated = connection.repeated
         if repeated is not None:
             try:
@@ -109,6 +110,7 @@ class Dispatcher:
             except Exception:
                 self._failed(connection, repeated.route, None)
                 return
+
             if outcome is not None:
                 self._request_counts[repeated.route.api_key] += 1
                 if type(outcome) is bytes:  # nearly every Produce request, so it is worth saving a call
@@ -116,6 +118,7 @@ class Dispatcher:
                 elif outcome is not NO_RESPONSE:
                     self._respond(connection, None, repeated.route, repeated.correlation_id, end - start, outcome)
                 return
+
         self._serve(connection, view[start:end])
 
     def _serve(self, connection: Connection, frame: memoryview) -> None:
@@ -123,6 +126,7 @@ class Dispatcher:
         route = self._routes.get(key)
         context = connection.context
         position = HEADER_START_BYTES + client_id_bytes
+
         if (
             route is None
             or context is None
@@ -138,10 +142,12 @@ class Dispatcher:
             position += route.header_tail_bytes
             if context.api_version != route.version:
                 context = connection.context = self._new_context(connection, route.version, context.client_id)
+
         self._request_counts[route.api_key] += 1
         if len(frame) > LARGEST_POOLED_BYTES and route.is_produce:
             self._serve_long(connection, route, correlation_id, context, frame, position)
             return
+
         try:
             request, _ = route.decode(frame, position, route.short_elements)
         except TooManyElements:
@@ -150,6 +156,7 @@ class Dispatcher:
         except MalformedMessage as error:
             connection.refuse(_malformed(route, error))
             return
+
         try:
             outcome = route.function(request, context)
             if route.remember is not None:
@@ -157,6 +164,7 @@ class Dispatcher:
         except Exception:
             self._failed(connection, route, None)
             return
+
         self._respond(connection, None, route, correlation_id, len(frame), outcome)
 
     def _respond(
@@ -204,20 +212,29 @@ class Dispatcher:
         except MalformedMessage as error:
             connection.refuse(f"not a Kafka request: {error}")
             return None
+
         is_let_in = connection.login is None or connection.login.is_valid
         if connection.login is not None and not is_let_in and not connection.login.lets_through(header.api_key):
             return None
+
         if self._must_wait_for_imports(header.api_key, header.api_version):
             self._serve_after_imports(connection, header.api_key, frame)
             return None
+
         route = self._find_route(connection, header.api_key, header.api_version, header.correlation_id)
         if route is None:
             return None
+
         context = self._new_context(connection, header.api_version, header.client_id)
         connection.client_id = shortened(header.client_id or "")
+
         client_id = b"" if header.client_id is None else header.client_id.encode()
-        is_kept = is_let_in and len(client_id) <= MAX_KEPT_CLIENT_ID_BYTES
-        connection.context, connection.client_id_bytes = (context, client_id) if is_kept else (None, b"")
+        if is_let_in and len(client_id) <= MAX_KEPT_CLIENT_ID_BYTES:
+            connection.context = context
+            connection.client_id_bytes = client_id
+        else:
+            connection.context = None
+            connection.client_id_bytes = b""
         return route, context, position
 
     def _must_wait_for_imports(self, api_key: int, version: int) -> bool:
@@ -253,6 +270,7 @@ class Dispatcher:
         if api is None or api_key not in self._modules:
             connection.refuse(f"API key {api_key} isn't served here")
             return None
+
         if not api.min_version <= version <= api.max_version:
             if api_key == API_VERSIONS_KEY:
                 self._answer_unknown_version(connection, correlation_id)
@@ -262,6 +280,7 @@ class Dispatcher:
                     "the client, and remove its setting for the broker's version if it has one"
                 )
             return None
+
         key = api_key << 16 | version
         route = self._routes.get(key)
         if route is None:
@@ -325,9 +344,11 @@ class Dispatcher:
                 except TooManyHeldElements as error:
                     connection.refuse(str(error), slot)
                     return NO_RESPONSE
+
                 outcome = route.long_function(request, context)
                 if asyncio.iscoroutine(outcome):
                     outcome = await outcome
+
                 # hold the elements until the response is encoded
                 if elements.count and type(outcome) is route.response:
                     return await self._encode_in_slices(route, correlation_id, outcome)
@@ -355,16 +376,19 @@ class Dispatcher:
             if task.cancelled():
                 connection.close_in_order(slot)
                 return
+
             error = task.exception()
             if error is not None:
                 logger.error("a %s request failed", API_BY_KEY[route.api_key].name, exc_info=error)
                 connection.close_in_order(slot)
                 return
+
             outcome = task.result()
             if task is self._slicer.large_response.holder and type(outcome) is route.response:
                 encoding = self._encode_in_slices(route, correlation_id, outcome)
                 self._slicer.large_response.pass_to(self._run(connection, slot, route, correlation_id, encoding))
                 return
+
             if type(outcome) is Deferred and route.is_produce:
                 connection.outgoing.let_produce_follow()
             self._respond(connection, slot, route, correlation_id, slot.request_bytes, outcome)

@@ -52,6 +52,7 @@ class Encryption:
         """Load the files, and watch them. Raises SettingError."""
         settings = self._settings
         refuse_incomplete_tls(settings)
+
         for name, protocol in client_ports(settings):
             if protocol.endswith("SSL"):
                 self.for_clients[name] = self._load(name, protocol)
@@ -60,12 +61,14 @@ class Encryption:
         if settings.http_security_protocol == "SSL":
             self.http = self._load_for_http()
         self._refuse_useless_gateway()
+
         if self._all:
             self._user_of = _principal_rules(settings)
             self._warn_of_expiry()
             self._tasks.every(lambda: CHECK_S, self._check, "reading the TLS files")
         elif settings.ssl_certificate_location is not None:
             logger.warning("ssl.certificate.location is set, but no port uses TLS: add SSL://host:port to listeners")
+
         if settings.ssl_client_auth != "none" and all(protocol != "SSL" for _, protocol in client_ports(settings)):
             logger.warning(
                 "ssl.client.auth only applies to listeners with the protocol SSL, and there is none. For SASL_SSL, set "
@@ -104,7 +107,9 @@ class Encryption:
     @property
     def expiries_s(self) -> dict[str, float]:
         """The expiry time of each certificate in use, in seconds since 1970, by file."""
-        return {path: at_s for each in self._all.values() for path, at_s in each.loaded.expiries_s.items()}
+        return {
+            path: at_s for credentials in self._all.values() for path, at_s in credentials.loaded.expiries_s.items()
+        }
 
     def _load_for_http(self) -> Credentials:
         """Load the HTTP port's files.
@@ -120,7 +125,10 @@ class Encryption:
     def _refuse_useless_gateway(self) -> None:
         """Raise SettingError if the listener that the gateway forwards to would reject the gateway's certificate."""
         settings = self._settings
-        used = next((each.name for each in settings.client_listeners if each.protocol == settings.gateway_protocol), "")
+        used = next(
+            (listener.name for listener in settings.client_listeners if listener.protocol == settings.gateway_protocol),
+            "",
+        )
         if settings.gateway_listen is None or used not in self.for_clients:
             return
         from walrusmq.runtime.tls.credentials import own_refusal
@@ -144,18 +152,28 @@ class Encryption:
         from walrusmq.runtime.tls.credentials import BadCredentials, Credentials, TlsOptions
 
         settings = self._settings
-        certificate, key, password, ca, asked = (
-            tls_setting(settings, listener, protocol, f"ssl.{name}")
-            for name in ("certificate.location", "key.location", "key.password", "ca.location", "client.auth")
-        )
+        certificate = tls_setting(settings, listener, protocol, "ssl.certificate.location")
+        key = tls_setting(settings, listener, protocol, "ssl.key.location")
+        password = tls_setting(settings, listener, protocol, "ssl.key.password")
+        ca = tls_setting(settings, listener, protocol, "ssl.ca.location")
+        asked = tls_setting(settings, listener, protocol, "ssl.client.auth")
+
         enabled = settings.ssl_enabled_protocols.strip().lower()
-        versions = tuple(each for each in VERSIONS if each.lower() in enabled or not enabled)
+        versions = tuple(version for version in VERSIONS if version.lower() in enabled or not enabled)
         if not versions:
             where = settings.origin("ssl.enabled.protocols")
             raise SettingError(f"ssl.enabled.protocols ({where}) must have {' or '.join(VERSIONS)}")
+
         options = TlsOptions(
-            certificate, key, password and password.text, trusted or ca, client_auth or asked, versions, is_for_nodes
+            certificate=certificate,
+            key=key,
+            key_password=password and password.text,
+            ca=trusted or ca,
+            client_auth=client_auth or asked,
+            versions=versions,
+            is_for_nodes=is_for_nodes,
         )
+
         try:
             if options not in self._all:
                 self._all[options] = Credentials(options)
@@ -182,9 +200,11 @@ class Encryption:
             if seen == credentials.loaded.fingerprint:
                 self._problems.pop(options, None)
                 return logging.INFO, ""
+
             await asyncio.sleep(SETTLE_S)
             if seen != await asyncio.to_thread(fingerprint, options):
                 return logging.INFO, ""
+
             try:
                 credentials.loaded = await asyncio.to_thread(load, options)
             except BadCredentials:
@@ -192,8 +212,10 @@ class Encryption:
                     credentials.loaded = await asyncio.to_thread(with_present_cas, options, credentials.loaded)
                 raise
         except BadCredentials as error:
-            is_new, self._problems[options] = self._problems.get(options) != str(error), str(error)
+            is_new = self._problems.get(options) != str(error)
+            self._problems[options] = str(error)
             return logging.ERROR, f"keeping the TLS files that were loaded before: {error}" if is_new else ""
+
         self._problems.pop(options, None)
         until = day_of(credentials.loaded.expiries_s[options.certificate])
         return logging.INFO, f"reloaded the TLS files: {options.certificate} is valid until {until}"

@@ -97,7 +97,8 @@ def handles(request: type, *, needs: Any = None) -> Callable[[FunctionType], Fun
     """
 
     def register(function: FunctionType) -> FunctionType:
-        _functions[request], _needs[request] = function, needs
+        _functions[request] = function
+        _needs[request] = needs
         return function
 
     return register
@@ -182,19 +183,23 @@ class Route:
         importlib.import_module(module)
         api = API_BY_KEY[api_key]
         is_flexible = response_header_version(api_key, version) == 1
+
         self.api_key = api_key
         self.version = version
         #: The bytes after the client id in nearly every header: an empty list of tagged fields, in flexible versions.
         self.header_tail = b"\0" if request_header_version(api_key, version) == 2 else b""
         self.header_tail_bytes = len(self.header_tail)
+
         self.function = _functions[api.request]
         self.long_function = _long_functions.get(api.request, self.function)
         self.remember = _remember.get(api.request)
         self.needs = _needs[api.request]
+
         self.request = api.request
         self.response = api.response
         self.decode = codec(api.request, version).decode_packed
         self.encode_parts = codec(api.response, version).encode_parts
+
         self.is_produce = api_key == PRODUCE_KEY
         self.short_elements = SHORT_PRODUCE_ELEMENTS if self.is_produce else SHORT_ELEMENTS
         self.counts_errors = api_key not in (PRODUCE_KEY, FETCH_KEY)

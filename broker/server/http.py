@@ -131,10 +131,12 @@ def pop_request(received: bytearray, max_bytes: int = MAX_HEAD_BYTES) -> HttpReq
     if end:
         del received[: start + len(head) + len(end)]
         return parse_head(head)
+
     if head not in (b"", b"\r") and not head[:1].isalpha():
         raise BadHttpRequest(400, "not an HTTP request")
     if head.count(b"\n") != head.count(b"\r\n"):
         raise BadHttpRequest(400, "lines must end with CR LF")
+
     if len(received) < max_bytes:
         return None
     if b" " in head and b"\n" not in head:
@@ -148,24 +150,31 @@ def parse_head(head: bytes) -> HttpRequest:
     parts = _REQUEST_LINE.fullmatch(line)
     if parts is None:
         raise BadHttpRequest(400, "not an HTTP request")
+
     method, target, major, minor = (part.decode("ascii") for part in parts.groups())
     if major != "1":
         raise BadHttpRequest(505, "this server speaks HTTP/1.1")
+
     headers: dict[str, str] = {}
     for header_line in header_lines:
         header = _HEADER_LINE.fullmatch(header_line)
         if header is None:
             raise BadHttpRequest(400, "malformed header line")
-        name, value = header[1].decode("ascii").lower(), header[2].decode("latin-1").strip(_BLANKS)
+        name = header[1].decode("ascii").lower()
+        value = header[2].decode("latin-1").strip(_BLANKS)
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
+
     if minor != "0" and "host" not in headers:
         raise BadHttpRequest(400, "no Host header")
     host = _host_name(headers.get("host", ""))  # this also refuses two Host headers, joined above by ", "
     _check_framing(minor, headers)
+
     if absolute := _ABSOLUTE_TARGET.match(target):  # RFC 9112, 3.2.2: the URL's host overrides the Host header
-        host, target = _host_name(absolute[1]), target[absolute.end() :]
+        host = _host_name(absolute[1])
+        target = target[absolute.end() :]
     elif not target.startswith("/") and (method, target) != ("OPTIONS", "*"):
         raise BadHttpRequest(400, "the target must be a path or an http URL")
+
     path, _, query = target.partition("?")
     return HttpRequest(
         method, path or "/", headers, _keeps_alive(minor, headers), query, host=host, minor_version=minor
@@ -239,8 +248,10 @@ class HttpConnection:
         self._reader = reader
         self._writer = writer
         self._received = bytearray()
+
         host, port, *_ = writer.get_extra_info("peername") or ("?", 0)
         self.peer = f"{without_twin(host, server.address[0])}:{port}"
+
         self.answers = 0
         """The number of responses sent."""
         self.is_answering = False
@@ -297,6 +308,7 @@ class HttpConnection:
         request.read_body = None
         length = int(request.headers.get("content-length", "0"))
         _check_body_size(length, max_bytes)
+
         self.is_answering = False  # a client that doesn't send may be evicted
         try:
             async with asyncio.timeout(BODY_TIMEOUT_S):
@@ -310,23 +322,27 @@ class HttpConnection:
             raise BadHttpRequest(400, "the body is incomplete") from None
         finally:
             self.is_answering = True
+
         request.keeps_alive = _wants_reuse(request.minor_version, request.headers)
         return body
 
     async def _read_chunks(self, max_bytes: int) -> bytes:
         """A chunked body (RFC 9112, 7.1), without its extensions and trailers."""
-        body, is_in_trailers = bytearray(), False
+        body = bytearray()
+        is_in_trailers = False
         for _ in range(MAX_BODY_LINES):
             await asyncio.sleep(0)  # tiny chunks mustn't hold the event loop
             line = await self._read_line()
             if is_in_trailers and not line:
                 return bytes(body)
+
             parts = (_HEADER_LINE if is_in_trailers else _CHUNK_LINE).fullmatch(line)
             if parts is None:
                 raise BadHttpRequest(400, "malformed line in a chunked body")
             if is_in_trailers or not (size := int(parts[1], 16)):
                 is_in_trailers = True
                 continue
+
             _check_body_size(len(body) + size, max_bytes)
             body += await self._read_exactly(size)
             if await self._read_exactly(2) != b"\r\n":
@@ -360,14 +376,18 @@ class HttpConnection:
         self.is_answering = True
         response = await self._server.respond(request)
         request.read_body = None  # break the reference cycle with the request
-        has_body, keeps_alive = request.method != "HEAD", request.keeps_alive and response.stream is None
+
+        has_body = request.method != "HEAD"
+        keeps_alive = request.keeps_alive and response.stream is None
         self.is_answering = response.stream is not None  # a client that doesn't read may be evicted
         self._server.has_answered(self)
+
         self._server.unsent_bytes += len(response.body)
         try:
             await self._send(encode_response(response, with_body=has_body, keeps_alive=keeps_alive))
         finally:
             self._server.unsent_bytes -= len(response.body)
+
         if response.stream is not None and has_body:
             await self._stream(response.stream)
         self.answers += 1
@@ -429,6 +449,7 @@ class HttpServer:
         self._pages = pages
         self._guard = guard
         self._credentials = credentials
+
         self._tls: TlsAcceptor | None = None
         self._servers: list[asyncio.Server] = []
         self._tasks = Tasks(logger)
@@ -448,6 +469,7 @@ class HttpServer:
             self._tls = TlsAcceptor(
                 self._credentials, self._new_protocol, self.refused, plaintext, max_handshakes=self.max_connections
             )
+
         # start serving separately: otherwise a caller that is cancelled here could never close the server
         create_server = partial(
             asyncio.get_running_loop().create_server,
@@ -463,25 +485,29 @@ class HttpServer:
             if not self._servers[0].sockets:  # asyncio hides the error if it can't make a socket
                 raise OSError(errno.EMFILE, "no socket could be opened")
         self._host, self._port = self._servers[0].sockets[0].getsockname()[:2]
+
         for server in self._servers:
             await server.start_serving()
-            for each in server.sockets:
-                with each.dup() as listening:
+            for server_socket in server.sockets:
+                with server_socket.dup() as listening:
                     listening.listen(ACCEPT_BACKLOG)
 
     async def stop(self) -> None:
         """Stop listening, drop all connections, and wait for the server's tasks to end."""
         if not self._servers:
             return
+
         if self._tls is not None:
             self._tls.stop()
         for server in self._servers:
             close_soon(server)
         await has_closed()
+
         for connection in tuple(self.connections):
             connection.abort()
         await self._tasks.end()
         self.connections.clear()
+
         for server in self._servers:
             await server.wait_closed()
         self._servers = []
@@ -502,11 +528,12 @@ class HttpServer:
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connection = HttpConnection(self, reader, writer)
         logging_in = {
-            each: each.request.peer for each in self.connections if each.request and each.request.is_logging_in
+            other: other.request.peer for other in self.connections if other.request and other.request.is_logging_in
         }
-        others = [each for each in self.connections if each not in logging_in]
+        others = [other for other in self.connections if other not in logging_in]
         if len(logging_in) > self._max_logging_in:
             self._evict_logging_in(logging_in)
+
         is_admitted = len(others) < self.max_connections or self._evict_one(others)
         self.connections[connection] = None
         self._tasks.run(connection.serve(is_admitted=is_admitted), f"the HTTP connection from {connection.peer}")
@@ -515,7 +542,7 @@ class HttpServer:
         counts = Counter(hosts.values())
         for _ in range(len(hosts) - self._max_logging_in):
             ((host, _),) = counts.most_common(1)
-            newest = next(each for each in reversed(hosts) if hosts[each] == host)
+            newest = next(connection for connection in reversed(hosts) if hosts[connection] == host)
             counts[hosts.pop(newest)] -= 1
             del self.connections[newest]
             assert newest.task is not None, "it has read a request"
@@ -524,10 +551,11 @@ class HttpServer:
 
     def _evict_one(self, among: list[HttpConnection]) -> bool:
         """Close a connection to make room. False if all await their first response."""
-        silent = next((each for each in among if not each.is_answering), None)
-        other = silent or max(among, key=lambda each: each.answers)
+        silent = next((connection for connection in among if not connection.is_answering), None)
+        other = silent or max(among, key=lambda connection: connection.answers)
         if other.is_answering and not other.answers:
             return False
+
         del self.connections[other]
         other.abort()
         why = "this one was idle the longest" if other is silent else "this one has had the most responses"
@@ -549,12 +577,14 @@ class HttpServer:
         """Serve the requested page, or return an error response."""
         if self._guard is not None and (refusal := self._guard(request)):
             return refusal
+
         page = self._pages.get(request.path, self._api)
         if page is None:
             listing = "\n".join(sorted(self._pages))
             return HttpResponse(404, f"no such page; there are:\n{listing}\n".encode())
         if page is not self._api and request.method not in _METHODS:
             return HttpResponse(405, b"GET and HEAD only\n", headers={"Allow": ", ".join(_METHODS)})
+
         try:
             return await page(request)
         except BadHttpRequest as bad:

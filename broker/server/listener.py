@@ -91,6 +91,7 @@ class Listener:
         self.clock = clock
         self.metrics = metrics
         self.memory = RequestMemory(limits.buffered_bytes)
+
         self.connections: set[Connection] = set()
         self.one_record_connections: deque[OneRecordConnection] = deque(maxlen=MAX_ONE_RECORD_CONNECTIONS)
         self.loop: asyncio.AbstractEventLoop
@@ -100,11 +101,13 @@ class Listener:
         self._turns_all_away = False
         self._idle_task: asyncio.Task[None] | None = None
         self._unread_timer: asyncio.TimerHandle | None = None
+
         self._sending: list[Connection] = []
         #: What resumes each connection that waits for its turn. They share one place in the slicer's queue, so the
         #: node's own work doesn't wait for them all.
         self._busy: deque[Callable[[], None]] = deque()
         self._is_resume_due = False
+
         #: Each read counts this down, and asks `is_crowded` below zero.
         self.unchecked_reads = READS_PER_CHECK
         self._turn_ends_s: float | None = None
@@ -112,11 +115,13 @@ class Listener:
         self.slice_s = FIRST_S
         self._is_alone = True
         self._last_alone_at = float("-inf")
+
         #: Connections that may not have sent a request yet, oldest first.
         self._silent: dict[Connection, None] = {}
         #: Connections that were idle at the last search, longest first, with the time of their last request.
         self._idle: deque[tuple[Connection, float]] = deque()
         self._searched_idle_at = float("-inf")
+
         self._refusal_lines = LogBudget(REFUSAL_LINES_PER_S)
         self.closing_lines = LogBudget(CLOSING_LINES_PER_S)
 
@@ -173,8 +178,9 @@ class Listener:
     def turn_all_away(self, is_on: bool) -> None:
         """Close all connections, and refuse new ones for as long as ``is_on``. The clients then try other nodes."""
         self._turns_all_away = is_on
-        for connection in list(self.connections) if is_on else ():
-            connection.abort()
+        if is_on:
+            for connection in list(self.connections):
+                connection.abort()
 
     def hang_up_all(self) -> None:
         """Disconnect all current clients. Another thread calls this while the event loop is blocked."""
@@ -188,16 +194,19 @@ class Listener:
         self.stop_accepting()
         await has_closed()
         await end_task(self._idle_task)
+
         for connection in list(self.connections):
             connection.close_in_order(None)
         self._is_empty.clear()
         if self.connections:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._is_empty.wait(), grace_s)
+
         for connection in list(self.connections):
             connection.abort()
         if self._unread_timer is not None:
             self._unread_timer.cancel()
+
         for _ in range(ABORT_ITERATIONS):
             if not self.connections:
                 return
@@ -214,7 +223,9 @@ class Listener:
         self.metrics.connections_opened += 1
         if connection.login is not None:
             connection.login.begin()
-        limits, count = self.limits, len(self.connections)
+
+        limits = self.limits
+        count = len(self.connections)
         most = limits.connections_by_address.get(connection.peer_host, limits.connections_per_address)
         if self._turns_all_away:
             connection.abort()
@@ -232,14 +243,17 @@ class Listener:
         self.connections.discard(connection)
         if (brief := connection.as_one_record_connection()) is not None:
             self.one_record_connections.append(brief)
+
         self._silent.pop(connection, None)
         if connection.login is not None:
             connection.login.end()
+
         self._by_address[connection.peer_host] -= 1
         if not self._by_address[connection.peer_host]:
             del self._by_address[connection.peer_host]
         if not self.connections:
             self._is_empty.set()
+
         self._on_closed(connection)
         self.memory.resume()
 
@@ -302,7 +316,8 @@ class Listener:
         sending.append(connection)
 
     def _send_all(self) -> None:
-        sending, self._sending = self._sending, []
+        sending = self._sending
+        self._sending = []
         self._is_alone = len(sending) == 1
         for connection in sending:
             try:
@@ -335,11 +350,15 @@ class Listener:
             del self._silent[connection]
             if connection.context is None:
                 return connection
+
         now_s = self.clock.monotonic()
         if not self._idle and now_s - self._searched_idle_at >= IDLE_SEARCH_S:
             self._searched_idle_at = now_s
-            idle = [(each, each.last_request_at) for each in self.connections if each.is_idle and each is not newcomer]
-            self._idle.extend(sorted(idle, key=lambda each: each[1]))
+            idle = [
+                (other, other.last_request_at) for other in self.connections if other.is_idle and other is not newcomer
+            ]
+            self._idle.extend(sorted(idle, key=lambda pair: pair[1]))
+
         while self._idle:
             connection, last_request_at = self._idle.popleft()
             if connection in self.connections and connection.is_idle and connection.last_request_at == last_request_at:
@@ -358,11 +377,14 @@ class Listener:
         paused_s = self._awake.paused_s()
         while True:
             await asyncio.sleep(in_step(min(IDLE_CHECK_S, idle_s / 4)))
-            now_s, paused_before_s, paused_s = self.clock.monotonic(), paused_s, self._awake.paused_s()
+            now_s = self.clock.monotonic()
+            paused_before_s = paused_s
+            paused_s = self._awake.paused_s()
             for connection in list(self.connections):
                 if paused_s > paused_before_s:  # time in which this process was frozen doesn't count as idle
                     active_s = max(connection.last_request_at, connection.last_waited_at)
                     connection.last_waited_at = min(now_s, active_s + paused_s - paused_before_s)
+
                 quiet_s = now_s - connection.last_request_at
                 if quiet_s > HANG_UP_AFTER_S and not connection.is_producing and connection.is_abandoned:
                     connection.abort()
@@ -372,6 +394,7 @@ class Listener:
                     connection.last_waited_at = now_s
                 elif min(quiet_s, now_s - connection.last_waited_at) > idle_s:
                     self._close_idle(connection)
+
             if self.memory.is_short:
                 self._drop_slowest(now_s)
             self.memory.resume()
@@ -384,7 +407,7 @@ class Listener:
         if self.memory.pool.lent_bytes < self.memory.max_bytes // 2:
             return  # whole requests that wait for this node fill the memory, so it has stalled the others itself
 
-        for connection in sorted(self.connections, key=lambda each: each.last_request_at):
+        for connection in sorted(self.connections, key=lambda client: client.last_request_at):
             if not self.memory.is_short or now_s - connection.last_request_at < SHORT_MEMORY_TIMEOUT_S:
                 return
             if connection.is_mid_frame:
@@ -405,8 +428,9 @@ class Listener:
         unread = [connection for connection in self.connections if connection.outgoing.is_sending]
         if (spared := self._reader_of_large_batch(unread)) is not None:
             unread.remove(spared)
+
         excess = sum(connection.outgoing.unsent_bytes for connection in unread) - max_bytes
-        for connection in sorted(unread, key=lambda each: each.last_request_at):
+        for connection in sorted(unread, key=lambda client: client.last_request_at):
             if excess <= 0:
                 return
             excess -= connection.outgoing.unsent_bytes
@@ -414,12 +438,16 @@ class Listener:
 
     def _reader_of_large_batch(self, unread: list[Connection]) -> Connection | None:
         """One response at a time may be larger than the whole limit, for as long as its client keeps reading it."""
-        now_s, (spared, before_bytes, read_s) = self._awake.monotonic(), self._spared
+        now_s = self._awake.monotonic()
+        spared, before_bytes, read_s = self._spared
         if spared not in unread:
-            too_large = (each for each in unread if each.outgoing.unsent_bytes > self.limits.buffered_bytes)
-            spared, before_bytes = next(too_large, None), -1
+            too_large = (client for client in unread if client.outgoing.unsent_bytes > self.limits.buffered_bytes)
+            spared = next(too_large, None)
+            before_bytes = -1
+
         unsent_bytes = 0 if spared is None else spared.outgoing.unsent_bytes
-        read_s = read_s if unsent_bytes == before_bytes else now_s
+        if unsent_bytes != before_bytes:
+            read_s = now_s
         self._spared = spared, unsent_bytes, read_s
         return spared if now_s - read_s < SHORT_MEMORY_TIMEOUT_S else None
 

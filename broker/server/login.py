@@ -95,6 +95,7 @@ class Login:
     def __init__(self, connection: Client, logins: Logins) -> None:
         self._connection = connection
         self._logins = logins
+
         self.host = ""
         self.has_logged_in = False
         #: Whether the connection has a session that hasn't expired.
@@ -105,6 +106,7 @@ class Login:
         #: deletes the user.
         self.is_altering_own_user = False
         self.grant: Grant | None = None
+
         self._mechanism = NO_MECHANISM
         self._scram: ScramExchange | None = None
         self._checking: asyncio.Task[Any] | None = None
@@ -112,6 +114,7 @@ class Login:
         #: Whether the login has taken a step since its timer was set.
         self._has_advanced = False
         self._timer: asyncio.TimerHandle | None = None
+
         connection.max_frame_bytes = min(connection.max_frame_bytes, logins.rules.max_frame_bytes, SMALL_FRAME_BYTES)
 
     def begin(self) -> None:
@@ -137,6 +140,7 @@ class Login:
         self._has_advanced = True
         if api_key in BEFORE_LOGIN and self._requests_left >= 0:
             return True
+
         if api_key in BEFORE_LOGIN:
             why = f"it sent more than {MAX_REQUESTS_BEFORE_LOGIN} requests without logging in"
         elif self.has_logged_in:
@@ -144,6 +148,7 @@ class Login:
         else:
             name = API_BY_KEY[api_key].name if api_key in API_BY_KEY else "a request"
             why = f"it sent {name} before a login: give it security.protocol={self._connection.port.protocol}"
+
         self._logins.report_failure(self._mechanism, self.host, why)
         self._connection.close_in_order(None)
         return False
@@ -156,12 +161,15 @@ class Login:
         if self.is_under_way or (self.has_logged_in and is_bare):
             self._logins.report_failure(self._mechanism, self.host, "it sent SaslHandshake out of turn")
             raise IllegalSaslState("SaslHandshake isn't expected now")
+
         offered = (self._mechanism,) if self.has_logged_in else self.mechanisms
         if mechanism not in offered or mechanism not in self.mechanisms:
             why = f"it asked for a mechanism other than {', '.join(offered)}"
             self._logins.report_failure(NO_MECHANISM, self.host, why)
             raise UnsupportedSaslMechanism(why)
-        self._mechanism, self.is_under_way = mechanism, True
+
+        self._mechanism = mechanism
+        self.is_under_way = True
         if mechanism == OAUTHBEARER and not self.has_logged_in:
             self._connection.max_frame_bytes = self._logins.rules.max_frame_bytes
         if is_bare:
@@ -188,11 +196,13 @@ class Login:
         logins = self._logins
         if self._mechanism == PLAIN:
             return await logins.password_grant(*read_plain(message), self.host), b""
+
         if self._mechanism == OAUTHBEARER:
             acts_as, token = read_bearer(message)
             grant = await logins.token_grant(token, self.host)
             check_identity(acts_as, grant.name)
             return grant, b""
+
         if self._scram is not None:
             return logins.scram_grant(self._scram, message)
         self._scram = ScramExchange(message)
@@ -200,12 +210,15 @@ class Login:
         return None, self._scram.challenge(credential, secrets.token_hex(16).encode())
 
     def _begin_session(self, grant: Grant) -> int:
-        self.grant, self._scram, self.is_under_way = grant, None, False
+        self.grant = grant
+        self._scram = None
+        self.is_under_way = False
         self._connection.admit(grant.principal)
         self._logins.watch(self, grant.name)
         self._logins.count_success(self._mechanism)
+
         limits_ms = [self._logins.rules.session_ms, math.ceil((grant.left_s or 0) * 1000)]
-        lifetime_ms = min((min(each, MAX_SESSION_MS) for each in limits_ms if each > 0), default=0)
+        lifetime_ms = min((min(limit_ms, MAX_SESSION_MS) for limit_ms in limits_ms if limit_ms > 0), default=0)
         self._set_timer(lifetime_ms)
         return lifetime_ms
 

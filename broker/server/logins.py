@@ -96,14 +96,17 @@ class Logins:
         self.rules = rules
         self._users = users
         self.metrics = metrics
+
         self._thread = FairThreads("walrus-logins", 1)
         self._queued = FairBudget(MAX_QUEUED)
         self._is_idle = asyncio.Event()
         self._keys: IssuerKeys | None = None
+
         self._waiting: dict[str, dict[LoginSession, None]] = {}
         self._waiting_counts: Counter[str] = Counter()
         self._waiting_total = 0
         self._sessions: dict[str, set[LoginSession]] = {}
+
         #: By address: when its failures will be forgotten, at `FAILURES_PER_S`.
         self._forgiven_at: dict[str, float] = {}
         #: By user: the credential that a password has matched, and a keyed hash to recognize that password next time.
@@ -113,6 +116,7 @@ class Logins:
         #: By user: the one kind of credential that has just been changed, and the timer that warns about the other
         #: kind.
         self._half_changed: dict[str, tuple[int, asyncio.TimerHandle]] = {}
+
         for mechanism in rules.mechanisms:  # Prometheus misses the first event of a series that begins at 1
             metrics.failed_logins[mechanism,] = 0
 
@@ -200,6 +204,7 @@ class Logins:
         """Check a password against the user's `newest_credential`. Raises Refused or TooManyLogins."""
         if not self.accepts_passwords:
             raise Refused("passwords aren't accepted here")
+
         mark = hmac.digest(self._recognizing_key, password.encode(errors="surrogateescape"), "sha256")
         credentials = [self.credential_or_decoy(name, mechanism) for mechanism in ScramMechanism]
         newest = self.newest_credential(name)
@@ -213,18 +218,19 @@ class Logins:
             if recognized():
                 return newest
             # a wrong password is hashed for each mechanism, so that the time doesn't tell which credentials there are
-            return next((each for each in credentials if each.has_password(password) and each == newest), None)
+            return next((stored for stored in credentials if stored.has_password(password) and stored == newest), None)
 
         matched = recognized() or await self._off_the_loop(host, hashed)
         if matched is None or matched != self.newest_credential(name):  # the password may have changed meanwhile
             raise self._wrong_password(name, *self._usable_kinds)
+
         _remember(self._recognized, name, (matched, mark))
         return Grant(name, matched, is_by_password=True)
 
     @property
     def _usable_kinds(self) -> list[ScramMechanism]:
         """The SCRAM mechanisms whose credentials can verify a password: the enabled ones, or all if none is enabled."""
-        return [each for each in ScramMechanism if each.sasl_name in self.rules.mechanisms] or list(ScramMechanism)
+        return [kind for kind in ScramMechanism if kind.sasl_name in self.rules.mechanisms] or list(ScramMechanism)
 
     def newest_credential(self, name: str) -> Credential | None:
         """Return the credential that plain passwords are checked against.
@@ -233,7 +239,9 @@ class Logins:
         leave the old password in the other.
         """
         usable = self._usable_kinds
-        return next((each for each in reversed(self._users().credentials(name)) if each.mechanism in usable), None)
+        return next(
+            (stored for stored in reversed(self._users().credentials(name)) if stored.mechanism in usable), None
+        )
 
     def credential_or_decoy(self, name: str, mechanism: ScramMechanism) -> Credential:
         """Return the user's credential, or a fake one if there is none, which hides whether the user exists."""
@@ -243,20 +251,23 @@ class Logins:
 
     def scram_grant(self, exchange: ScramExchange, final_message: bytes) -> tuple[Grant, bytes]:
         """Check the proof that ends a SCRAM exchange, and give the broker's last message too. Raises Refused."""
-        answer, mechanism = exchange.finish(final_message), exchange.credential.mechanism
+        answer = exchange.finish(final_message)
+        mechanism = exchange.credential.mechanism
         if answer is None or not self._is_current(exchange.name, exchange.credential):
             raise self._wrong_password(exchange.name, mechanism)
         return Grant(exchange.name, exchange.credential), answer
 
     async def token_grant(self, token: str, host: str) -> Grant:
         """Check a bearer token. Raises Refused or TooManyLogins."""
-        keys, rules = self._keys, self.rules.tokens
+        keys = self._keys
+        rules = self.rules.tokens
         if keys is None or rules is None or not self.accepts_tokens:
             raise Refused("tokens aren't accepted here")
         from walrusmq.broker.server.tokens import UnknownSigner, verify
 
         if keys.is_old:
             await keys.reload()
+
         tried = keys.keys
         try:
             name, left_s = await self._off_the_loop(host, lambda: verify(token, tried, rules))
@@ -341,27 +352,33 @@ class Logins:
 
     def _warn_of_other_half(self, name: str) -> None:
         changed, _ = self._half_changed.pop(name)
-        for each in self._users().credentials(name):
-            is_usable = each.mechanism.sasl_name in self.rules.mechanisms or each == self.newest_credential(name)
-            if each.mechanism != changed and is_usable and self.accepts_passwords:
+        for credential in self._users().credentials(name):
+            is_usable = credential.mechanism.sasl_name in self.rules.mechanisms or credential == self.newest_credential(
+                name
+            )
+            if credential.mechanism != changed and is_usable and self.accepts_passwords:
                 logger.warning(
                     "the user %r can still log in with the earlier password of its %s credential, since only the other "
                     "one was changed or deleted. `walrusmq users password` and `walrusmq users delete` cover both",
-                    name, each.mechanism.sasl_name,
-                )  # fmt: skip
+                    name,
+                    credential.mechanism.sasl_name,
+                )
 
     def revoke_removed(self, only_name: str | None = None) -> None:
         """Revoke the sessions whose credential is gone or replaced: those of one user, or of all."""
         users = self._users()
-        for name in list(self._sessions) if only_name is None else [only_name]:
+        names = list(self._sessions) if only_name is None else [only_name]
+        for name in names:
             for session in list(self._sessions.get(name, ())):
                 grant = session.grant
                 if grant is None or grant.credential is None:
                     continue
+
                 kind = grant.credential.mechanism
                 present = self.newest_credential(name) if grant.is_by_password else users.credential(name, kind)
                 if present != grant.credential:
                     session.revoke(present)
+
         if only_name is not None:
             self._recognized.pop(only_name, None)
 

@@ -73,11 +73,13 @@ class ScramExchange:
         _check_size(first_message)
         if first_message.startswith(b"p="):
             raise Refused("SCRAM's channel binding isn't supported")
+
         parts = _CLIENT_FIRST.fullmatch(first_message)
         if parts is None:
             raise Refused("the first SCRAM message is malformed")
         if b"tokenauth=true" in parts["extensions"].lower().split(b","):
             raise Refused("delegation tokens aren't supported")
+
         self.name = _name(parts["name"])
         check_identity(_name(parts["acts_as"] or b""), self.name)
         self.credential: Credential
@@ -101,15 +103,18 @@ class ScramExchange:
         parts = _CLIENT_FINAL.fullmatch(final_message)
         if parts is None:
             raise Refused("the final SCRAM message is malformed")
+
         # librdkafka before 2.6.1 sends its own nonce twice
         if parts["nonce"] not in (self._nonce, self._client_nonce + self._nonce):
             raise Refused("the final SCRAM message has the wrong nonce")
         if parts["header"] != b64encode(self._header):
             raise Refused("the final SCRAM message doesn't match the first")
+
         try:
             proof = b64decode(parts["proof"], validate=True)
         except ValueError:
             raise Refused("the final SCRAM message is malformed") from None
+
         transcript = self._transcript + b"," + parts["signed"]
         if not self.credential.accepts_proof(transcript, proof):
             return None

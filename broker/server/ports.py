@@ -49,10 +49,12 @@ class Port:
         self.needs_login = protocol.startswith("SASL")
         self.is_encrypted = protocol.endswith("SSL")
         assert self.is_encrypted == (credentials is not None)
+
         #: The bound address. If port 0 was requested, it has the number that the system chose.
         self.address: HostPort = ("", 0)
         #: The principal of a client without a certificate or a login.
         self.anonymous = ANONYMOUS
+
         self._credentials = credentials
         self._user_of = user_of
         self._sockets: list[socket.socket] = []
@@ -95,6 +97,7 @@ class Port:
                 max_pending=min(most, MAX_PENDING),
             )
             new_connection = self._tls.connection
+
         for listening in self._sockets:
             # start serving separately: otherwise a caller that is cancelled here could never close the server
             server = await asyncio.get_running_loop().create_server(

@@ -130,11 +130,13 @@ class HeldElements:
             except StopIteration as end:
                 result: T = end.value
                 return result
+
             if not self._budget.has_room(self._host, ELEMENTS_PER_LOT):
                 held = self._budget.held_by(self._host)
                 raise TooManyHeldElements(
                     f"unanswered requests from its address already list {held} items: send fewer at once"
                 )
+
             self._budget.reserve(self._host, ELEMENTS_PER_LOT)
             self.count += ELEMENTS_PER_LOT
 

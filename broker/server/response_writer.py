@@ -122,15 +122,18 @@ class ResponseWriter:
         self._transport: asyncio.Transport | None = None
         self._socket_fd = -1
         self.is_encrypted = False
+
         #: ``parts`` are the pieces that can be sent now. ``slots`` follow them: the first response that isn't ready,
         #: and all responses behind it.
         self.parts: deque[Any] = deque()
         self.slots: deque[Slot] = deque()
         self.unanswered_bytes = 0
+
         #: While ``is_produce_only``, all pending requests are Produce requests, so another Produce may begin. While
         #: ``is_exclusive``, no request may begin.
         self.is_produce_only = False
         self.is_exclusive = False
+
         #: Whether the client reads too slowly, so that nothing can be sent.
         self.is_paused = False
         #: Whether the connection has used up its slice, and is scheduled to continue after the other connections.
@@ -150,7 +153,8 @@ class ResponseWriter:
 
     def stop(self) -> None:
         """Send nothing more."""
-        self._transport, self._socket_fd = None, -1
+        self._transport = None
+        self._socket_fd = -1
 
     def clear(self) -> None:
         """Drop all answers: the connection is closed."""
@@ -195,7 +199,8 @@ class ResponseWriter:
 
     def let_produce_follow(self) -> None:
         """Let the next Produce request begin, now that the current request's batches are appended or queued."""
-        self.is_exclusive, self.is_produce_only = False, True
+        self.is_exclusive = False
+        self.is_produce_only = True
         self._client.answered()
 
     def close_in_order(self, slot: Slot | None) -> None:
@@ -210,8 +215,10 @@ class ResponseWriter:
         slots = self.slots
         if not slots or slots[0] is not slot or self._client.is_closing:
             return
+
         if self.traces is not None:
             self.traces.mark_ready()
+
         while slots and slots[0].is_ready:
             slot = slots.popleft()
             if slot.closes:
@@ -220,6 +227,7 @@ class ResponseWriter:
                 return
             self.unanswered_bytes -= slot.request_bytes
             self.parts.extend(slot.parts)
+
         if not slots:
             self.is_exclusive = self.is_produce_only = False
         self._client.answered()
@@ -247,9 +255,11 @@ class ResponseWriter:
                 budget -= self._send_region(head)
             else:
                 budget -= self._send_small_pieces()
+
             if budget <= 0 and outgoing:
                 self.resume_later()
                 break
+
         if self.traces is not None:
             self.traces.mark_sent()
 
@@ -258,6 +268,7 @@ class ResponseWriter:
         outgoing = self.parts
         pieces = []
         size = copied = 0
+
         while outgoing and copied < REFILL_BYTES and size < JOINED_BYTES:
             piece = outgoing[0]
             if type(piece) is FileRegion:
@@ -268,12 +279,16 @@ class ResponseWriter:
                     return copied
                 copied += len(piece)
             elif self.is_encrypted and len(piece) > REFILL_BYTES:
-                piece, outgoing[0] = memoryview(piece)[:REFILL_BYTES], memoryview(piece)[REFILL_BYTES:]
+                whole = memoryview(piece)
+                piece = whole[:REFILL_BYTES]
+                outgoing[0] = whole[REFILL_BYTES:]
                 copied += REFILL_BYTES
             else:
                 outgoing.popleft()
+
             pieces.append(piece)
             size += len(piece) + PIECE_BYTES
+
         self._send(b"".join(pieces))
         return size
 
@@ -281,6 +296,7 @@ class ResponseWriter:
         size = len(data)
         self._metrics.bytes_sent += size
         self.sent_bytes += size
+
         try:  # Bypassing the transport is safe: its buffer is empty, or writing would be paused.
             sent = 0 if self.is_encrypted else native.write(self._socket_fd, data)
         except BlockingIOError:
@@ -288,6 +304,7 @@ class ResponseWriter:
         except OSError as error:
             self._sending_failed(error)
             return
+
         if sent < size:
             assert self._transport is not None
             self._transport.write(data[sent:])
@@ -306,14 +323,17 @@ class ResponseWriter:
                 if error.errno != errno.EIO:  # EIO comes from the file, and the read below reports it
                     self._sending_failed(error)
                     return 0
+
         if sent:
             self._metrics.bytes_sent += sent
             self.sent_bytes += sent
             self._has_left(region, sent)
             return sent
+
         data = self._read_region(region, copied_bytes)
         if data is None:
             return 0
+
         self._metrics.bytes_sent += len(data)
         self.sent_bytes += len(data)
         assert self._transport is not None

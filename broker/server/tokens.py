@@ -85,8 +85,10 @@ def verify(token: str, keys: list[Key], rules: TokenRules) -> tuple[str, float]:
         raise Refused(f"the token lacks the claim {error.claim}") from None
     except (jwt.PyJWTError, ValueError, TypeError, OverflowError, RecursionError) as error:
         raise Refused(next(why for kind, why in _REASONS.items() if isinstance(error, kind))) from None
+
     if left_s <= 0:  # no clock skew is allowed here, because the session ends when the token expires
         raise Refused(_REASONS[jwt.ExpiredSignatureError])
+
     subject = claims[rules.subject_claim]
     if not (isinstance(subject, str) and subject.strip() and subject.isprintable()) or len(subject) > MAX_NAME_LENGTH:
         raise Refused(f"the token's claim {rules.subject_claim} isn't a name")
@@ -97,6 +99,7 @@ def _claims(token: str, keys: list[Key], rules: TokenRules) -> dict[str, Any]:
     header = jwt.get_unverified_header(token)
     if "crit" in header:  # RFC 7515, 4.1.11. Older versions of the library ignore it
         raise Refused("the token has a critical header, and none is supported")
+
     key_id = header.get("kid")
     for key in keys:
         if header.get("alg") in key.algorithms and (key.id is None or key_id in (None, key.id)):
@@ -131,13 +134,16 @@ def read_keys(text: str) -> list[Key]:
 
 
 def _jwk_keys(document: dict[str, Any]) -> list[Key]:
-    keys = []
     listed = document.get("keys", [document])
-    for each in listed if isinstance(listed, list) else ():
-        if isinstance(each, dict) and each.get("use", "sig") == "sig":
+    if not isinstance(listed, list):
+        return []
+
+    keys = []
+    for jwk in listed:
+        if isinstance(jwk, dict) and jwk.get("use", "sig") == "sig":
             # a set may have kinds of keys that are of no use here (RFC 7517, section 5)
             with contextlib.suppress(jwt.PyJWTError, ValueError, TypeError, KeyError):
-                keys.append(_key(each.get("kid"), jwt.PyJWK(each).key, each.get("alg")))
+                keys.append(_key(jwk.get("kid"), jwt.PyJWK(jwk).key, jwk.get("alg")))
     return keys
 
 

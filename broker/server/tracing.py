@@ -81,7 +81,7 @@ class Tracer:
     def start_sampling(self) -> None:
         """Trace a few requests each second from now on."""
         recent = self.now() - SAMPLE_EVERY_S
-        busy = [each for each in self._listener.connections if each.last_request_at >= recent]
+        busy = [client for client in self._listener.connections if client.last_request_at >= recent]
         chosen = random.sample(busy, min(len(busy), SAMPLED_CONNECTIONS))
         self._samples_left = dict.fromkeys(chosen, SAMPLED_REQUESTS)
         for connection in chosen:
@@ -100,16 +100,26 @@ class Tracer:
             self._samples_left[connection] = samples_left
         elif self._slow_ms < 0:
             connection.dispatch_to(self._dispatcher)
+
         api = API_BY_KEY.get(int.from_bytes(view[start : start + 2]))
         outgoing = connection.outgoing
         last_slot = outgoing.slots[-1] if outgoing.slots else None
         # Logins aren't traced, because a request's size would reveal the length of the password.
         is_login = connection.login is not None and connection.login.is_under_way
+
         self._dispatcher.handle(connection, view, start, end)
         if api is None or is_login or connection.is_closing:
             return
+
         slot = outgoing.slots[-1] if outgoing.slots and outgoing.slots[-1] is not last_slot else None
-        trace = Trace(api.name, end - start, slot, connection.last_request_at, self.now(), self.synced_s())
+        trace = Trace(
+            api=api.name,
+            request_bytes=end - start,
+            slot=slot,
+            began_at=connection.last_request_at,
+            handled_at=self.now(),
+            synced_before_s=self.synced_s(),
+        )
         if not isinstance(outgoing.traces, Traces):
             outgoing.traces = Traces(self, connection)
         outgoing.traces.add(trace)
@@ -119,10 +129,12 @@ class Tracer:
         now_s = self.now()
         phases = trace.phases(now_s)
         self._listener.metrics.count_phases(trace.api, phases)
+
         total_s = now_s - trace.began_at
         own_s = total_s - phases["waiting"] if trace.api in WAIT_FOR_CLIENTS else total_s
         if not 0 <= self._slow_ms <= own_s * 1000 or (more := self._lines.admit(now_s)) is None:
             return
+
         fields = {
             "api": trace.api,
             "client": connection.peer,
