@@ -73,24 +73,29 @@ def scan_entries(data: bytes, position: int, next_index: int, term: int, limit_i
     size = len(data)
     view = memoryview(data)
     fault = None
+
     while position < size and next_index != limit_index:
         payload_start = position + ENTRY_HEADER_BYTES
         if payload_start > size:
             fault = "it ends within the header"
             break
+
         crc, payload_bytes, kind, entry_index, entry_term = _HEADER.unpack_from(data, position)
         end = payload_start + payload_bytes
         if payload_bytes > MAX_COMMAND_BYTES or end > size:
             fault = f"its size of {payload_bytes} bytes doesn't fit"
             break
+
         if crc32c(view[position + _CRC.size : end]) != crc:
             fault = "its checksum doesn't match"
             break
         if entry_index != next_index or entry_term < term or kind not in KINDS:
             fault = f"it has index {entry_index}, term {entry_term}, kind {kind}, which can't follow here"
             break
+
         entries.append(Entry(entry_index, entry_term, data[payload_start:end], kind))
         position = end
         next_index += 1
         term = entry_term
+
     return Scan(entries, position, fault)

@@ -101,6 +101,7 @@ class Forwarding:
         leader = self._local.leader
         if leader in (NOBODY, self._node_id) or self._peers is None:
             return False
+
         try:
             with self._proposals.remembering():
                 place = await self._peers.forward(leader, command, until_s - self._monotonic())

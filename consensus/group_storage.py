@@ -42,9 +42,15 @@ class GroupStorage:
     """A node's ``metadata`` folder. Calls block. One thread may use ``log`` while another uses ``snapshots``."""
 
     def __init__(
-        self, folder: str, files: Files, *, first_term: int = FIRST_TERM, log_file_bytes: int = LOG_FILE_BYTES,
-        mark_path: str | None = None, is_copy: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        folder: str,
+        files: Files,
+        *,
+        first_term: int = FIRST_TERM,
+        log_file_bytes: int = LOG_FILE_BYTES,
+        mark_path: str | None = None,
+        is_copy: bool = False,
+    ) -> None:
         """``first_term`` is the term that a new folder starts with: 0 for a node that will join others.
 
         With ``is_copy``, as for a restored backup, the folder is allowed to be older than the mark at ``mark_path``.
@@ -68,10 +74,12 @@ class GroupStorage:
         remove_unfinished(self._files, self._folder)
         # The last process may have crashed after it created a file, and before it synced the folder.
         self._files.sync_folder(self._folder)
+
         hard_state = load_hard_state(self._folder, self._files)
         snapshot = self.snapshots.load()
         if hard_state is None:
             return self._with_mark(self._first_start(snapshot), is_new=True)
+
         entries = self.log.open(snapshot.last_index, snapshot.last_term, is_installed=self.snapshots.is_installed)
         if self.log.last_term > hard_state.term:
             raise MetadataDamaged(
@@ -88,6 +96,7 @@ class GroupStorage:
         mark = self._mark
         if mark is None:
             return found
+
         mark.load()
         if is_new or self._is_copy:
             mark.lower(0)
@@ -100,6 +109,7 @@ class GroupStorage:
         elif judge(self.log.last_index, self.log.last_index, synced_bytes=mark.last_index).is_loss:
             why = f"its log ends with entry {self.log.last_index}, and {mark.path} proves entry {mark.last_index}"
             raise MetadataDamaged(self._folder, why)
+
         mark.advance(found.hard_state, self.log.last_index)
         return found
 
@@ -127,7 +137,9 @@ class GroupStorage:
                 if stored is not None and not self._mark.is_ahead_of(stored):
                     self._mark.advance(stored, self._mark.last_index)
             self._mark.lower(0)
-        kept = next(path for number in count(1) if not files.exists(path := self._path(f"{SET_ASIDE}-{number}")))
+
+        paths = (self._path(f"{SET_ASIDE}-{number}") for number in count(1))
+        kept = next(path for path in paths if not files.exists(path))
         files.mkdir(kept)
         for name in sorted(self._own_names(), key=lambda name: name != FILE_NAME):
             files.replace(self._path(name), os.path.join(kept, name))
@@ -150,18 +162,22 @@ class GroupStorage:
         mark = self._mark
         if hard_state is not None:
             save_hard_state(self._folder, self._files, hard_state)
+
         if mark is not None and (snapshot is not None or entries):
             mark.lower(entries[0].index - 1 if snapshot is None else snapshot.last_index)
         if snapshot is not None:
             self.snapshots.install(snapshot)
             self.log.restart(snapshot.last_index, snapshot.last_term)
             self.snapshots.remove_old()
+
         if entries and entries[0].index <= self.log.last_index:
             self.log.replace(entries, previous_term)
         elif entries:
             self.log.append(entries)
+
         if mark is not None:
             mark.advance(hard_state, self.log.last_index)
+
         if entries:
             self.reserve.fill()
             if (max_bytes := self.reserve.max_log_bytes) is not None:

@@ -56,7 +56,7 @@ class TermRange(NamedTuple):
 
 def encode_ranges(ranges: Iterable[TermRange]) -> bytes:
     """The form in which messages carry ranges."""
-    return b"".join(_RANGE.pack(*each) for each in ranges)
+    return b"".join(_RANGE.pack(*term_range) for term_range in ranges)
 
 
 def decode_ranges(data: bytes) -> list[TermRange]:
@@ -69,7 +69,7 @@ class History:
     """The ranges of the entries that one member knows to be committed. It has no I/O."""
 
     def __init__(self, stored: Iterable[TermRange] = ()) -> None:
-        self._ranges = {each.term: each for each in stored}
+        self._ranges = {term_range.term: term_range for term_range in stored}
         self.latest = max(self._ranges.values(), default=None)
         """The range with the last committed entry. Two logs that share this entry share all before it."""
         self.unsaved: dict[int, TermRange] = {}
@@ -100,9 +100,9 @@ class History:
 
     def add_snapshot(self, last_index: int, last_term: int, leaders_ranges: Iterable[TermRange] = ()) -> None:
         """Record the entries that a snapshot covers. ``leaders_ranges`` come from the leader that sent the snapshot."""
-        for each in (*leaders_ranges, TermRange(last_term, last_index, last_index)):
-            if 0 < each.first_index <= last_index and each.term <= last_term:
-                self.add(each._replace(last_index=min(each.last_index, last_index)))
+        for term_range in (*leaders_ranges, TermRange(last_term, last_index, last_index)):
+            if 0 < term_range.first_index <= last_index and term_range.term <= last_term:
+                self.add(term_range._replace(last_index=min(term_range.last_index, last_index)))
 
     def ranges_with(self, log: LogView) -> list[TermRange]:
         """The committed ranges, continued by the rest of the member's log."""
@@ -120,8 +120,8 @@ class History:
 
         Raft replaces uncommitted entries by itself, unless they have the same term as the leader's entries.
         """
-        own = {each.term: each for each in self.ranges_with(log)}
-        is_term_reused = any(each.has_other_leader(own.get(each.term, each)) for each in leaders_ranges)
+        own = {term_range.term: term_range for term_range in self.ranges_with(log)}
+        is_term_reused = any(theirs.has_other_leader(own.get(theirs.term, theirs)) for theirs in leaders_ranges)
         return is_term_reused or self.is_contradicted_by(leaders_ranges)
 
 
@@ -154,13 +154,14 @@ class HistoryFile:
         """Overwrite the slots of these ranges."""
         fd = self._files.open(self.path, create=True)
         try:
-            for each in ranges:
-                body = _RANGE.pack(*each)
-                write_exactly(self._files, fd, _SLOT.pack(body, crc32c(body)), each.term % MAX_TERMS * _SLOT.size)
+            for term_range in ranges:
+                body = _RANGE.pack(*term_range)
+                write_exactly(self._files, fd, _SLOT.pack(body, crc32c(body)), term_range.term % MAX_TERMS * _SLOT.size)
             if syncs:
                 self._files.fdatasync(fd)
         finally:
             self._files.close(fd)
+
         if syncs and not self._is_name_synced:
             self._files.sync_folder(os.path.dirname(self.path))
             self._is_name_synced = True

@@ -69,13 +69,15 @@ class HistoryGuard:
             return True
         if isinstance(message, VoteRequest):
             return not self._history.is_contradicted_by(decode_ranges(message.history))
+
         core = self._core
         is_only_voter = core.configuration.voters == {core.node_id}  # it follows nobody
         if message.term >= core.term and not is_only_voter:
             ranges = decode_ranges(message.history)
             if self._history.has_diverged(core.log, ranges):
                 raise Outvoted(message.sender)
-            self._leaders_ranges, self._accepted_term = ranges, message.term
+            self._leaders_ranges = ranges
+            self._accepted_term = message.term
         return True
 
     def record(self, ready: Ready) -> None:
@@ -87,7 +89,9 @@ class HistoryGuard:
 
     def next_write(self, now_s: float) -> Callable[[], None] | None:
         """A blocking call that stores the history, or None if nothing is due. Run only one such call at a time."""
-        history, core = self._history, self._core
+        history = self._history
+        core = self._core
+
         # Wait until an entry of the current term is synced, because the term itself is then synced too. Otherwise this
         # member could restart in an older term, hear from a deposed leader, and mistake that leader's short log for
         # lost data.
@@ -95,9 +99,11 @@ class HistoryGuard:
             return None
         if history.latest.last_index > core.log.persisted_index or not (history.unsaved or self._unsynced):
             return None
+
         syncs = now_s >= self._sync_at_s or (not self._has_failed and self._is_member_away())
         if not (syncs or history.unsaved):
             return None
+
         self._unsynced |= history.unsaved
         history.unsaved.clear()
         if syncs:
@@ -112,6 +118,7 @@ class HistoryGuard:
                 self._has_failed = True
             else:
                 if syncs:
-                    self._unsynced, self._has_failed = {}, False
+                    self._unsynced = {}
+                    self._has_failed = False
 
         return write

@@ -63,12 +63,14 @@ class DurableLog:
         self.written_bytes = 0
         """The total size of the entries that `open` has returned, and of all entries written since then."""
         self.sync_count = 0
+
         self._folder = folder
         self._files = files
         self._file_bytes = file_bytes
         self._first_indexes: list[int] = []
         self._void: list[int] = []
         """The first indexes of files that are void, but couldn't be removed yet."""
+
         self._generation = 0
         self._fd = -1
         self._end = 0
@@ -95,6 +97,7 @@ class DurableLog:
         OSError.
         """
         indexes = first_indexes(self._files.listdir(self._folder))
+
         # Only a log from before the snapshot may be replaced. A later log that lacks its beginning is damaged.
         may_begin = is_installed and indexes and indexes[0] <= after_index
         if may_begin and not self._continues_from(indexes, after_index, after_term):
@@ -102,14 +105,17 @@ class DurableLog:
             self._first_indexes = indexes
             self.restart(after_index, after_term)
             return []
+
         if not indexes or indexes[0] > after_index + 1:
             first = self._path(indexes[0]) if indexes else self._folder
             raise MetadataDamaged(first, f"the entries from {after_index + 1} on are missing before it")
+
         # Files that the snapshot fully covers aren't read. They are kept in case the snapshot gets damaged.
         needed = [index for index, following in pairwise(indexes) if following > after_index + 1] + indexes[-1:]
         self._first_indexes = indexes
         files = self._without_void(self._read(index) for index in needed)
         self._remove_void()
+
         entries: list[Entry] = []
         previous_term: int | None = None
         for file, following in pairwise([*files, None]):
@@ -117,10 +123,12 @@ class DurableLog:
             found = self._recover_file(file, following and following.header.first_index, previous_term)
             entries += found.entries
             previous_term = self.last_term
+
         if self.last_index < after_index:
             raise MetadataDamaged(
                 files[-1].path, f"it ends with entry {self.last_index}, before the snapshot's {after_index}"
             )
+
         kept = [entry for entry in entries if entry.index > after_index]
         if kept and kept[0].term < after_term:
             raise MetadataDamaged(files[0].path, f"entry {kept[0].index} is of a term before the snapshot's")
@@ -134,11 +142,13 @@ class DurableLog:
         log continues from the previous entry, and the next append retries the disk.
         """
         assert entries[0].index == self.last_index + 1, "entries are consecutive"
+
         if self._needs_new_file or self._end >= self._file_bytes:
             try:
                 self._start_file()
             except OSError as error:
                 raise EntriesRefused("a new file of the metadata log couldn't be created") from error
+
         data = encode_entries(entries)
         self._write(data)
         try:
@@ -146,6 +156,7 @@ class DurableLog:
         except OSError as error:
             self._needs_new_file = True
             raise EntriesUncertain("the metadata log couldn't be synced") from error
+
         self._end += len(data)
         self.sync_count += 1
         self.written_bytes += len(data)
@@ -161,22 +172,28 @@ class DurableLog:
         that remain on disk.
         """
         assert entries[0].index <= self.last_index, "only existing entries can be replaced"
-        self.last_index, self.last_term = entries[0].index - 1, previous_term
+        self.last_index = entries[0].index - 1
+        self.last_term = previous_term
         self._needs_new_file = True
+
         data = encode_entries(entries)
         try:
             self._start_file(data)
         except OSError as error:
             raise EntriesUncertain("a part of the metadata log couldn't be replaced") from error
+
         self.sync_count += 1
         self.written_bytes += len(data)
-        self.last_index, self.last_term = entries[-1].index, entries[-1].term
+        self.last_index = entries[-1].index
+        self.last_term = entries[-1].term
 
     def restart(self, after_index: int, after_term: int) -> None:
         """Restart the log after a synced snapshot from another node. Raises OSError; retry then."""
-        self.last_index, self.last_term = after_index, after_term
+        self.last_index = after_index
+        self.last_term = after_term
         self._needs_new_file = True
         self._start_file()
+
         while len(self._first_indexes) > 1:
             remove_if_present(self._files, self._path(self._first_indexes[0]))
             del self._first_indexes[0]
@@ -257,9 +274,11 @@ class DurableLog:
         first_index = header.first_index
         if previous_term is not None and header.previous_term != previous_term:
             raise MetadataDamaged(path, f"it follows an entry of term {header.previous_term}, not {previous_term}")
+
         scan = scan_entries(data, ENTRIES_START, first_index, header.previous_term, following)
         self.last_index = first_index + len(scan.entries) - 1
         self.last_term = scan.entries[-1].term if scan.entries else header.previous_term
+
         if following is None:
             self._check_tail(path, len(data), scan, decode_mark(data, header))
             self._open_last(path, header, data, scan)
@@ -285,19 +304,26 @@ class DurableLog:
         self._fd = files.open(path)
         self._end = scan.end
         self._needs_new_file = False
+
         mark = decode_mark(data, header)
         synced_end = mark or ENTRIES_START
         if mark == scan.end == len(data):
             return
+
         if scan.end < len(data):
             files.ftruncate(self._fd, scan.end)
             logger.warning(
                 "%s: removed %d unfinished bytes after a crash (entry %d: %s); nothing confirmed is lost",
-                path, len(data) - scan.end, self.last_index + 1, scan.fault,
-            )  # fmt: skip
+                path,
+                len(data) - scan.end,
+                self.last_index + 1,
+                scan.fault,
+            )
+
         # Rewrite the unsynced entries. After a failed sync, the kernel considers their pages clean, and skips them.
         write_exactly(files, self._fd, data[synced_end : scan.end], synced_end)
         files.fdatasync(self._fd)
+
         self._write_mark()
         if mark is None:  # without a mark, a torn tail looks like lost entries
             files.fdatasync(self._fd)
@@ -311,19 +337,22 @@ class DurableLog:
         first_index = self.last_index + 1
         # list the folder, because a failed attempt may have left an unknown file
         voided = [index for index in first_indexes(self._files.listdir(self._folder)) if index > first_index]
-        generation = self._generation + bool(voided)
+        generation = self._generation + 1 if voided else self._generation
         content = encode_file(LogFileHeader(first_index, self.last_term, generation), entries)
+
         if self._first_indexes[-1:] == [first_index]:  # Windows refuses to replace an open file
             self._needs_new_file = True
             self.close()
         fd = create_durably(self._files, self._path(first_index), content)
         self.close()
+
         self._fd = fd
         self._end = len(content)
         self._generation = generation
         self._first_indexes = [index for index in self._first_indexes if index < first_index]
         self._first_indexes.append(first_index)
         self._needs_new_file = False
+
         self._void = [index for index in self._void if index < first_index] + voided
         self._remove_void()
 

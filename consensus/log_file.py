@@ -83,11 +83,13 @@ def decode_header(data: bytes, path: str) -> LogFileHeader:
         raise MetadataDamaged(path, f"{len(data)} bytes aren't a log file")
     if _CRC.unpack_from(data, _HEADER.size)[0] != crc32c(data[: _HEADER.size]):
         raise MetadataDamaged(path, "the checksum of the log file's header doesn't match")
+
     magic, version, first_index, previous_term = _HEADER.unpack_from(data)
     if magic != MAGIC:
         raise MetadataDamaged(path, "it doesn't have a log file's header")
     if version > FORMAT_VERSION:
         raise NewerFormat(path, version, FORMAT_VERSION)
+
     if version < FIRST_FORMAT_WITH_GENERATION:
         return LogFileHeader(first_index, previous_term)
     header = LogFileHeader(first_index, previous_term, *_GENERATION.unpack_from(data, GENERATION_POSITION))

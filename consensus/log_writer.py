@@ -60,6 +60,7 @@ class LogWriter:
         self._storage = storage
         self._snapshot_every_entries = snapshot_every_entries
         self._wake = wake
+
         self._executor = ThreadPoolExecutor(THREADS, thread_name_prefix="metadata-log")
         self._queue = PersistQueue()
         """The work that no write has begun on yet, in the order in which the core handed it out."""
@@ -68,10 +69,12 @@ class LogWriter:
         self._retry_at_s = 0.0
         self._purge_index = 0
         """The next write removes the log's files up to this index, which all kept snapshots cover. 0 removes none."""
+
         self._saving_snapshot: asyncio.Task[None] | None = None
         self._snapshot_index = 0
         self._snapshot_at_bytes = 0
         self._snapshot_allowed_bytes = 0
+
         self._upkeep: asyncio.Future[None] | None = None
         self._reserved_snapshot_bytes = -1
         """The snapshot size for which the reserve was last grown, or -1."""
@@ -115,10 +118,13 @@ class LogWriter:
             return []
         if self._queue.has_snapshot and self._saving_snapshot is not None:
             return []  # both jobs would change the snapshot files
+
         batch = self._queue.drain()
-        purge_index, self._purge_index = self._purge_index, 0
+        purge_index = self._purge_index
+        self._purge_index = 0
         if not (batch.must_persist or purge_index):
             return batch.messages
+
         previous_term = log.term_at(batch.entries[0].index - 1) if batch.entries else 0
         self._writing = self.in_thread(self._write, batch, previous_term or 0, purge_index)
         self._writing.add_done_callback(lambda _: self._wake())
@@ -142,7 +148,8 @@ class LogWriter:
         """Return the outcome of the last write. None if the write is still running, or was already collected."""
         if self._writing is None or not self._writing.done():
             return None
-        done, self._writing = self._writing, None
+        done = self._writing
+        self._writing = None
         return done.result()
 
     def retry_later(self, batch: PersistBatch, now_s: float) -> None:
@@ -198,11 +205,15 @@ class LogWriter:
         if self._upkeep is not None:
             if not self._upkeep.done():
                 return
-            done, self._upkeep = self._upkeep, None
+            done = self._upkeep
+            self._upkeep = None
             done.result()  # upkeep handles disk errors itself, so this raises only for a bug
+
         work = guard.next_write(now_s)
         if work is None and snapshot_bytes > self._reserved_snapshot_bytes:
-            work, self._reserved_snapshot_bytes = partial(self._storage.reserve.grow, snapshot_bytes), snapshot_bytes
+            work = partial(self._storage.reserve.grow, snapshot_bytes)
+            self._reserved_snapshot_bytes = snapshot_bytes
+
         if work is not None:
             self._upkeep = self.in_thread(work)
             self._upkeep.add_done_callback(lambda _: self._wake())

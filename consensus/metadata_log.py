@@ -122,8 +122,10 @@ class MetadataLog:
         """Whether the last write has failed. The next successful write clears this."""
         self.core: RaftNode
         """The Raft core, which exists after `start`. Only this class may give it messages, ticks and proposals."""
+
         self._config = config or alone()
         self._peers = peers
+
         first_term = FIRST_TERM if self._config.founders.members else 0
         self._storage = GroupStorage(
             folder, files, first_term=first_term, log_file_bytes=log_file_bytes, mark_path=mark_path, is_copy=is_copy
@@ -133,6 +135,7 @@ class MetadataLog:
         self._is_member_away = is_member_away
         self._history_file = HistoryFile(folder, self._storage.reserve.files)
         self._guard: HistoryGuard
+
         self._on_failure = on_failure
         self._on_change = on_change
         self._monotonic = monotonic
@@ -140,6 +143,7 @@ class MetadataLog:
         self._slicer = slicer or TimeSlicer(monotonic)
         self._machine = StateMachine(apply, take_snapshot, restore, self._proposals.decided, self._slicer)
         """Its applied index never passes the core's commit index."""
+
         self._inbox: list[Message] = []
         """The messages for the next pass, in order of arrival. At most `MAX_INBOX_MESSAGES`."""
         self._crashed_leader = NOBODY
@@ -148,6 +152,7 @@ class MetadataLog:
         self._wake = asyncio.Event()
         """Set when a pass is needed. It is cleared before the pass, so a wake-up during a pass is never lost."""
         self._writer = LogWriter(self._storage, snapshot_every_entries, self._wake.set)
+
         self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
         """One item for each running call of `wait_until`."""
         self._is_running = False
@@ -195,6 +200,7 @@ class MetadataLog:
         Raises MetadataDamaged, NewerFormat, OSError, and the errors of ``apply`` and ``restore`` for unreadable data.
         """
         assert self._driver is None, "a metadata log is started once"
+
         try:
             await self._recover()
             while self.failure is None and self.is_alone and self.applied_index < self.core.log.last_index:
@@ -205,6 +211,7 @@ class MetadataLog:
         except BaseException:
             self._release()
             raise
+
         self._is_running = True
         self._driver = asyncio.get_running_loop().create_task(self._drive(), name="metadata log")
 
@@ -228,8 +235,10 @@ class MetadataLog:
                 self._machine.work()
                 await self._slicer.next()
         self._writer.plan_snapshot(snapshot, 0)
+
         log = LogView(snapshot.last_index, snapshot.last_term, recovered.entries)
-        history, chance = await self._writer.in_thread(self._history_file.load, log, self._is_copy), random.Random()
+        history = await self._writer.in_thread(self._history_file.load, log, self._is_copy)
+        chance = random.Random()
         config = replace(self._config, first_payload=chance.randbytes(LEADER_ID_BYTES))
         self.core = RaftNode(config, recovered.hard_state, snapshot, log, self._monotonic(), chance)
         self._guard = HistoryGuard(self.core, history, self._history_file, self._is_member_away)
@@ -321,7 +330,8 @@ class MetadataLog:
 
     def give_way(self, among: Collection[int]) -> None:
         """Like `transfer_leadership`, but without waiting. A leader calls this when its disk hangs or fails."""
-        core, now_s = self.core, self._monotonic()
+        core = self.core
+        now_s = self._monotonic()
         # A leader sends no entries while a membership change is unsynced. No successor could catch up, so it resigns.
         is_change_unsynced = core.configuration_index > core.log.persisted_index
         if core.leadership is not None and is_change_unsynced and len(core.configuration.voters) > 1:
@@ -430,8 +440,10 @@ class MetadataLog:
             # A finished write comes first: it may commit entries, and it frees the disk for this pass's proposals.
             if (written := self._writer.pop_written()) is not None:
                 self._finish_write(written, now_s)
+
             for message in filter(self._guard.admits, self._drain_inbox()):
                 self.core.step(message, now_s)
+
             # The messages come before the crash, or the leader's last heartbeat would make it look alive again. They
             # also come before the tick, so that a heartbeat in the inbox prevents an election.
             if self._crashed_leader != NOBODY:
@@ -440,16 +452,19 @@ class MetadataLog:
             self.core.tick(now_s)
             self._append_proposals()
             self._process_ready(now_s)
+
             # Applying comes before expiry, so that a proposal gets its result rather than a timeout.
             if now_s >= self._next_expiry_s:
                 self._next_expiry_s = now_s + EXPIRY_EVERY_S
                 self._proposals.expire(now_s)
             self._snapshot_if_due()
+
             # The write begins only now, so that one sync covers the whole pass.
             for message in self._writer.start_write(self.core.log, now_s):
                 self._send(message)
             if not self.is_alone:
                 self._writer.start_upkeep(self._guard, len(self.core.snapshot.data), now_s)
+
             if self._on_change is not None:
                 self._on_change(now_s)
             for met, condition in self._conditions.items():
@@ -459,7 +474,8 @@ class MetadataLog:
             self._fail(error)
 
     def _drain_inbox(self) -> list[Message]:
-        inbox, self._inbox = self._inbox, []
+        inbox = self._inbox
+        self._inbox = []
         return inbox
 
     def _append_proposals(self) -> None:
@@ -469,6 +485,7 @@ class MetadataLog:
         """
         if not self._proposals.has_waiting or (self._writer.is_writing and self.core.accepts_proposals):
             return
+
         until_s = self._monotonic() + PROPOSAL_TIMEOUT_S
         for proposal in self._proposals.pop_batch():
             try:
@@ -481,11 +498,10 @@ class MetadataLog:
             except TooMuchUncommitted as error:
                 fail(proposal.answer, TooManyProposals(str(error)))
             else:
-                if proposal.wants_place:
-                    if not proposal.answer.done():
-                        proposal.answer.set_result(place)
-                else:
+                if not proposal.wants_place:
                     self._proposals.await_outcome(place, proposal.answer, until_s)
+                elif not proposal.answer.done():
+                    proposal.answer.set_result(place)
 
     def _process_ready(self, now_s: float) -> None:
         """Carry out the core's decisions: send messages, queue writes, and apply committed entries."""
@@ -512,11 +528,14 @@ class MetadataLog:
         if error is not None:
             self._disk_refused(batch, error, now_s)
             return
+
         if self.is_disk_failing:
             self.is_disk_failing = False
             logger.warning("the metadata log accepts commands again")
+
         for mark in batch.marks:
             self.core.persisted(mark, now_s)
+
         if batch.snapshot is not None:
             self._machine.restore(batch.snapshot)
             # The snapshot doesn't tell which commands it contains, so their proposers get no result.
@@ -525,6 +544,7 @@ class MetadataLog:
                 lambda: ProposalUncertain("a snapshot replaced the command's entry: the outcome is unknown"),
             )
             self._writer.plan_snapshot(batch.snapshot, self._storage.log.written_bytes)
+
         for message in batch.messages:
             self._send(message)
 
@@ -540,6 +560,7 @@ class MetadataLog:
         if not self.is_disk_failing:
             self.is_disk_failing = True
             logger.error("%s. Metadata commands fail until the disk works again", message)
+
         kind = ProposalRefused if is_certain and self.is_alone else ProposalUncertain
         if self.is_alone and batch.snapshot is None:
             first = self.core.log.persisted_index + 1
@@ -548,6 +569,7 @@ class MetadataLog:
             batch = NOTHING._replace(hard_state=batch.hard_state)
             if not batch.must_persist:
                 return
+
         self._writer.retry_later(batch, now_s)
         self._transfer(self.core.configuration.voters, now_s)  # a leader that can't write would hold up all proposals
 

@@ -36,23 +36,30 @@ NOTHING = PersistBatch(None, None, [], [], [])
 
 def gather(readies: Iterable[Ready], before: PersistBatch = NOTHING) -> PersistBatch:
     """Combine ``before`` with the Readies. Later ones continue earlier ones, or replace their entries."""
-    hard_state, snapshot = before.hard_state, before.snapshot
-    entries, marks, messages = list(before.entries), list(before.marks), list(before.messages)
+    hard_state = before.hard_state
+    snapshot = before.snapshot
+    entries = list(before.entries)
+    marks = list(before.marks)
+    messages = list(before.messages)
+
     for ready in readies:
         hard_state = ready.hard_state or hard_state
         if ready.snapshot is not None:
             snapshot = ready.snapshot
             entries.clear()
             messages = without_promises_from(0, messages)
+
         if ready.entries:
             first = ready.entries[0].index
             while entries and entries[-1].index >= first:
                 entries.pop()
             entries += ready.entries
             messages = without_promises_from(first, messages)
+
         if ready.must_persist:
             marks.append(ready.mark)
         messages += ready.messages_after
+
     return PersistBatch(hard_state, snapshot, entries, marks, messages)
 
 

@@ -133,10 +133,12 @@ class Proposals:
         while undecided is not None:
             _resolve(undecided, term, result, refusal)
             undecided = undecided.other
+
         # Terms never decrease along the log, so undecided entries of older terms can't be committed any more.
         if term > self._decided_term:
             self._decided_term = term
             self._fail(lambda at, later: later.term < term, _superseded)
+
         if self._remembering:
             self._outcomes[index] = _Outcome(term, result, refusal)
             if len(self._outcomes) > MAX_REMEMBERED_OUTCOMES:
@@ -159,13 +161,14 @@ class Proposals:
     def _fail(self, is_meant: Callable[[int, _Undecided], bool], error: Callable[[], KafkaError]) -> None:
         for index, first in list(self._undecided.items()):
             kept: _Undecided | None = None
-            each: _Undecided | None = first
-            while each is not None:
-                if is_meant(index, each):
-                    fail(each.answer, error())
+            undecided: _Undecided | None = first
+            while undecided is not None:
+                if is_meant(index, undecided):
+                    fail(undecided.answer, error())
                 else:
-                    kept = each._replace(other=kept)
-                each = each.other
+                    kept = undecided._replace(other=kept)
+                undecided = undecided.other
+
             if kept is None:
                 del self._undecided[index]
             else:

@@ -107,6 +107,7 @@ class Reserve:
             found_bytes = self._files.size_of(self._path)
             if (found_bytes or 0) >= wanted_bytes:
                 return True
+
             with self._opened() as (fd, size):
                 try:
                     while self._extend(fd, wanted_bytes):

@@ -40,7 +40,8 @@ HEADER_BYTES = _LAYOUT.size + _CRC.size
 def encode_snapshot(snapshot: Snapshot, *, is_installed: bool = False) -> bytes:
     """Encode a snapshot's file. ``is_installed`` means that it came from another node, not from this node's log."""
     head = _BODY.pack(is_installed, len(snapshot.configuration)) + snapshot.configuration
-    body_bytes, body_crc = len(head) + len(snapshot.data), crc32c(snapshot.data, crc32c(head))
+    body_bytes = len(head) + len(snapshot.data)
+    body_crc = crc32c(snapshot.data, crc32c(head))
     header = _LAYOUT.pack(MAGIC, FORMAT_VERSION, snapshot.last_index, snapshot.last_term, body_bytes, body_crc)
     return b"".join((header, _CRC.pack(crc32c(header)), head, snapshot.data))
 
@@ -51,16 +52,19 @@ def decode_snapshot(content: bytes, path: str) -> tuple[Snapshot, bool]:
         raise MetadataDamaged(path, f"{len(content)} bytes aren't a snapshot")
     if _CRC.unpack_from(content, _LAYOUT.size)[0] != crc32c(content[: _LAYOUT.size]):
         raise MetadataDamaged(path, "the checksum of the snapshot's header doesn't match")
+
     magic, version, last_index, last_term, body_bytes, body_crc = _LAYOUT.unpack_from(content)
     if magic != MAGIC:
         raise MetadataDamaged(path, "it doesn't have a snapshot's header")
     if version > FORMAT_VERSION:
         raise NewerFormat(path, version, FORMAT_VERSION)
+
     body = memoryview(content)[HEADER_BYTES:]
     if len(body) != body_bytes or crc32c(body) != body_crc:
         raise MetadataDamaged(path, "the checksum of the snapshot doesn't match")
     if version < FIRST_FORMAT_WITH_MEMBERS:
         return Snapshot(last_index, last_term, bytes(body)), False
+
     is_installed, configuration_bytes = _BODY.unpack_from(body)
     state = _BODY.size + configuration_bytes
     return Snapshot(last_index, last_term, bytes(body[state:]), bytes(body[_BODY.size : state])), is_installed
@@ -98,10 +102,12 @@ class SnapshotStore:
                 logger.error("%s: %s; going back to an older snapshot", error.path, error.finding)
                 damage = error
                 continue
+
             if snapshot.last_index != indexes[position]:
                 raise MetadataDamaged(path, f"it goes up to entry {snapshot.last_index}, its name says otherwise")
             self._valid = indexes[: position + 1]
             return snapshot
+
         if damage is not None:
             raise damage
         return NO_SNAPSHOT

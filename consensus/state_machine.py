@@ -97,12 +97,14 @@ class StateMachine:
 
     def _run(self, outcome: Any, done: Callable[[Any, KafkaError | None], None]) -> None:
         if isinstance(outcome, Generator):
-            self._steps, self._done = outcome, done
+            self._steps = outcome
+            self._done = done
         else:
             done(outcome, None)
 
     def _resume(self, steps: Generator[None, None, Any], until_s: float) -> None:
-        result, refusal = None, None
+        result = None
+        refusal = None
         try:
             next(steps)
             while self._slicer.clock() < until_s:
@@ -112,6 +114,7 @@ class StateMachine:
             result = end.value
         except KafkaError as error:
             refusal = error
+
         self._steps = None
         self._done(result, refusal)
 

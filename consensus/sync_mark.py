@@ -51,7 +51,9 @@ class SyncMark:
         """Record what has just been synced."""
         if (hard_state or self.hard_state, last_index) == (self.hard_state, self.last_index):
             return
-        self.hard_state, self.last_index = hard_state or self.hard_state, last_index
+
+        self.hard_state = hard_state or self.hard_state
+        self.last_index = last_index
         try:
             self._write(last_index, syncs=False)
         except OSError as error:

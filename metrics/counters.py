@@ -140,8 +140,10 @@ class Metrics:
 
     def __post_init__(self) -> None:
         self.requests = dict.fromkeys(self.api_names, 0)
+
+        counts = [declared for declared in fields(self) if declared.metadata]
         self._readers = {
-            **{each.metadata["metric"]: partial(getattr, self, each.name) for each in fields(self) if each.metadata},
+            **{count.metadata["metric"]: partial(getattr, self, count.name) for count in counts},
             catalogue.BUILD_INFO: self._build_info,
             catalogue.REQUESTS: self._requests_by_api,
             catalogue.REQUEST_ERRORS: self._errors_by_api,

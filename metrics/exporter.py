@@ -52,16 +52,15 @@ class Exporter:
 
         def pieces() -> Iterator[bytes]:
             for metric, values in self._metrics.read():
-                shown = (
-                    values
-                    if is_shown is None
-                    else {
+                shown = values
+                if is_shown is not None:
+                    shown = {
                         key: value
                         for key, value in values.items()
                         if is_shown(dict(zip(metric.labels, key, strict=True)))
                     }
-                )
                 yield encode(_Collected(family(metric, shown))).removesuffix(END_OF_OPENMETRICS)
+
             yield encode(self._process if is_shown is None or is_shown({}) else _Collected())
 
         return pieces(), content_type
@@ -116,7 +115,6 @@ def family(metric: Metric, values: Mapping[LabelValues, Value]) -> Family:
             bounds = [*(str(float(bound)) for bound in metric.bounds), "+Inf"]
             for label_values, value in values.items():
                 assert isinstance(value, Distribution)
-                histogram.add_metric(
-                    label_values, list(zip(bounds, accumulate(value.counts), strict=True)), value.total
-                )
+                buckets = list(zip(bounds, accumulate(value.counts), strict=True))
+                histogram.add_metric(label_values, buckets, value.total)
             return histogram

@@ -115,6 +115,7 @@ class Configuration:
         """The configuration after a change. Raises ChangeRefused if it is impossible or changes nothing."""
         if isinstance(change, PromoteLearners):
             return self._promoted(change.node_ids)
+
         known = self.member(change.node_id)
         match change:
             case AddLearner(node_id, host, port):
@@ -150,9 +151,10 @@ class Configuration:
                 raise ChangeRefused(f"node {node_id} isn't a member")
             if known.is_voter:
                 raise ChangeRefused(f"node {node_id} is already a voter")
+
         if len(node_ids) > 1 and len(self.voters) > 1:
             raise ChangeRefused("only one learner at a time can become a voter if there are several voters")
-        return _of(replace(each, is_voter=each.is_voter or each.node_id in node_ids) for each in self.members)
+        return _of(replace(member, is_voter=member.is_voter or member.node_id in node_ids) for member in self.members)
 
     def _with(self, changed: QuorumMember) -> Configuration:
         return _of(changed if member.node_id == changed.node_id else member for member in self.members)
@@ -165,8 +167,8 @@ def _of(members: Iterable[QuorumMember]) -> Configuration:
 def encode_configuration(configuration: Configuration) -> bytes:
     """The payload of a configuration's entry."""
     members = [
-        SavedMember(node_id=each.node_id, host=each.host, port=each.port, is_voter=each.is_voter)
-        for each in configuration.members
+        SavedMember(node_id=member.node_id, host=member.host, port=member.port, is_voter=member.is_voter)
+        for member in configuration.members
     ]
     return codec(SavedConfiguration, 0).encode(SavedConfiguration(members=members))
 
@@ -174,4 +176,4 @@ def encode_configuration(configuration: Configuration) -> bytes:
 def decode_configuration(payload: bytes) -> Configuration:
     """Read what `encode_configuration` wrote. Raises MalformedMessage."""
     saved, _ = codec(SavedConfiguration, 0).decode(payload)
-    return _of(QuorumMember(each.node_id, each.host, each.port, each.is_voter) for each in saved.members)
+    return _of(QuorumMember(member.node_id, member.host, member.port, member.is_voter) for member in saved.members)

@@ -26,7 +26,8 @@ class ElectionTimer:
 
     def restart(self, now_s: float, *, is_idle: bool = False) -> None:
         """Start a new random timeout. It is longer on average if the leader is idle, and so sends fewer heartbeats."""
-        minimum, maximum = self._config.election_min_s, self._config.election_max_s
+        minimum = self._config.election_min_s
+        maximum = self._config.election_max_s
         if is_idle:
             minimum = (minimum + maximum) / 2
         self.due_s = now_s + minimum + (maximum - minimum) * self._random.random()

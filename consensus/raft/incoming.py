@@ -13,7 +13,8 @@ class IncomingSnapshot:
 
     def __init__(self, piece: SnapshotPiece) -> None:
         self._source = piece.sender, piece.term
-        self._last_index, self._last_term = piece.last_index, piece.last_term
+        self._last_index = piece.last_index
+        self._last_term = piece.last_term
         self._configuration = piece.configuration
         self._total = piece.size
         self._data = bytearray()

@@ -58,16 +58,19 @@ class Leadership:
         self.first_index = first_index
         self.rounds = Rounds()
         self._progress: dict[int, PeerProgress] = {}
+
         self._beat_s = float("-inf")
         self._beat_index = -1
         """The log's last index at the last heartbeat, or -1 after `hurry`."""
         self._busy_s = now_s
         self.is_idle = False
         """Whether the last heartbeat has told the members that the next one may come later."""
+
         self._uncommitted_bytes = 0
         self._target = NOBODY
         self._target_until_s = 0.0
         self._began_s = now_s
+
         self.members_changed()
         if first_index > node.log.last_index:
             self._add(node.config.first_payload, KIND_NOOP)
@@ -139,7 +142,9 @@ class Leadership:
         The long pause between an idle group's heartbeats doesn't count as silence, because members only ever answer.
         """
         since_s = now_s - silence_s - (self._node.config.idle_heartbeat_s if self.is_idle else 0.0)
-        return {self._node.node_id} | {node_id for node_id, each in self._progress.items() if each.heard_s > since_s}
+        return {self._node.node_id} | {
+            node_id for node_id, progress in self._progress.items() if progress.heard_s > since_s
+        }
 
     def tick(self, now_s: float) -> None:
         """Send heartbeats, step down if a majority is silent, and give up a leadership transfer that takes too long."""
@@ -171,11 +176,13 @@ class Leadership:
 
     def _is_settled(self) -> bool:
         """Whether all members have the whole log and have answered the last heartbeat, with no new entry since."""
-        last_index, latest = self._node.log.last_index, self.rounds.latest
+        last_index = self._node.log.last_index
+        latest = self.rounds.latest
         if self._target != NOBODY or not self._beat_index == self._node.commit == last_index:
             return False
         return all(
-            each.confirmed_round == latest and each.match_index == last_index for each in self._progress.values()
+            progress.confirmed_round == latest and progress.match_index == last_index
+            for progress in self._progress.values()
         )
 
     def append_answered(self, response: AppendResponse, now_s: float) -> None:
@@ -185,6 +192,7 @@ class Leadership:
         progress = self._heard(response.sender, response.round, now_s)
         if progress is None:
             return
+
         if not response.is_success:
             hint_index = self._node.log.common_index(response.hint_index, response.hint_term)
             if progress.has_forgotten(response.index, response.round):
@@ -195,11 +203,13 @@ class Leadership:
             progress.matched_round = self.rounds.latest
             self.advance_commit(now_s)
             self._transfer_if_ready()
+
         if response.round > progress.sent_round:
             if progress.stage is Stage.PROBE:
                 progress.is_waiting = False
             elif progress.stage is Stage.REPLICATE and progress.match_index < progress.next_index - 1:
                 self._check_unacknowledged(response, progress)
+
         self._confirm_rounds()
 
     def _check_unacknowledged(self, response: AppendResponse, progress: PeerProgress) -> None:
@@ -220,6 +230,7 @@ class Leadership:
         progress = self._heard(response.sender, response.round, now_s)
         if progress is None:
             return
+
         if response.is_done:
             if progress.matched(response.last_index):
                 progress.matched_round = self.rounds.latest
@@ -231,6 +242,7 @@ class Leadership:
             # response.
             if has_come:
                 self._send_piece(response.sender, progress, now_s)
+
         self._confirm_rounds()
 
     def advance_commit(self, now_s: float) -> None:
@@ -264,12 +276,14 @@ class Leadership:
         while progress.may_send():
             if progress.stage is Stage.REPLICATE and progress.next_index > log.last_index:
                 return
+
             prev_index = progress.next_index - 1
             prev_term = log.term_at(prev_index)
             if prev_term is None:
                 progress.needs_snapshot(self._node.snapshot.last_index)
                 self._send_piece(to, progress, now_s)
                 return
+
             entries = log.piece(progress.next_index, self._node.config.message_bytes)
             last_index = prev_index + len(entries)
             self._send_append(to, progress, prev_index, prev_term, entries)
@@ -283,10 +297,17 @@ class Leadership:
         progress.sent_commit = max(progress.sent_commit, commit)
         node.send(
             AppendRequest(
-                sender=node.node_id, to=to, term=node.term, prev_index=prev_index, prev_term=prev_term, commit=commit,
-                round=self.rounds.latest, entries=entries, is_idle=self.is_idle,
+                sender=node.node_id,
+                to=to,
+                term=node.term,
+                prev_index=prev_index,
+                prev_term=prev_term,
+                commit=commit,
+                round=self.rounds.latest,
+                entries=entries,
+                is_idle=self.is_idle,
             )
-        )  # fmt: skip
+        )
 
     def _send_beat(self, to: int, progress: PeerProgress) -> None:
         """Send a heartbeat that can't be refused.
@@ -306,14 +327,21 @@ class Leadership:
             progress.needs_snapshot(snapshot.last_index)
         start = progress.snapshot_offset
         progress.sent_s = now_s
+
         node.send(
             SnapshotPiece(
-                sender=node.node_id, to=to, term=node.term, last_index=snapshot.last_index,
-                last_term=snapshot.last_term, configuration=snapshot.configuration, offset=start,
-                size=len(snapshot.data), data=snapshot.data[start : start + node.config.piece_bytes],
+                sender=node.node_id,
+                to=to,
+                term=node.term,
+                last_index=snapshot.last_index,
+                last_term=snapshot.last_term,
+                configuration=snapshot.configuration,
+                offset=start,
+                size=len(snapshot.data),
+                data=snapshot.data[start : start + node.config.piece_bytes],
                 round=self.rounds.latest,
             )
-        )  # fmt: skip
+        )
 
     def _send_commit(self) -> None:
         log = self._node.log
@@ -327,7 +355,9 @@ class Leadership:
         if not self._is_settled():
             self._busy_s = now_s
         self.is_idle = self._node.config.idle_heartbeat_s > 0 and now_s >= self._busy_s + IDLE_AFTER_S
-        self._beat_s, self._beat_index = now_s, self._node.log.last_index
+
+        self._beat_s = now_s
+        self._beat_index = self._node.log.last_index
         self.rounds.begin(now_s)
         for to, progress in self._progress.items():
             self._send_beat(to, progress)

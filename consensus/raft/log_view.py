@@ -70,12 +70,14 @@ class LogView:
         term = self.term_at(index)
         assert term is not None, "only existing entries can be compacted"
         del self._entries[: index - self.prev_index]
-        self.prev_index, self.prev_term = index, term
+        self.prev_index = index
+        self.prev_term = term
 
     def restart(self, index: int, term: int) -> None:
         """Restart after a snapshot that isn't synced yet."""
         self._entries.clear()
-        self.prev_index, self.prev_term = index, term
+        self.prev_index = index
+        self.prev_term = term
         self.persisted_index = 0
 
     def common_index(self, index: int, term: int) -> int:

@@ -60,14 +60,17 @@ class RaftNode:
         self.node_id = config.node_id
         self.log = log
         self.snapshot = snapshot
+
         self.term, self.vote = hard_state
         self.role = Role.FOLLOWER
         self.elections = 0
         """How often this node has stood for election."""
         self.leader = NOBODY
         self.commit = snapshot.last_index
+
         self._configurations = [(snapshot.last_index, _configuration_in(snapshot, config))]
         self._record_configurations(log.entries(snapshot.last_index + 1, log.last_index))
+
         self._leadership: Leadership | None = None
         self._votes: set[int] = set()
         self._refusals: set[int] = set()
@@ -76,9 +79,11 @@ class RaftNode:
 
         They outlast the election timeout, because a voter with a slow disk answers late.
         """
+
         self._leader_heard_s = float("-inf")
         self._timer = ElectionTimer(config, random)
         self._incoming: IncomingSnapshot | None = None
+
         self._saved_hard_state = hard_state
         self._synced_hard_state = hard_state
         self._saved_index = log.last_index
@@ -86,9 +91,11 @@ class RaftNode:
         self._installed: Snapshot | None = None
         self._applied_index = snapshot.last_index
         """The last committed entry that was handed out."""
+
         self._messages: list[Message] = []
         self._messages_after: list[Message] = []
         self._reads: list[ReadDone] = []
+
         self._timer.restart(now_s)
         self._begin_alone(now_s)
 
@@ -112,7 +119,7 @@ class RaftNode:
 
     def encoded_members_at(self, index: int) -> bytes:
         """Like `configuration_at`, but encoded for a snapshot. Empty if the group has never had a second member."""
-        at, members = next(each for each in reversed(self._configurations) if each[0] <= index)
+        at, members = next((at, members) for at, members in reversed(self._configurations) if at <= index)
         return self.snapshot.configuration if at == self.snapshot.last_index else encode_configuration(members)
 
     def forget_unsynced(self) -> None:
@@ -216,7 +223,9 @@ class RaftNode:
         """Stop waiting for this leader. If that is a mistake, the voters who still hear it refuse the pre-vote."""
         if leader != self.leader or self._leadership is not None:
             return
-        self.leader, self._leader_heard_s = NOBODY, float("-inf")
+
+        self.leader = NOBODY
+        self._leader_heard_s = float("-inf")
         voters = sorted(self.configuration.voters - {leader})
         if self.node_id in voters:
             self._timer.stagger(voters.index(self.node_id), len(voters), now_s)
@@ -228,15 +237,18 @@ class RaftNode:
         if isinstance(message, VoteRequest):
             self._vote_requested(message, now_s)
             return
+
         is_leaders = isinstance(message, AppendRequest | SnapshotPiece | TimeoutNow)
         if is_leaders and not self._may_lead(message.sender, now_s):
             return
+
         is_promise = isinstance(message, VoteResponse) and message.is_pre and message.is_granted
         if message.term > self.term and not is_promise:
             self.follow(message.term, message.sender if is_leaders else NOBODY, now_s)
         elif message.term < self.term:
             self._reject_stale(message)
             return
+
         match message:
             case VoteResponse():
                 self._vote_came(message, now_s)
@@ -266,12 +278,16 @@ class RaftNode:
         """
         if self._leadership is not None:
             self._leadership.send(now_s)
+
         hard_state = HardState(self.term, self.vote)
         new_hard_state = hard_state if hard_state != self._saved_hard_state else None
         self._saved_hard_state = hard_state
-        snapshot, self._installed = self._installed, None
+
+        snapshot = self._installed
+        self._installed = None
         entries = tuple(self.log.entries(self._saved_index + 1, self.log.last_index))
         self._saved_index = self.log.last_index
+
         ready = Ready(
             messages=tuple(self._messages),
             hard_state=new_hard_state,
@@ -284,6 +300,7 @@ class RaftNode:
         self._messages.clear()
         self._messages_after.clear()
         self._reads.clear()
+
         if ready.must_persist or ready.messages or ready.messages_after or ready.committed or ready.reads:
             return ready
         return None
@@ -324,15 +341,20 @@ class RaftNode:
     def follow(self, term: int, leader: int, now_s: float) -> None:
         """Become a follower in this term."""
         if term > self.term:
-            self.term, self.vote, self._ballots = term, NOBODY, None
+            self.term = term
+            self.vote = NOBODY
+            self._ballots = None
+
         if self._leadership is not None:
             for read_id in self._leadership.rounds.give_up():
                 self.read_done(read_id, None)
             self._leadership = None
+
         self.role = Role.FOLLOWER
         self.leader = leader
         self._votes.clear()
         self._refusals.clear()
+
         self._timer.restart(now_s)
         if self.configuration.voters == {self.node_id}:  # nobody else can lead: there is nobody to wait for
             self._timer.due_s = now_s
@@ -413,14 +435,20 @@ class RaftNode:
 
     def _vote_request(self, voter: int, term: int, *, is_pre: bool = False, is_transfer: bool = False) -> VoteRequest:
         return VoteRequest(
-            sender=self.node_id, to=voter, term=term, last_index=self.log.last_index, last_term=self.log.last_term,
-            is_pre=is_pre, is_transfer=is_transfer,
-        )  # fmt: skip
+            sender=self.node_id,
+            to=voter,
+            term=term,
+            last_index=self.log.last_index,
+            last_term=self.log.last_term,
+            is_pre=is_pre,
+            is_transfer=is_transfer,
+        )
 
     def _vote_requested(self, request: VoteRequest, now_s: float) -> None:
         is_disturbing = not request.is_transfer and self._hears_leader(now_s)
         is_protected = is_disturbing or not self._may_lead(request.sender, now_s)
         is_new_enough = (request.last_term, request.last_index) >= (self.log.last_term, self.log.last_index)
+
         if request.is_pre:
             is_granted = request.term > self.term and is_new_enough and not (is_protected or self._is_storing_vote)
             if self._timer.is_staggered(now_s):
@@ -430,10 +458,12 @@ class RaftNode:
                     self._timer.due_s = now_s
             self.send(self._vote_response(request, is_granted, request.term if is_granted else self.term))
             return
+
         if request.term > self.term:
             if is_protected:
                 return
             self.follow(request.term, NOBODY, now_s)
+
         is_granted = request.term == self.term and self.vote in (NOBODY, request.sender) and is_new_enough
         if is_granted:
             self.vote = request.sender
@@ -498,7 +528,9 @@ class RaftNode:
             raise RaftViolation(f"nodes {self.node_id} and {leader} both lead in term {self.term}")
         if self.role is not Role.FOLLOWER:
             self.follow(self.term, leader, now_s)
-        self.leader, self._ballots = leader, None
+
+        self.leader = leader
+        self._ballots = None
         self._leader_heard_s = now_s
         self._timer.restart(now_s, is_idle=is_idle)
 
@@ -513,10 +545,12 @@ class RaftNode:
             refusal = self._append_response(request.sender, False, request.prev_index, request.round)
             self.send(replace(refusal, hint_index=hint, hint_term=self.log.term_at(hint) or 0))
             return
+
         self._merge_entries(prev, entries)
         last = prev + len(entries)
         self.commit = max(self.commit, min(request.commit, last))
         response = self._append_response(request.sender, True, min(last, self.log.last_index), request.round)
+
         # Answer a heartbeat even while the disk stalls, since it refers only to synced entries. A stalled disk mustn't
         # make the leader step down or sessions expire.
         if self.log.persisted_index >= last and self._synced_hard_state.term == self.term:
@@ -531,6 +565,7 @@ class RaftNode:
             new += 1
         if new == len(entries):
             return
+
         first = prev + 1 + new
         if first <= self.log.last_index:
             if first <= self.commit:
@@ -540,14 +575,20 @@ class RaftNode:
             self._saved_index = min(self._saved_index, first - 1)
             while self._configurations[-1][0] >= first:
                 del self._configurations[-1]
+
         self.log.append(entries[new:])
         self._record_configurations(entries[new:])
 
     def _append_response(self, to: int, is_success: bool, index: int, round_: int) -> AppendResponse:
         return AppendResponse(
-            sender=self.node_id, to=to, term=self.term, is_success=is_success, index=index,
-            last_index=self.log.last_index, round=round_,
-        )  # fmt: skip
+            sender=self.node_id,
+            to=to,
+            term=self.term,
+            is_success=is_success,
+            index=index,
+            last_index=self.log.last_index,
+            round=round_,
+        )
 
     def _record_configurations(self, entries: Any) -> None:
         for entry in entries:
@@ -559,17 +600,20 @@ class RaftNode:
             self._incoming = None
             self._messages_after.append(self._piece_response(piece, 0, is_done=True))
             return
+
         if self.log.term_at(piece.last_index) == piece.last_term:  # nothing is missing here
             self._incoming = None
             self.commit = piece.last_index
             self._messages_after.append(self._piece_response(piece, 0, is_done=True))
             return
+
         if self._incoming is None or not self._incoming.is_of(piece):
             self._incoming = IncomingSnapshot.of(piece)
         incoming = self._incoming
         if incoming is None or not incoming.add(piece):
             self.send(self._piece_response(piece, 0 if incoming is None else incoming.size, is_done=False))
             return
+
         self._incoming = None
         self._install(incoming.snapshot())
         self._messages_after.append(self._piece_response(piece, 0, is_done=True))
@@ -583,9 +627,14 @@ class RaftNode:
 
     def _piece_response(self, piece: SnapshotPiece, next_offset: int, *, is_done: bool) -> SnapshotResponse:
         return SnapshotResponse(
-            sender=self.node_id, to=piece.sender, term=self.term, last_index=piece.last_index,
-            next_offset=next_offset, is_done=is_done, round=piece.round,
-        )  # fmt: skip
+            sender=self.node_id,
+            to=piece.sender,
+            term=self.term,
+            last_index=piece.last_index,
+            next_offset=next_offset,
+            is_done=is_done,
+            round=piece.round,
+        )
 
     def _leading(self) -> Leadership:
         if self._leadership is None:

@@ -64,12 +64,14 @@ class PeerProgress:
 
         In PROBE it is a guess. In REPLICATE, all entries between ``match_index`` and this index are in flight.
         """
+
         self.is_waiting = False
         """In PROBE: whether a probe is in flight. The answer to the probe or to a later heartbeat clears this."""
         self.confirmed_round = 0
         """The highest round that the follower has answered. It never decreases, and never exceeds the leader's."""
         self.heard_s = now_s
         """When the follower last answered, or else when the leadership began."""
+
         self.sent_round = 0
         """The round in which entries were last sent. An answer from a later round suggests that they were lost."""
         self.sent_s = now_s
@@ -79,10 +81,12 @@ class PeerProgress:
 
         If it lags, the leader sends an extra heartbeat, so that the follower can apply its entries at once.
         """
+
         self.snapshot_index = 0
         """In SNAPSHOT: the last index of the snapshot that is being sent."""
         self.snapshot_offset = 0
         """In SNAPSHOT: how many of the snapshot's bytes the follower has received."""
+
         self._in_flight: deque[tuple[int, int]] = deque()
         """The last index and the size of each unacknowledged message, in ascending order. Empty outside REPLICATE."""
         self._in_flight_bytes = 0
@@ -116,11 +120,13 @@ class PeerProgress:
             self._in_flight_bytes -= self._in_flight.popleft()[1]
         if self.stage is Stage.SNAPSHOT and index < self.snapshot_index:
             return False
+
         # A heartbeat's answer only confirms the old match_index. Probing ends when the guess itself is confirmed.
         has_found = self.stage is Stage.SNAPSHOT or index >= self.next_index - 1
         is_news = index > self.match_index
         if is_news:
             self.match_index = index
+
         if self.stage is not Stage.REPLICATE and has_found:
             self._enter(Stage.REPLICATE)
             self.next_index = self.match_index + 1

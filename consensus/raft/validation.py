@@ -14,6 +14,7 @@ def fault_in(message: Message) -> str | None:
     """What is wrong with a message, whatever the state of the group. None if it is sound."""
     if message.term < 0:
         return f"its term is {message.term}"
+
     match message:
         case AppendRequest(prev_index=prev_index, prev_term=prev_term, entries=entries):
             if prev_index < 0 or prev_term < 0:
@@ -35,7 +36,8 @@ def _fault_in_entries(last_index: int, last_term: int, entries: Iterable[Entry],
             return f"entry {entry.index} is of kind {entry.kind}, with {len(entry.payload)} bytes"
         if entry.kind == KIND_CONFIGURATION and (fault := _fault_in_configuration(entry.payload)) is not None:
             return fault
-        last_index, last_term = entry.index, entry.term
+        last_index = entry.index
+        last_term = entry.term
     return None
 
 

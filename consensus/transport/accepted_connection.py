@@ -68,10 +68,12 @@ class AcceptedConnection(FramedConnection):
         self.peer: Peer | None = None
         self.opened_ms = acceptor.now_ms()
         self.heard_ms = self.opened_ms
+
         self._acceptor = acceptor
         self._hello = make_hello(self)
         self._receiver = receiver
         self._limits = limits
+
         self._tasks: set[asyncio.Task[None]] = set()
         self._urgent_tasks: set[asyncio.Task[None]] = set()
         self._decode_batches: Decode[Any] | None = None
@@ -152,6 +154,7 @@ class AcceptedConnection(FramedConnection):
             raise MalformedMessage(f"API {start.api_key} isn't served on a {peer.purpose.name.lower()} connection")
         if start.api_version != peer.version:
             raise MalformedMessage(f"{api.name} v{start.api_version}, but the hello negotiated v{peer.version}")
+
         request = _decode_whole(codec(api.request, peer.version).decode, frame, start.body, api)
         if api.key == PING_KEY:
             self._answer(api, start.correlation_id, api.response())

@@ -52,6 +52,7 @@ class Acceptor:
         self.identity = identity
         self.now_ms = now_ms
         self.connections: set[AcceptedConnection] = set()
+
         self._secret = secret
         self._receiver = receiver
         self._limits = limits
@@ -59,6 +60,7 @@ class Acceptor:
         self._counters = counters
         self._when_greeted = when_greeted
         self._credentials = credentials
+
         self._tls: TlsAcceptor | None = None
         self._server: asyncio.Server | None = None
         # The connections that haven't finished their handshake, oldest first.
@@ -77,14 +79,19 @@ class Acceptor:
                 f"other machines can reach internal.listen ({host}), and there is no cluster.secret:"
                 " set the same one on all nodes, or listen on 127.0.0.1"
             )
+
         listening = listening or bound_socket(host, port)
         address = listening.getsockname()
         loop = asyncio.get_running_loop()
         if self._credentials is not None:
             self._tls = TlsAcceptor(
-                self._credentials, self._new_connection, self._handshake_failed, PLAINTEXT,
+                self._credentials,
+                self._new_connection,
+                self._handshake_failed,
+                PLAINTEXT,
                 max_handshakes=self._limits.unproven_connections,
-            )  # fmt: skip
+            )
+
         try:
             # start serving separately: otherwise a caller that is cancelled here could never close the server
             self._server = await loop.create_server(
@@ -96,6 +103,7 @@ class Acceptor:
         except BaseException:
             listening.close()
             raise
+
         await self._server.start_serving()
         return address[0], address[1]
 
@@ -106,6 +114,7 @@ class Acceptor:
         if self._server is not None:
             close_soon(self._server)
             await has_closed()
+
         connections = list(self.connections)
         for connection in connections:
             connection.abort()
@@ -113,6 +122,7 @@ class Acceptor:
             if not self.connections:
                 break
             await asyncio.sleep(0)
+
         for connection in connections:
             await connection.finish()
 
@@ -136,7 +146,7 @@ class Acceptor:
     def announced_by(self, node_id: int) -> list[Address | None]:
         """The addresses that a node has given for itself on its open connections."""
         connections = self._by_peer.get(node_id, {}).values()
-        return [each.peer.says_reached_at for each in connections if each.peer is not None]
+        return [connection.peer.says_reached_at for connection in connections if connection.peer is not None]
 
     def drop_unproven(self) -> None:
         """Close the connections that were let in without a proof of the secret."""
@@ -202,7 +212,7 @@ class Acceptor:
     def _close_older(self, peer: Peer) -> None:
         """Close older connections of the same node. Raises IdTaken, StaleIncarnation."""
         by_purpose = self._by_peer.get(peer.node_id, {})
-        others = [each for each in by_purpose.values() if each.peer and each.peer.start_id != peer.start_id]
+        others = [older for older in by_purpose.values() if older.peer and older.peer.start_id != peer.start_id]
         for other in others:
             assert other.peer is not None
             if peer.incarnation and other.peer.incarnation > peer.incarnation:
@@ -210,9 +220,12 @@ class Acceptor:
             is_newer = other.peer.incarnation and peer.incarnation > other.peer.incarnation
             if not is_newer and self.now_ms() - other.heard_ms < self._times.id_taken_ms:
                 raise IdTaken(f"another live process at {other.peer_address} is node {peer.node_id}")
+
         same = by_purpose.get(peer.purpose)
-        for connection in [*others, *([] if same is None else [same])]:
-            connection.abort()
+        for other in others:
+            other.abort()
+        if same is not None:
+            same.abort()
 
     def check(self) -> None:
         """Close stalled connections. Call this regularly."""

@@ -96,15 +96,18 @@ class DialedConnection(FramedConnection):
         self.purpose = purpose
         #: Why the connection ended: closed, silent or malformed.
         self.loss = "closed"
+
         self.loop = asyncio.get_running_loop()
         #: The peer after the hello, or a TransportError.
         self.greeted: asyncio.Future[Peer] = self.loop.create_future()
         self.lost: asyncio.Future[None] = self.loop.create_future()
+
         self._hello = hello
         self._peer: Peer | None = None
         self.opened_ms = now_ms
         self._limits = limits
         self._times = times
+
         self._max_frame_bytes = limits.frame_bytes(purpose)
         self._batch_bytes = min(BATCH_BYTES, self._max_frame_bytes - BATCH_START_BYTES)
         self._max_outstanding = {
@@ -113,10 +116,12 @@ class DialedConnection(FramedConnection):
             Kind.BATCH: limits.unacknowledged_batches,
             Kind.PING: 1,
         }
+
         self._outstanding = dict.fromkeys(Kind, 0)
         self._exchange: Exchange[Call] = Exchange(sum(self._max_outstanding.values()))
         self._outbox: Outbox[Message] = Outbox(limits.queued_messages, limits.queued_bytes)
         self._is_flush_due = False
+
         self._keepalive = Keepalive(times.silence_ms(purpose), times.idle_ping_ms, times.check_ms, now_ms)
         self._transfers = TransferWatch()
         self._unsent_bytes = 0
@@ -137,9 +142,11 @@ class DialedConnection(FramedConnection):
         if self._peer is None:
             self._greet(frame)
             return
+
         correlation_id, body = read_response(frame)
         call = self._exchange.answered(correlation_id)
         self._outstanding[call.kind] -= 1
+
         try:
             response, end = call.response_codec.decode(frame, body)
             if end != len(frame):
@@ -148,6 +155,7 @@ class DialedConnection(FramedConnection):
             if call.answered is not None:  # This call has already left the exchange, so `ended` won't report to it.
                 call.answered(ConnectionLost(f"the connection to {self.peer_address} was malformed"))
             raise
+
         if call.kind is Kind.BATCH:
             self._flush()
         if call.answered is not None:
@@ -210,10 +218,12 @@ class DialedConnection(FramedConnection):
         """
         if self._peer is None or self.is_closing:
             raise PeerUnreachable(f"the connection to {self.peer_address} is closed")
+
         api = INTERNAL_API_BY_KEY[schema_of(type(request)).api_key or 0]
         assert self.purpose in api.purposes
         body = codec(api.request, self._peer.version).encode(request)
         size_bytes = REQUEST_HEADER_BYTES + len(body)
+
         if size_bytes > self._max_frame_bytes:
             raise RequestTooLarge(f"a request of {size_bytes} bytes, at most {self._max_frame_bytes} may be sent")
         if self.unsent_bytes and self.unsent_bytes + size_bytes > self._limits.unsent_bytes:
@@ -221,6 +231,7 @@ class DialedConnection(FramedConnection):
         kind = Kind.URGENT_REQUEST if api.is_urgent else Kind.REQUEST
         if self._is_full(kind):
             raise TooMuchOutstanding(f"{self.peer_address} has not answered {self._outstanding[kind]} requests")
+
         response: asyncio.Future[Any] = self.loop.create_future()
         self._write_request(kind, api, body, partial(_settle, response))
         return response
@@ -233,22 +244,28 @@ class DialedConnection(FramedConnection):
         """
         if self._peer is None or self.is_closing:
             raise PeerUnreachable(f"the connection to {self.peer_address} is closed")
-        version, kind = self._peer.version, Kind.REQUEST
+
+        version = self._peer.version
+        kind = Kind.REQUEST
         request_codec, response_codec = _stream_codecs(version)
         parts: list[Any] = [b""]
         request_codec.encode_parts(request, parts)
+
         size_bytes = sum(map(len, parts))
         if size_bytes + REQUEST_HEADER_BYTES > self._max_frame_bytes or self._is_full(kind):
             raise TooMuchOutstanding(f"{self.peer_address} can't take {size_bytes} more bytes")
+
         correlation_id = self._exchange.begin(Call(kind, response_codec, answered))
         self._outstanding[kind] += 1
         parts[0] = request_start(STREAM_KEY, version, correlation_id, size_bytes)
+
         begin = 0
-        for at in range(len(parts)) if size_bytes >= UNCOPIED_BYTES else ():
-            if len(parts[at]) >= UNCOPIED_BYTES:
-                self.write(b"".join(parts[begin:at]))
-                self.write(parts[at])
-                begin = at + 1
+        if size_bytes >= UNCOPIED_BYTES:
+            for at in range(len(parts)):
+                if len(parts[at]) >= UNCOPIED_BYTES:
+                    self.write(b"".join(parts[begin:at]))
+                    self.write(parts[at])
+                    begin = at + 1
         self.write(b"".join(parts[begin:]))
 
     def _is_full(self, kind: Kind) -> bool:

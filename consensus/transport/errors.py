@@ -58,7 +58,7 @@ class HelloRefused(TransportError):
     def __init__(self, message: str) -> None:
         """``message`` may contain text from an untrusted peer, so it is reduced to one printable line."""
         short = message[:MAX_MESSAGE_CHARACTERS]
-        super().__init__("".join(each if each.isprintable() else "?" for each in short))
+        super().__init__("".join(character if character.isprintable() else "?" for character in short))
 
 
 class OtherCluster(HelloRefused):

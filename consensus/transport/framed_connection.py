@@ -99,12 +99,14 @@ class FramedConnection(asyncio.BufferedProtocol):
         frames = self._frames
         if frames is None or self.is_closing:
             return
+
         try:
             while self.may_go_on():
                 frame = next(frames, None)
                 if frame is None:
                     self._frames = None
                     return
+
                 self.frame_received(frame)
                 if self.is_closing:
                     return

@@ -123,15 +123,18 @@ class FrameReader:
         may be changed between two frames.
         """
         have = self._have = self._have + count
-        buffer, position = self._buffer, 0
+        buffer = self._buffer
+        position = 0
         while have - position >= PREFIX_BYTES:
             end = position + PREFIX_BYTES + self._size_at(position)
             if end > have:
                 break
+
             with buffer[position + PREFIX_BYTES : end] as frame:
                 yield frame
             self._is_first = False
             position = end
+
         if position == have and len(buffer) <= self.kept_bytes:
             self._have = 0
         else:
@@ -157,11 +160,13 @@ class FrameReader:
         need = PREFIX_BYTES + 1
         if rest >= PREFIX_BYTES:
             need = PREFIX_BYTES + self._size_at(used)
+
         size = len(self._buffer)
         if rest == 0 and size > self.kept_bytes:
             size = self.kept_bytes
         elif need > size and rest * 2 > size:
             size = min(need, 2 * size)
+
         if size != len(self._buffer):
             larger = memoryview(bytearray(size))
             larger[:rest] = self._buffer[used : self._have]

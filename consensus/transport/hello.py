@@ -110,7 +110,8 @@ class DialerHello:
 
     @property
     def _insists(self) -> bool:
-        secret, is_joining = self._secret, self._identity.cluster_id is None
+        secret = self._secret
+        is_joining = self._identity.cluster_id is None
         return secret is not None and (secret.is_required or (secret.needs_same_user and is_joining))
 
     def start(self) -> bytes:
@@ -131,6 +132,7 @@ class DialerHello:
             listen_host=None if me.reached_at is None else me.reached_at.host,
             listen_port=0 if me.reached_at is None else me.reached_at.port,
         )
+
         self._hello = codec(HelloRequest, HELLO_VERSION).encode(request)
         return request_frame(HELLO_KEY, HELLO_VERSION, _HELLO_ID, self._hello)
 
@@ -148,11 +150,13 @@ class DialerHello:
         if response.error_code != HelloError.NONE:
             raise hello_refused(response.error_code, response.error_message)
         self._check(response)
+
         self._answer = response
         self._answer_body = bytes(body)
         if self._secret is None or not response.needs_proof:
             self._done(is_proven=False)
             return None
+
         self._shared = self._secret.of_acceptor(
             response.secret_path, bytes(response.secret_mark), self._nonce, is_joining=self._identity.cluster_id is None
         ).bound_to(b"")
@@ -168,10 +172,12 @@ class DialerHello:
             raise OtherCluster(f"{who} there belongs to cluster {answer.cluster_id}, this node to {me.cluster_id}")
         if self._expected_node_id not in (NO_NODE, answer.node_id):
             raise OtherNode(f"{who} listens there, not node {self._expected_node_id}: check its address")
+
         if self._insists and not answer.needs_proof:
             raise SecretNeeded(f"this node has a cluster.secret and {who} has none: set the same one on all nodes")
         if self._secret is None and answer.needs_proof:
             raise SecretNeeded(f"{who} has a cluster.secret and this node has none: set the same one on all nodes")
+
         if not me.min_version <= answer.version <= me.max_version:
             raise NoCommonVersion(_ranges(me, answer))
         if len(answer.nonce) != NONCE_BYTES or answer.nonce == self._nonce:
@@ -184,13 +190,17 @@ class DialerHello:
         assert self._answer is not None
         if self.peer is not None:
             raise MalformedMessage("an unexpected response")
+
         response = _decode(HelloProofResponse, body)
         if response.error_code != HelloError.NONE:
             raise hello_refused(response.error_code, response.error_message)
-        key, me = self._shared.bound_to(self._channel), self._identity
+
+        key = self._shared.bound_to(self._channel)
+        me = self._identity
         is_proven = key.is_proven(response.proof, Role.ACCEPTOR, self._hello, self._answer_body)
         if not is_proven and self._insists:
             raise WrongSecret("the other node has a different cluster.secret: it may belong to another cluster")
+
         if is_proven and self._answer.secret_path and (me.cluster_id is None or self._answer.node_id < me.node_id):
             self._secret.adopt(self._shared)
         self._done(is_proven=is_proven)
@@ -218,10 +228,12 @@ class AcceptorHello:
         assert len(nonce) == NONCE_BYTES
         self.peer: Peer | None = None
         self.refusal: HelloRefused | None = None
+
         self._identity = identity
         self._secret = secret
         self._nonce = nonce
         self._admit = admit
+
         self._channel = b""
         self._hello = b""
         self._answer_body = b""
@@ -247,9 +259,11 @@ class AcceptorHello:
 
     def _greet(self, body: Any) -> bytes:
         me = self._identity
-        hello, secret = _decode(HelloRequest, body), self._secret
+        hello = _decode(HelloRequest, body)
+        secret = self._secret
         self._is_member = hello.cluster_id is not None
         needs_proof = secret is not None and (hello.has_secret or hello.has_made_secret or not self._is_excused)
+
         response = HelloResponse(
             min_version=me.min_version,
             max_version=me.max_version,
@@ -260,9 +274,12 @@ class AcceptorHello:
             needs_proof=needs_proof,
             nonce=self._nonce,
         )
+
         self._greeted_with = secret and secret.bound_to(self._channel)
         if secret is not None and secret.path is not None and hello.has_made_secret:
-            response.secret_path, response.secret_mark = secret.path, secret.mark(bytes(hello.nonce))
+            response.secret_path = secret.path
+            response.secret_mark = secret.mark(bytes(hello.nonce))
+
         try:
             candidate = self._check(hello)
             response.version = candidate.version
@@ -270,9 +287,11 @@ class AcceptorHello:
                 self._let_in(candidate)
         except HelloRefused as refusal:
             self.refusal = refusal
-            response.error_code, response.error_message = refusal.code, str(refusal)
+            response.error_code = refusal.code
+            response.error_message = str(refusal)
         else:
             self._candidate = candidate
+
         self._hello = bytes(body)
         self._answer_body = codec(HelloResponse, HELLO_VERSION).encode(response)
         return self._answer_body
@@ -301,6 +320,7 @@ class AcceptorHello:
         version = min(hello.max_version, me.max_version)
         if version < max(hello.min_version, me.min_version):
             raise NoCommonVersion(_ranges(me, hello))
+
         who = "a joining node" if purpose is Purpose.JOIN else f"node {hello.node_id}"
         if me.cluster_id is None:
             raise NotJoined(f"{me} here hasn't joined any cluster yet")
@@ -309,31 +329,43 @@ class AcceptorHello:
                 f"{who} belongs to cluster {hello.cluster_id}, {me} here to {me.cluster_id}: if {me} has lost its "
                 "data folder, start it again with an empty one, and with join"
             )
+
         if hello.expected_node_id not in (NO_NODE, me.node_id):
             raise OtherNode(f"{me} listens here, not node {hello.expected_node_id}: check its address")
-        if hello.node_id == me.node_id != NO_NODE:
+        if hello.node_id == me.node_id and me.node_id != NO_NODE:
             raise IdTaken(f"{me} is here: another node uses its id, or its address is configured for another node")
+
         lacks_secret = not (hello.has_secret or hello.has_made_secret or self._is_excused)
         if lacks_secret and self._secret is not None and self._secret.path is not None:
             raise SecretNeeded(self._lacks_made_secret())
         if lacks_secret or (hello.has_secret and self._secret is None):
             with_one, without = (who, me) if hello.has_secret else (me, who)
             raise SecretNeeded(f"{with_one} has a cluster.secret and {without} has none: set the same one on all nodes")
+
         reported = Address(hello.listen_host or "", hello.listen_port)
         says_reached_at = reported if reported.is_possible else None
-        return Peer(hello.node_id, hello.incarnation, hello.start_id, purpose, version, False, says_reached_at)
+        return Peer(
+            node_id=hello.node_id,
+            incarnation=hello.incarnation,
+            start_id=hello.start_id,
+            purpose=purpose,
+            version=version,
+            is_proven=False,
+            says_reached_at=says_reached_at,
+        )
 
     def _verify(self, body: Any) -> bytes:
         assert self._secret is not None
         assert self._candidate is not None
         request = _decode(HelloProofRequest, body)
         response = HelloProofResponse()
+
         # This node may have adopted another secret since it answered the hello. The dialer may have read the old secret
         # or the new secret from the file, so both are accepted.
         keys = filter(None, (self._greeted_with, self._secret.bound_to(self._channel)))
-        key = next(
-            (each for each in keys if each.is_proven(request.proof, Role.DIALER, self._hello, self._answer_body)), None
-        )
+        proven = (key for key in keys if key.is_proven(request.proof, Role.DIALER, self._hello, self._answer_body))
+        key = next(proven, None)
+
         try:
             if key is None and not self._is_excused:
                 differs = f"the cluster.secret of node {self._candidate.node_id} doesn't match that of {self._identity}"
@@ -343,7 +375,9 @@ class AcceptorHello:
                 response.proof = key.prove(Role.ACCEPTOR, self._hello, self._answer_body)
         except HelloRefused as refusal:
             self.refusal = refusal
-            response.error_code, response.error_message = refusal.code, str(refusal)
+            response.error_code = refusal.code
+            response.error_message = str(refusal)
+
         return codec(HelloProofResponse, HELLO_VERSION).encode(response)
 
 

@@ -68,6 +68,7 @@ class Keepalive:
         passed_ms = min(now_ms - self._checked_ms, self._idle_ping_ms / 2)
         self._checked_ms = now_ms
         self._idle_ms += passed_ms
+
         # Count little time for a wait that may have only just begun. Do the same once the response is late: checks are
         # frequent then, so a long gap means that this node was stalled.
         if not self._waited_ms or self.is_late:
@@ -75,6 +76,7 @@ class Keepalive:
         self._waited_ms = self._waited_ms + passed_ms if is_waiting else 0.0
         if self._waited_ms >= self._silence_ms:
             return Verdict.DEAD
+
         ping_ms = self._idle_ping_ms * (RESTING_PINGS if may_rest else 1)
         is_due = self.is_late or self._idle_ms >= ping_ms
         if is_due and not self._is_pinged:

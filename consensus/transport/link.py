@@ -73,10 +73,12 @@ class Link:
         self._when_changed = when_changed
         self._is_expected = is_expected
         self._directory = directory
+
         self._connection: DialedConnection | None = None
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._logged: set[str] = set()
+
         self._announced_address: Address | None = None
         self._announced_was_tried = False
         self._went_silent = False
@@ -129,6 +131,7 @@ class Link:
             address = self.next_address()
             is_announced = address == self._announced_address
             max_wait_ms = float("inf")
+
             try:
                 if is_announced:
                     self._forget_claim()
@@ -152,6 +155,7 @@ class Link:
                     max_wait_ms = CLOSED_PORT_RETRY_MS
             except Exception:
                 logger.exception("the %s connection to node %d failed", self.purpose.name.lower(), self.node_id)
+
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(self._backoff.advance_s(), max_wait_ms / 1000)):
                     await self._wake.wait()
@@ -171,6 +175,7 @@ class Link:
         self._logged.clear()
         loop = asyncio.get_running_loop()
         began_s = loop.time()
+
         try:
             self._when_changed(self)
             await asyncio.shield(connection.lost)

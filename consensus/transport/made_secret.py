@@ -49,17 +49,20 @@ class MadeSecret(Secret):
         self.is_protected = is_protected
         self.needs_same_user = False
         self._proven: set[tuple[int, Role]] = set()
+
         # The file is missing, or belongs to another user. Either way, it is written below.
         with contextlib.suppress(OSError):
             os.chmod(self.path, OWNER_ONLY)  # a restore or a volume's driver may have opened it to others
         stored = _read(self.path, owner=system.user_id())
         super().__init__(stored or secrets.token_hex(SECRET_BYTES))
+
         if stored is None:
             self._store(SECRET_NAME, self._key + b"\n")
             if os.path.exists(self.path) and _read(self.path, owner=system.user_id()) is None:
                 logger.warning(
                     "%s can't be made private, so no other node will trust it: set cluster.secret", self.path
                 )
+
         required = os.path.join(self._folder, REQUIRED_NAME)
         self.is_required = is_protected and os.path.exists(required)
         if not is_protected and os.path.exists(required):  # nodes without the secret may join from now on
@@ -98,7 +101,7 @@ class MadeSecret(Secret):
 
     def unproven(self, members: Collection[int]) -> list[int]:
         """The members that haven't yet proven the secret in both roles, as dialer and as acceptor."""
-        return sorted(each for each in members if any((each, role) not in self._proven for role in Role))
+        return sorted(node_id for node_id in members if any((node_id, role) not in self._proven for role in Role))
 
     def require(self) -> None:
         """Let nobody in without a proof from now on."""
@@ -125,6 +128,7 @@ def _read(path: str, owner: int | None) -> str | None:
     """The secret in a file that only its owner can read. None for anything else: the path may come from a stranger."""
     if os.path.basename(path) != SECRET_NAME:
         return None
+
     try:
         fd = shared_files.when_free(path, lambda: os.open(path, os.O_RDONLY | WARY))
         try:
@@ -135,5 +139,6 @@ def _read(path: str, owner: int | None) -> str | None:
             os.close(fd)
     except (OSError, ValueError):
         return None
+
     found = _CONTENT.fullmatch(content)
     return found[1].decode() if found else None

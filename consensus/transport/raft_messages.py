@@ -48,7 +48,9 @@ class Form(NamedTuple):
 
 def _form(cls: type[Message], field: str, struct: Any) -> Form:
     implied = {"sender", "to", "term"}
-    return Form(field, struct, tuple(each.name for each in dataclasses.fields(cls) if each.name not in implied))
+    return Form(
+        field, struct, tuple(declared.name for declared in dataclasses.fields(cls) if declared.name not in implied)
+    )
 
 
 FORMS: dict[type[Message], Form] = {

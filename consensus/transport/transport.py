@@ -85,11 +85,20 @@ class Transport:
         self._times = times or TransportTimes()
         self._awake = awake or AwakeClock(perf_counter)
         self._jitter = jitter
+
         self._acceptor = Acceptor(
-            identity, secret, receiver, self._limits, self._times, self.counters, self._now_ms, self._heard_of,
-            credentials,
-        )  # fmt: skip
+            identity=identity,
+            secret=secret,
+            receiver=receiver,
+            limits=self._limits,
+            times=self._times,
+            counters=self.counters,
+            now_ms=self._now_ms,
+            when_greeted=self._heard_of,
+            credentials=credentials,
+        )
         self._tls = None if credentials is None else TlsDialer(credentials)
+
         self._links: dict[int, dict[Purpose, Link]] = {}
         self._linked: tuple[Purpose, ...] = LINKED
         self._up: set[Link] = set()
@@ -146,6 +155,7 @@ class Transport:
         """
         if self._is_stopping:
             return
+
         requested = {node_id: address for node_id, address in peers.items() if node_id != self._identity.node_id}
         for node_id, links in list(self._links.items()):
             if node_id not in requested:
@@ -154,17 +164,20 @@ class Transport:
                     self._end(link)
             elif requested[node_id] != links[Purpose.CONTROL].address:
                 self._move(node_id, requested[node_id], is_current=are_current)
+
         for node_id, address in requested.items():
             if node_id not in self._links:
                 self._links[node_id] = {purpose: self._begin(node_id, address, purpose) for purpose in self._linked}
 
     def _move(self, node_id: int, address: Address, *, is_current: bool) -> None:
         """Keep the links that are connected at a node's new address already, and replace the others."""
-        links, is_there = self._links[node_id], is_current or self.is_at(node_id, address.host)
+        links = self._links[node_id]
+        is_there = is_current or self.is_at(node_id, address.host)
         for purpose, link in links.items():
             if link.connection is not None and link.last_address == address:
                 link.address = address
                 continue
+
             self._end(link)
             links[purpose] = self._begin(node_id, address, purpose)
             if is_there:
@@ -196,7 +209,7 @@ class Transport:
     def addresses(self) -> list[Address]:
         """The known addresses of the other nodes. A named node's address is known only while it is up."""
         controls = (links[Purpose.CONTROL] for links in self._links.values())
-        return [each.last_address for each in controls if each.connection is not None or not each.is_named]
+        return [link.last_address for link in controls if link.connection is not None or not link.is_named]
 
     def connected_at(self, node_id: int) -> Address | None:
         """The address at which a node is connected now."""
@@ -205,12 +218,19 @@ class Transport:
     def is_at(self, node_id: int, host: str) -> bool:
         """Whether an open connection, in either direction, shows that a node has this host now."""
         found = (self.connected_at(node_id), *self._acceptor.announced_by(node_id))
-        return any(each is not None and each.host == host for each in found)
+        return any(address is not None and address.host == host for address in found)
 
     def _begin(self, node_id: int, address: Address, purpose: Purpose) -> Link:
         backoff = Backoff(self._times.reconnect_min_ms / 1000, self._times.reconnect_max_ms / 1000, self._jitter)
         link = Link(
-            node_id, address, purpose, self._dial, backoff, self._link_changed, self._is_expected, self.directory
+            node_id=node_id,
+            address=address,
+            purpose=purpose,
+            dial=self._dial,
+            backoff=backoff,
+            when_changed=self._link_changed,
+            is_expected=self._is_expected,
+            directory=self.directory,
         )
         link.start()
         return link
@@ -315,10 +335,12 @@ class Transport:
         """Connect and say hello. Raises TransportError."""
         if self._is_stopping:
             raise PeerUnreachable("this node is stopping")
+
         hello = DialerHello(self._identity, purpose, node_id, self._secret, secrets.token_bytes(NONCE_BYTES))
         connection = DialedConnection(hello, purpose, self._limits, self._times, self.counters, self._now_ms())
         self._dialed.add(connection)
         connection.lost.add_done_callback(lambda _: self._dialed.discard(connection))
+
         connect_s = (connect_ms or self._times.connect_ms) / 1000
         try:
             if self._tls is None:
@@ -327,6 +349,7 @@ class Transport:
                     await dial(connection, address.host, address.port, addresses=addresses)
             else:
                 await self._tls.connect(connection, *address, connect_s)
+
             async with self._awake.timeout(self._times.handshake_ms / 1000):
                 await connection.greeted
         except BaseException as error:
@@ -339,6 +362,7 @@ class Transport:
                 kind = PortClosed if isinstance(error, ConnectionRefusedError) else PeerUnreachable
                 raise kind(_in_words(error)) from None
             raise
+
         return connection
 
     def _is_expected(self, link: Link) -> bool:
@@ -383,7 +407,8 @@ class Transport:
         return self._times.idle_check_ms / 1000
 
     async def _check(self) -> None:
-        now_ms, are_all_up = self._now_ms(), len(self._up) == len(self._links)
+        now_ms = self._now_ms()
+        are_all_up = len(self._up) == len(self._links)
         for connection in list(self._dialed):
             connection.check(now_ms, may_rest=are_all_up and connection.purpose is not Purpose.CONTROL)
         self._acceptor.check()
