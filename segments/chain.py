@@ -92,17 +92,19 @@ class Chain:
     def replace(self, place: int, segment: SealedSegment) -> None:
         """Replace the metadata of the segment at an index, for example after a compaction or a change of holders."""
         self._let_go(self.sealed[place].id)
-        self.sealed[place], self._first_offsets[place] = segment, segment.first_offset
+        self.sealed[place] = segment
+        self._first_offsets[place] = segment.first_offset
         self._changed()
 
     def absorb(self, place: int, segment: SealedSegment) -> list[SealedSegment]:
         """Like `replace`, for a segment that may be merged. Removes its earlier pieces, and returns their metadata."""
-        start = bisect_right(self.sealed, segment.first_offset, hi=place, key=lambda each: each.end_offset)
+        start = bisect_right(self.sealed, segment.first_offset, hi=place, key=lambda sealed: sealed.end_offset)
         pieces = self.sealed[start:place]
         self.replace(place, segment)
         for piece in pieces:
             self._let_go(piece.id)
-        del self.sealed[start:place], self._first_offsets[start:place]
+        del self.sealed[start:place]
+        del self._first_offsets[start:place]
         return pieces
 
     def remove(self, place: int) -> None:

@@ -32,7 +32,8 @@ class RecentSyncs:
     def flush(self) -> None:
         """Pass the buffered syncs to the metrics now."""
         self._count(self.seconds, self.entries)
-        self.seconds, self.entries = [], []
+        self.seconds = []
+        self.entries = []
 
 
 class StoreCounters:
@@ -80,5 +81,6 @@ class StoreCounters:
 
     def synced_s(self) -> float:
         """The time spent in syncs so far, including one that is still running."""
-        finished_s, began_at = self.sync_seconds, self.sync_began_at
+        finished_s = self.sync_seconds
+        began_at = self.sync_began_at
         return finished_s + (perf_counter() - began_at if began_at else 0.0)

@@ -116,7 +116,8 @@ class PartitionFolders:
 
     def _restore_set_aside(self, name: str, topic: str) -> None:
         """Move a set-aside folder back, because the image knows its partition again. Raises OSError."""
-        aside, path = f"{self.path}/{SET_ASIDE}/{name}", f"{self.path}/{name}"
+        aside = f"{self.path}/{SET_ASIDE}/{name}"
+        path = f"{self.path}/{name}"
         try:
             self._files.replace(aside, path)
         except FileNotFoundError:
@@ -124,6 +125,7 @@ class PartitionFolders:
                 self._was_set_aside.discard(name)
                 logger.error("the metadata knows topic %s again, but its folder %s has been deleted", topic, aside)
                 return
+
         self._files.sync_folder(self.path)
         self.names.add(name)
         logger.warning(

@@ -18,7 +18,8 @@ _quiet_until_s: dict[tuple[str, str], float] = {}
 
 def warn_of(error: CodecMissing, consequence: str) -> None:
     """Log what to install, unless that was logged recently. `consequence` is a fixed text. Called on any thread."""
-    key, now_s = (str(error), consequence), perf_counter()
+    key = (str(error), consequence)
+    now_s = perf_counter()
     if now_s >= _quiet_until_s.get(key, now_s):
         _quiet_until_s[key] = now_s + REPEAT_AFTER_S
         logger.warning("%s: %s", consequence, error)

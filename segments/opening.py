@@ -54,7 +54,8 @@ class LogOpener:
         self._files = resources.files
         self._folders = folders
         self._offers = offers
-        self._holds, self._holds_alone = holds, holds_alone
+        self._holds = holds
+        self._holds_alone = holds_alone
         self._expected = resources.commit.journal.expected
         self.verdict = FolderVerdict()
         self.clean_points: Points = {}
@@ -69,23 +70,33 @@ class LogOpener:
 
         Raises OSError.
         """
-        files, folders, journal = self._files, self._folders, self._resources.commit.journal
+        files = self._files
+        folders = self._folders
+        journal = self._resources.commit.journal
         self.verdict = verdict
-        is_clean, is_restored = not verdict.demands(Action.SCAN), verdict.demands(Action.SKIP_OFFSETS)
+        is_clean = not verdict.demands(Action.SCAN)
+        is_restored = verdict.demands(Action.SKIP_OFFSETS)
+
         # A clean shutdown removes the journal. If the clean shutdown file and a journal both exist, a release without a
         # journal has run in between, and the journal is outdated.
         has_lost_journal = journal.start(
-            folders.path, is_outdated=is_clean, is_copy=is_restored, on_loss=self._record_lost_journal,
+            folders.path,
+            is_outdated=is_clean,
+            is_copy=is_restored,
+            on_loss=self._record_lost_journal,
             has_lost_power=verdict.demands(Action.EXPECT_HOLES),
-        )  # fmt: skip
+        )
+
         self.clean_points = {} if is_restored else read_clean_shutdown(files, data_folder)
         for key, point in self.clean_points.items():
             keep_end_of_short_log(files, folders.folder_of("", *key), point)
+
         folders.list_all()
         missing = {key: point for key, point in self.clean_points.items() if not folders.has(key)}
         self._unsettled_points = (
             read_clean_shutdown(files, data_folder) if verdict.demands(Action.ALLOW_MOVE) else missing
         )
+
         remove_clean_shutdown(files, data_folder)
         self.unscanned = set() if is_clean else set(folders.names)
         return has_lost_journal
@@ -144,9 +155,13 @@ class LogOpener:
         return FoundSegments(self._resources, self._folders.own_folder(topic, *key), self._holds_alone)
 
     async def scan_ahead(
-        self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment,
+        self,
+        topic: str,
+        key: PartitionKey,
+        sealed: Sequence[SealedSegment],
+        segment: OpenSegment,
         log_start_offset: int,
-    ) -> OpenedLog | None:  # fmt: skip
+    ) -> OpenedLog | None:
         """Scan an unreplicated log on a thread, so that `open` doesn't hold up a running node.
 
         Returns None if there is no such log, or if its end is known. Raises OSError.
@@ -158,26 +173,38 @@ class LogOpener:
         return await self._resources.file_thread(folder).run(scan)
 
     def open(
-        self, topic: str, key: PartitionKey, config: LogConfig, sealed: Sequence[SealedSegment], segment: OpenSegment,
-        log_start_offset: int, producers: Producers, opened: OpenedLog | None,
-    ) -> OpenedLog:  # fmt: skip
+        self,
+        topic: str,
+        key: PartitionKey,
+        config: LogConfig,
+        sealed: Sequence[SealedSegment],
+        segment: OpenSegment,
+        log_start_offset: int,
+        producers: Producers,
+        opened: OpenedLog | None,
+    ) -> OpenedLog:
         """Open a log for its leader, unless `scan_ahead` has ``opened`` it, and fill ``producers``. Raises OSError."""
         folder = self._folders.own_folder(topic, *key)
-        log, offered = self._resources.make_log(folder, segment), self._offers.open(key, folder, segment)
+        log = self._resources.make_log(folder, segment)
+        offered = self._offers.open(key, folder, segment)
+
         is_restored = self.verdict.demands(Action.SKIP_OFFSETS) and offered is None
         if is_restored or segment.first_offset > (sealed[-1].end_offset if sealed else log_start_offset):
             producers.restored_offset = segment.first_offset
         if not is_restored and is_taken_over(sealed, segment):
             producers.await_hand_over(self._resources.clock.now_ms())
+
         if opened is None or opened.log.segment != segment:
             opened = self._find_end(log, sealed, offered or self.clean_points.get(key), log_start_offset)
         log = opened.log
         if opened.recovery is not None and opened.producers is not None:
             self._finish_scan(log, opened.recovery, sealed, config)
             producers.restore(opened.producers)
+
         log.skip_to(log_start_offset)
         if log.position and not opened.is_missing and segment.id > 1 and not log.folder.had_log(segment.id):
             self._expected.add({log.file.path: 1})  # no other file would reveal the loss of this log
+
         self._resources.uploaded_ends.pop(log.file.path, None)
         self.clean_points.pop(key, None)
         return opened
@@ -205,7 +232,8 @@ class LogOpener:
         self, log: OpenLog, sealed: Sequence[SealedSegment], point: RecoveryPoint | None, log_start_offset: int
     ) -> Callable[[], OpenedLog]:
         """Return a function that any thread may call to scan the log."""
-        producers, now_ms = Producers(self._resources.producer_expiration_ms), self._resources.clock.now_ms()
+        producers = Producers(self._resources.producer_expiration_ms)
+        now_ms = self._resources.clock.now_ms()
         scan = self._scan_of(sealed, point, log, producers, log_start_offset)
 
         def run() -> OpenedLog:
@@ -218,9 +246,13 @@ class LogOpener:
         return run
 
     def _scan_of(
-        self, sealed: Sequence[SealedSegment], point: RecoveryPoint | None, log: OpenLog, producers: Producers,
+        self,
+        sealed: Sequence[SealedSegment],
+        point: RecoveryPoint | None,
+        log: OpenLog,
+        producers: Producers,
         log_start_offset: int = 0,
-    ) -> LogRecovery:  # fmt: skip
+    ) -> LogRecovery:
         return LogRecovery(
             self._files,
             log,

@@ -119,6 +119,7 @@ class StoreResources:
         self.counters = counters
         self.producer_expiration_ms = DEFAULT_EXPIRATION_MS
         """How long an idle producer is remembered."""
+
         self.handles = HandlePool(files, max_open_files or DEFAULT_OPEN_FILES)
         self.commit = CommitThread(files, fsync_interval_ms, self.counters, slicer)
         self.background = BackgroundPool("walrus-files", FILE_THREADS)
@@ -126,10 +127,12 @@ class StoreResources:
         self.searches = Background("walrus-searches")
         self.verifier = ReadVerifier(files, self.searches)
         self.removals = Removals(self.background)
+
         self.uploaded_ends: dict[str, RecoveryPoint] = {}
         """By path, how much of each unreplicated open log the object store had at the start. See `LogRecovery`."""
         self.salvaged_logs: set[str] = set()
         """The paths of damaged logs whose salvage is being recorded. They are set aside then, and not removed."""
+
         self.index_cache = IndexCache()
         self.slow_writes = slow_writes
         self.is_checking_unreadable = False
@@ -161,9 +164,15 @@ class StoreResources:
         """The log of a sealed segment; no file is touched."""
         file = LogFile(self.handles, folder.file(segment.id, LOG, segment.generation))
         return SealedLog(
-            segment, file, folder, self.files, self.index_cache, self.file_thread(folder), self.report_damage,
+            segment,
+            file,
+            folder,
+            self.files,
+            self.index_cache,
+            self.file_thread(folder),
+            self.report_damage,
             must_verify=is_suspect,
-        )  # fmt: skip
+        )
 
     def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
         """Report a missing or damaged sealed log. Returns True if it will be repaired, so that readers should wait."""

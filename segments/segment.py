@@ -161,7 +161,9 @@ def merged(pieces: Sequence[SealedSegment], epochs: Container[int] | None = None
     for span in (span for piece in pieces for span in piece.spans):
         if epochs is None or span.epoch in epochs or span.epoch == pieces[-1].leader_epoch:
             extend_spans(spans, span)
-    first_offset, end_offset = pieces[0].first_offset, pieces[-1].end_offset
+
+    first_offset = pieces[0].first_offset
+    end_offset = pieces[-1].end_offset
     aborts = (abort for piece in pieces for abort in piece.crossing_aborts)
     return replace(
         pieces[-1],
@@ -169,7 +171,7 @@ def merged(pieces: Sequence[SealedSegment], epochs: Container[int] | None = None
         epochs=tuple(spans),
         abort_count=sum(piece.abort_count for piece in pieces),
         crossing_aborts=tuple(
-            each for each in aborts if each.first_offset < first_offset or each.marker_offset >= end_offset
+            abort for abort in aborts if abort.first_offset < first_offset or abort.marker_offset >= end_offset
         ),
     )
 

@@ -59,20 +59,31 @@ class SegmentStore:
     ) -> None:
         self.folder = folder
         slicer = slicer or TimeSlicer(clock.monotonic)
-        self.files, self.counters = files, StoreCounters()
+        self.files = files
+        self.counters = StoreCounters()
+
         self._partitions: dict[PartitionKey, Partition] = {}
         self.slow_writes = SlowWrites(files, self.counters, self._partitions.values())
         self.resources = resources = StoreResources(
-            files, clock, max_open_files, fsync_interval_ms, slicer, counters=self.counters,
+            files=files,
+            clock=clock,
+            max_open_files=max_open_files,
+            fsync_interval_ms=fsync_interval_ms,
+            slicer=slicer,
+            counters=self.counters,
             slow_writes=self.slow_writes,
-        )  # fmt: skip
+        )
         self.background = resources.background
         self.appends = AppendQueue(clock.now_ms, self.slow_writes, slicer)
+
         self.node_id: int | None = None
         """This node's id, which a new node learns only when it joins. While it is None, all segments count as local."""
+
         self.folders = folders = PartitionFolders(resources, folder)
-        self.folder_of, self.names_set_aside = folders.folder_of, folders.names_set_aside
+        self.folder_of = folders.folder_of
+        self.names_set_aside = folders.names_set_aside
         self.held = LocalSegments(resources, folders.folder_of)
+
         self._producer_totals = ProducerTotals()
         self._paused_s = paused_s
         self.offers = Offers(resources)
@@ -93,6 +104,7 @@ class SegmentStore:
         await self.appends.stop()
         resources = self.resources
         self.folders.hurry()
+
         for partition in self:
             partition.stop()
             if not partition.log.is_rewound and partition.log.synced_offset < partition.log.end_offset:
@@ -102,8 +114,10 @@ class SegmentStore:
             await follower.written()
             if follower.log.synced_position < follower.log.position:
                 follower.sync_soon()
+
         if await resources.commit.stop():
             await self._write_clean_shutdown()
+
         for partition in self:
             partition.leave()
         for key, _ in self.followed:
@@ -146,16 +160,36 @@ class SegmentStore:
         """Open a partition with the segments that the image lists, and recover its log if needed. Raises OSError."""
         key = (topic_id, index)
         assert key not in self._partitions, "a partition is opened once"
+
         producers = Producers(self.resources.producer_expiration_ms, self._producer_totals, self._paused_s)
         log, recovery, _, unloaded, is_missing = self.opener.open(
-            topic, key, config, sealed, open_segment, log_start_offset, producers, scanned
+            topic=topic,
+            key=key,
+            config=config,
+            sealed=sealed,
+            segment=open_segment,
+            log_start_offset=log_start_offset,
+            producers=producers,
+            opened=scanned,
         )
+
         is_suspect = recovery is not None and not recovery.was_clean and config.effective_durability is Durability.NEVER
         chain = Chain(sealed, partial(self.resources.make_sealed_log, log.folder, is_suspect=is_suspect), self.holds)
         partition = self._partitions[key] = Partition(
-            self.resources, topic, topic_id, index, config, chain, log, producers, log_start_offset,
-            on_full=on_full, recovery=recovery, unloaded=unloaded, cannot_load=is_missing,
-        )  # fmt: skip
+            resources=self.resources,
+            topic=topic,
+            topic_id=topic_id,
+            index=index,
+            config=config,
+            chain=chain,
+            log=log,
+            producers=producers,
+            log_start_offset=log_start_offset,
+            on_full=on_full,
+            recovery=recovery,
+            unloaded=unloaded,
+            cannot_load=is_missing,
+        )
         return partition
 
     def holds(self, segment: SealedSegment) -> bool:
@@ -174,20 +208,28 @@ class SegmentStore:
         return [*followed, *filter(None, map(parse_folder_name, names))]
 
     async def accept_offer(
-        self, topic: str, topic_id: bytes, index: int, segment_id: int, first_offset: int, producers: bytes,
+        self,
+        topic: str,
+        topic_id: bytes,
+        index: int,
+        segment_id: int,
+        first_offset: int,
+        producers: bytes,
         files: Files | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Store what this node needs to lead or follow a partition's next segment. Raises OSError, struct.error.
 
         ``files`` writes it in place of the usual file system.
         """
-        key, folder = (topic_id, index), self.folders.own_folder(topic, topic_id, index)
+        key = (topic_id, index)
+        folder = self.folders.own_folder(topic, topic_id, index)
         in_use = self._partitions.get(key) or self.followed.get(key)
         if in_use is not None:
             log = in_use.log
             folder.is_made |= log.folder.is_made
             # If the journal still holds records of this log, the folder's creation may not be synced yet.
             folder.is_durable |= log.folder.is_durable and not self.resources.commit.journal.has(log)
+
         await self.offers.accept(key, folder, segment_id, first_offset, producers, files)
         if folder.is_made:
             self.folders.register_folder(topic_id, index)
@@ -222,9 +264,12 @@ class SegmentStore:
 
         Its log becomes a follower's replica, which the failover can use.
         """
-        key, log, now_ms = (partition.topic_id, partition.index), partition.log, self.resources.clock.now_ms()
+        key = (partition.topic_id, partition.index)
+        log = partition.log
+        now_ms = self.resources.clock.now_ms()
         unloaded = partition.unloaded
         snapshot = partition.producers.snapshot(now_ms) if unloaded is None else decode_snapshot(unloaded.producers)
+
         del self._partitions[key]
         partition.leave(NotLeaderOrFollower)
         self.followed.add(key, log, snapshot, partition.config).stop()
@@ -232,7 +277,7 @@ class SegmentStore:
     def end_replica(self, topic: str, key: PartitionKey, segment_id: int) -> None:
         """Close this node's replica of a replicated segment that was sealed, and remove its obsolete files."""
         follower = self.followed.get(key)
-        is_tidy = follower is not None and follower.log.position > follower.log.checkpoint_position == 0
+        is_tidy = follower is not None and follower.log.position > 0 and follower.log.checkpoint_position == 0
         self.followed.end(key)
         self.opener.clean_points.pop(key, None)
         if folder_name(*key) in self.folders.names and not is_tidy:
@@ -245,7 +290,8 @@ class SegmentStore:
         """
         partition = self._partitions.pop((topic_id, index))
         partition.leave(NotLeaderOrFollower)
-        folder, last_id = partition.log.folder, partition.log.segment.id
+        folder = partition.log.folder
+        last_id = partition.log.segment.id
         if folder.is_made:
             self.folders.register_folder(topic_id, index)
             unused = [last_id] if self.offers.has((topic_id, index), last_id + 1) else [last_id, last_id + 1]

@@ -54,7 +54,8 @@ async def store_start(resources: StoreResources, start: SegmentStart, prepare: C
 
     ``prepare`` runs first, on the same thread, and returns whether the files are needed.
     """
-    thread, commit = resources.file_thread(start.folder), resources.commit
+    thread = resources.file_thread(start.folder)
+    commit = resources.commit
     is_shared = resources.callbacks.journals_starts()
 
     def write() -> bool:
@@ -87,7 +88,8 @@ def begin_checkpoint(
     log.checkpoint_position = log.position
     if not ever_syncs(config, log.segment):
         return
-    point, snapshot = log.end_point(), producers.snapshot(now_ms)
+    point = log.end_point()
+    snapshot = producers.snapshot(now_ms)
 
     def write() -> None:
         assert log.synced_position >= point.position, "a checkpoint vouches only for synced bytes"

@@ -50,9 +50,22 @@ class FollowerLog:
     """
 
     __slots__ = (
-        "_is_closed", "_place", "_queued", "_resources", "_stored", "_synced", "_written", "config", "failure",
-        "is_stopped", "log", "on_failed_sync", "producers", "received_position", "written_s",
-    )  # fmt: skip
+        "_is_closed",
+        "_place",
+        "_queued",
+        "_resources",
+        "_stored",
+        "_synced",
+        "_written",
+        "config",
+        "failure",
+        "is_stopped",
+        "log",
+        "on_failed_sync",
+        "producers",
+        "received_position",
+        "written_s",
+    )
 
     def __init__(
         self,
@@ -66,6 +79,7 @@ class FollowerLog:
         self.log = log
         self.producers = producers
         self.config = config
+
         self.received_position = log.position
         """The end of all received bytes. It is ahead of `log.position` while writes are queued."""
         self.is_stopped = False
@@ -75,10 +89,13 @@ class FollowerLog:
         self.on_failed_sync = on_failed_sync
         self.written_s = 0.0
         """When the last batches arrived, by `perf_counter`."""
+
         self._place = LogPlace.of_open(log.segment, log.segment.first_offset + MAX_RELATIVE_OFFSET + 1, 0)
         self._is_closed = False
         self._queued: deque[bytes] = deque()
-        self._stored, self._written, self._synced = Acknowledgements(), Acknowledgements(), Acknowledgements()
+        self._stored = Acknowledgements()
+        self._written = Acknowledgements()
+        self._synced = Acknowledgements()
 
     def __str__(self) -> str:
         return f"{self.log.file.path} ({self.log.folder.topic})"
@@ -90,18 +107,22 @@ class FollowerLog:
         if position != self.received_position:
             self._fail(f"got bytes for position {position}, and ends at {self.received_position}")
             return
+
         self.received_position += len(batches)
-        resources, self.written_s = self._resources, perf_counter()
+        resources = self._resources
+        self.written_s = perf_counter()
         if self._queued or self.log.lacks_file or len(batches) > MAX_INLINE_BYTES or resources.slow_writes.is_slow():
             self._queued.append(bytes(batches))
             if len(self._queued) == 1:
                 self._write_queued()
             return
+
         try:
             self.log.write(memoryview(batches))
         except OSError as error:
             self._write_failed(error)
             return
+
         if (seconds := perf_counter() - self.written_s) > SLOW_WRITE_S:
             resources.slow_writes.report_slow(self, seconds)
         self._advance(memoryview(batches))
@@ -132,13 +153,15 @@ class FollowerLog:
     def retry(self) -> None:
         """Accept batches again after a failed write. This does nothing after a failed sync."""
         if self.log.sync_error is None and not self._queued and not self._is_closed:
-            self.failure, self.received_position = None, self.log.position
+            self.failure = None
+            self.received_position = self.log.position
 
     async def finish(self, size_bytes: int) -> None:
         """Make the log ready to be sealed at this size. It must be at least that long. Raises KafkaStorageError."""
         log = self.log
         assert log.position >= size_bytes, "a holder has the whole segment"
         log.has_final_end = True
+
         if log.synced_position < size_bytes:
             self.sync_soon()
             if ever_syncs(self.config, log.segment):
@@ -146,10 +169,12 @@ class FollowerLog:
                 self._synced.add(size_bytes, settles(synced))
                 if (failure := await synced) is not None:
                     raise KafkaStorageError(str(failure))
+
         error = log.sync_error if log.synced_position < size_bytes else await self._resources.commit.sync_file(log)
         if error is not None:
             self.sync_soon()  # its callback reports the failure, which this follower may not have seen yet
             raise KafkaStorageError(f"a sync of {self} has failed: {error}")
+
         if log.position == size_bytes and log.index_files.are_behind(size_bytes):
             blocks = log.index_files.next_blocks(log.indexes, size_bytes, log.end_offset)
             self._resources.file_thread(log.folder).start(
@@ -230,7 +255,9 @@ class FollowerLog:
 
     def _advance(self, batches: memoryview) -> None:
         """Verify the batches that were just written, and make them part of the log."""
-        log, producers, now_ms = self.log, self.producers, self._resources.clock.now_ms()
+        log = self.log
+        producers = self.producers
+        now_ms = self._resources.clock.now_ms()
         start = log.position
 
         def read(size: int, position: int) -> Any:
@@ -249,6 +276,7 @@ class FollowerLog:
             log.undo_write()
             self._fail(f"got {damage}", GotBadBytes)
             return
+
         self._sync_as_configured()
         if log.position - log.checkpoint_position >= CHECKPOINT_INTERVAL_BYTES:
             begin_checkpoint(self._resources, log, producers, self.config, now_ms, self._when_synced_to)
@@ -259,11 +287,13 @@ class FollowerLog:
         return marker
 
     def _sync_as_configured(self) -> None:
-        log, commit = self.log, self._resources.commit
+        log = self.log
+        commit = self._resources.commit
         if syncs_each(self.config, log.segment):
             commit.request(log, self._sync_ended)
         else:
             sync_later(commit, log, self.config, self._sync_ended)
+
         if not log.segment.is_synced:
             self._stored.release(log.position)
 
@@ -273,7 +303,8 @@ class FollowerLog:
     def _sync_ended(self, sync: LogSync) -> None:
         log = self.log
         if sync.error is not None:
-            report, self.on_failed_sync = self.on_failed_sync, None
+            report = self.on_failed_sync
+            self.on_failed_sync = None
             self._fail(f"couldn't be synced: {sync.error}")
             self._synced.fail(KafkaStorageError(f"a sync of {self} has failed: {sync.error}"))
             if report is not None:

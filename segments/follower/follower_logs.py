@@ -62,10 +62,12 @@ class FollowerLogs:
         self._totals = ProducerTotals()
         self._recoveries = SharedWork()
         self._recovering: dict[PartitionKey, int] = {}
+
         self._damaged: dict[PartitionKey, int] = {}
         """The segments whose replicas were closed as damaged. Their next recovery scans them from the start."""
         self._scanned: dict[PartitionKey, int] = {}
         """The segments whose replicas have no other proof of their ends than a scan."""
+
         self._report_count = 0
         self._has_reported_all = False
         self.get = self._logs.get
@@ -115,22 +117,28 @@ class FollowerLogs:
     async def _recover(
         self, key: PartitionKey, segment: OpenSegment, find: FindReplica, config: LogConfig, *, is_member: bool
     ) -> FollowerLog:
-        resources, producers = self._resources, Producers(self._resources.producer_expiration_ms)
+        resources = self._resources
+        producers = Producers(self._resources.producer_expiration_ms)
+
         try:
             stored = find()
             thread = resources.file_thread(stored.folder)
-            log, now_ms = resources.make_log(stored.folder, segment), resources.clock.now_ms()
+            log = resources.make_log(stored.folder, segment)
+            now_ms = resources.clock.now_ms()
             scan = stored.scan_of(log, producers)
+
             is_damaged = self._damaged.get(key) == segment.id
             has_end = stored.point is not None and stored.point.is_about(segment)
             if not (has_end or is_damaged):
                 self._scanned[key] = segment.id
+
             if stored.point is not None and not is_damaged and await thread.run(partial(log.ends_at, stored.point)):
                 await thread.run(partial(scan.trust, stored.point))
             elif stored.folder.is_made:
                 await thread.run(stored.folder.make_again)
                 is_doubted = await thread.run(partial(scan.scan_prefix, from_start=is_damaged)) or is_damaged
                 is_doubted |= has_end
+
                 # Report before truncating. Otherwise a crash in between would leave no evidence of the loss.
                 if is_doubted and is_member and not is_damaged:
                     await self._report_old(key, log)
@@ -140,6 +148,7 @@ class FollowerLogs:
                 await self._report_old(key, log)
         except OSError as error:
             raise KafkaStorageError(f"its replica can't be read: {error}") from error
+
         self._check_open(key, segment)
         del self._recovering[key]
         self._damaged.pop(key, None)
@@ -149,9 +158,11 @@ class FollowerLogs:
 
     async def producers_at_end(self, key: PartitionKey, log: OpenLog, at_start: Snapshot) -> Snapshot:
         """Compute the producer state at a replica's end from that at its start. Raises KafkaStorageError."""
-        resources, producers = self._resources, Producers(self._resources.producer_expiration_ms)
+        resources = self._resources
+        producers = Producers(self._resources.producer_expiration_ms)
         producers.restore(at_start)
         now_ms = resources.clock.now_ms()
+
         try:
             await resources.searches.run(
                 partial(observe_log, resources.files, log.file.path, log.place(), producers, now_ms)
@@ -181,12 +192,14 @@ class FollowerLogs:
         self._recoveries.task((key, log.segment.id, "verify"), partial(self._verify, key, log))
 
     async def _verify(self, key: PartitionKey, log: OpenLog) -> None:
-        resources, segment = self._resources, log.segment
+        resources = self._resources
+        segment = log.segment
         check = partial(is_intact, resources.files, log.file.path, log.place())
         try:
             log.is_damaged = not await resources.searches.run(check)
             if not log.is_damaged:
                 return
+
             logger.error("%s (%s) is damaged or missing: other replicas replace it", log.file.path, log.folder.topic)
             await self._report(key, segment.id)
             if (follower := self._logs.get(key)) is not None and follower.log is log:
@@ -194,6 +207,7 @@ class FollowerLogs:
                 # Sync the file itself, so that no journal replay writes to it after it has been truncated.
                 await resources.commit.sync_file(log)
                 await resources.file_thread(log.folder).run(partial(log.folder.remove_file, segment.id, CHECKPOINT))
+
             if follower is not None and follower.log is log and self._logs.get(key) is follower:
                 self.end(key)
                 self._damaged[key] = segment.id

@@ -36,40 +36,57 @@ class Offers:
         """The offer that came last. Only its producer state stays on the disk, though others may be accepted later."""
 
     async def accept(
-        self, key: PartitionKey, folder: PartitionFolder, segment_id: int, first_offset: int, producers: bytes,
+        self,
+        key: PartitionKey,
+        folder: PartitionFolder,
+        segment_id: int,
+        first_offset: int,
+        producers: bytes,
         files: Files | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Store an offer. If it has no producers, no folder is created. Raises OSError, struct.error."""
         snapshot = decode_snapshot(producers)
-        offer = RecoveryPoint(segment_id, first_offset, first_offset, 0, NO_TIMESTAMP, -1, producers)
+        offer = RecoveryPoint(
+            segment_id=segment_id,
+            first_offset=first_offset,
+            end_offset=first_offset,
+            position=0,
+            max_timestamp=NO_TIMESTAMP,
+            started_ms=-1,
+            producers=producers,
+        )
         latest = self._latest.get(key)
-        if snapshot and latest == offer and any(each is latest for each in self._offers.get(key, ())):
+        if snapshot and latest == offer and any(stored is latest for stored in self._offers.get(key, ())):
             return  # a repeat of the last offer, whose sender timed out
+
         self._latest[key] = offer
         if snapshot or folder.is_made:
             start = SegmentStart(files or self._resources.files, folder, segment_id, first_offset, producers)
             await store_start(self._resources, start, partial(self._prepare, start))
+
         known = self._offers.get(key, [])
         if known and known[0].segment_id > segment_id:
             raise FileExistsError(f"segment {segment_id} has been followed by another")
-        others = [each for each in known if each.segment_id == segment_id and each.first_offset != first_offset]
+        others = [other for other in known if other.segment_id == segment_id and other.first_offset != first_offset]
         if len(others) >= MAX_OFFERS:
             raise FileExistsError(f"segment {segment_id} was offered with {MAX_OFFERS} first offsets")
         self._offers[key] = [*others, offer]
 
     def has(self, key: PartitionKey, segment_id: int) -> bool:
         """Whether this segment was offered, and hasn't been opened here."""
-        return any(each.segment_id == segment_id for each in self._offers.get(key, ()))
+        return any(offer.segment_id == segment_id for offer in self._offers.get(key, ()))
 
     def open(self, key: PartitionKey, folder: PartitionFolder, segment: OpenSegment) -> RecoveryPoint | None:
         """Remove and return the offer that matches a newly opened segment, if there is one."""
-        offers, latest = self._offers.get(key, []), self._latest.get(key)
-        chosen = next((each for each in offers if each.is_about(segment)), None)
+        offers = self._offers.get(key, [])
+        latest = self._latest.get(key)
+        chosen = next((offer for offer in offers if offer.is_about(segment)), None)
         if offers and offers[0].segment_id <= segment.id:
             self.forget(key)
+
         if chosen is not None and chosen is not latest and folder.is_made:
-            state = segment.id, segment.first_offset, decode_snapshot(chosen.producers)
-            work = partial(write_producers, self._resources.files, folder, *state)
+            snapshot = decode_snapshot(chosen.producers)
+            work = partial(write_producers, self._resources.files, folder, segment.id, segment.first_offset, snapshot)
             self._resources.file_thread(folder).start(f"writing the producer state of {folder.path}", work)
         return chosen
 

@@ -88,16 +88,19 @@ class AppendQueue:
         self._now_ms = now_ms
         self._slow_writes = slow_writes
         self._threads = FairThreads("walrus-codecs", min(MAX_THREADS, os.cpu_count() or 1))
+
         self._queues: dict[Partition, PartitionQueue] = {}
         """The partitions that have queued batches, or that refuse appends. Other queues are removed."""
         self._waiting_of: Counter[int] = Counter()
         """The number of queued batches per sender."""
         self._settled: asyncio.Future[None] | None = None
         """Created by `stop`, and completed when the last queued batch has its outcome."""
+
         self.waiting_bytes = 0
         self.waiting_batches = 0
         """Both counts are sums over all queues. `_wait` adds each batch once, and `_release` subtracts it."""
         self._max_waiting_bytes = MAX_WAITING_BYTES
+
         self.ask_about_earlier: AskAboutEarlier | None = None
         """Finds out whether an unknown producer's batch is really early. The node sets this, and `tickets` too."""
         self.tickets: Callable[[], TicketSource] | None = None
@@ -124,6 +127,7 @@ class AppendQueue:
             partition.takes_directly or self._can_append_now(partition, batch, origin)
         ):
             return self._wait(partition, batch, done, sender, origin)
+
         try:
             return _new_tuple(Appended, partition.append_fields(batch, self._now_ms(), sender, origin))
         # A batch with bad timestamps is queued, so that a thread can find the records at fault for the response.
@@ -134,6 +138,7 @@ class AppendQueue:
         except NeedsTicket:
             if origin is None or self.tickets is None or partition.config.is_reserved:
                 raise
+
         if (with_ticket := self.with_known_ticket(partition, batch, origin)) is not None:
             return self.append(partition, batch, done, sender, with_ticket)
         return self._wait(partition, batch, done, sender, origin)
@@ -146,7 +151,9 @@ class AppendQueue:
         """
         if origin.ticket is not None or self.tickets is None or partition.config.is_reserved:
             return None
-        header, queue = parse_header(batch), self._queues.get(partition)
+
+        header = parse_header(batch)
+        queue = self._queues.get(partition)
         if queue is not None and header.producer_id in queue.parked:
             return None
         ticket = self.tickets().known(partition, origin, header.producer_id, header.producer_epoch)
@@ -167,20 +174,24 @@ class AppendQueue:
         queue = self._queues.pop(partition, None)
         if queue is None:
             return []
+
         # Early and parked batches have already been at the front of the queue, so they are the oldest.
         waiting = list(chain(*queue.early.values(), *queue.parked.values(), queue.ready, *queue.unpacking.values()))
         queue.ready.clear()
         queue.parked.clear()
         queue.is_handed_over = True
+
         handed_over = []
-        for each in waiting:
-            if each.is_withdrawn:
-                self._report(queue, each, RequestTimedOut(f"the batch waited too long for {partition}"))
-            elif each.is_from_peer:
-                self._report(queue, each, NotLeaderOrFollower(f"{partition} has moved on: nothing was written"))
+        for queued in waiting:
+            if queued.is_withdrawn:
+                self._report(queue, queued, RequestTimedOut(f"the batch waited too long for {partition}"))
+            elif queued.is_from_peer:
+                self._report(queue, queued, NotLeaderOrFollower(f"{partition} has moved on: nothing was written"))
             else:
-                self._release(queue, each)
-                handed_over.append(HandedOver(each.batch, each.sender, partial(_report, partition, each), each.origin))
+                self._release(queue, queued)
+                handed_over.append(
+                    HandedOver(queued.batch, queued.sender, partial(_report, partition, queued), queued.origin)
+                )
         return handed_over
 
     def refuse(self, partition: Partition, why: str, kind: type[KafkaError] = KafkaStorageError) -> None:
@@ -209,6 +220,7 @@ class AppendQueue:
     async def stop(self) -> None:
         """Append the queued batches, refuse those that wait for a segment or a ticket, and stop the threads."""
         self.tickets = None
+
         for queue in list(self._queues.values()):
             for producer_id in list(queue.parked):
                 self._unpark(queue, producer_id, _shutting_down())
@@ -216,6 +228,7 @@ class AppendQueue:
             if not queue.partition.is_open and queue.refusal is None:
                 queue.refusal = _shutting_down
             self._soon(queue)
+
         if self.waiting_batches:
             self._settled = asyncio.get_running_loop().create_future()
             await self._settled
@@ -251,18 +264,22 @@ class AppendQueue:
             new_error = queue.refusal or too_much
             partition.refuse(batch, new_error(), self._now_ms())
             raise new_error()  # an error in a variable would form a cycle with its traceback, and keep the request
+
         # Later batches must go through the queue too, or they would overtake this one.
         self._queues[partition] = queue
         partition.queue_appends()
+
         if len(batch) <= MAX_INLINE_BYTES or batch.readonly:
             # The caller may reuse its buffer, and the append needs a writable header.
             batch = memoryview(bytearray(batch))
+
         waiting = QueuedBatch(batch, done, sender, origin)
         queue.waiting_bytes += waiting.size
         queue.waiting_batches += 1
         self.waiting_bytes += waiting.size
         self.waiting_batches += 1
         self._waiting_of[sender] += 1
+
         self._add(queue, waiting)
         return waiting
 
@@ -297,6 +314,7 @@ class AppendQueue:
                 self._threads.run((address_of(sender), sender), work, partial(self._unpacked, queue, sender))
                 break
             queue.ready.append(batches.popleft())
+
         if not batches:
             del queue.unpacking[sender]
         if queue.ready or not batches:
@@ -305,9 +323,11 @@ class AppendQueue:
     def _unpacked(self, queue: PartitionQueue, sender: int, outcome: memoryview | BaseException) -> None:
         if queue.is_handed_over:
             return
+
         waiting = queue.unpacking[sender].popleft()
         if isinstance(outcome, memoryview):
-            waiting.batch, waiting.is_checked = outcome, True
+            waiting.batch = outcome
+            waiting.is_checked = True
             queue.ready.append(waiting)
         else:
             self._report(queue, waiting, self._not_unpacked(queue.partition, waiting.batch, outcome))
@@ -334,6 +354,7 @@ class AppendQueue:
         queue.is_due = False
         ends_s = self._slicer.deadline()
         partition = queue.partition
+
         while queue.ready and not queue.is_writing:
             if not (partition.is_open or partition.is_gone or queue.refusal):
                 return
@@ -345,6 +366,7 @@ class AppendQueue:
             if partition.is_open and queue.ready[0].size > MAX_INLINE_BYTES and not queue.ready[0].is_checked:
                 self._check(queue)
                 return
+
             waiting = queue.ready.popleft()
             outcome = self._outcome(queue, waiting)
             if outcome is None:
@@ -355,15 +377,18 @@ class AppendQueue:
                 self._park(queue, waiting)
             else:
                 self._report(queue, waiting, outcome)
+
             if queue.ready and self._slicer.clock() >= ends_s:
                 self._soon(queue)
                 return
+
         if not (queue.waiting_batches or queue.refusal) and self._queues.get(partition) is queue:
             del self._queues[partition]
 
     def _outcome(self, queue: PartitionQueue, waiting: QueuedBatch) -> Appended | KafkaError | None:
         """The outcome of an append, or None while a thread writes it."""
-        partition, now_ms = queue.partition, self._now_ms()
+        partition = queue.partition
+        now_ms = self._now_ms()
         try:
             refusal = queue.refusal() if queue.refusal is not None else None
             if waiting.is_withdrawn:
@@ -371,6 +396,7 @@ class AppendQueue:
             if refusal is not None:
                 partition.refuse(waiting.batch, refusal, now_ms)
                 return refusal
+
             if partition.is_open and (len(waiting.batch) > MAX_INLINE_BYTES or self._slow_writes.is_slow()):
                 written = partial(self._written, queue, waiting)
                 return self._slow_writes.append(
@@ -401,6 +427,7 @@ class AppendQueue:
         parked = queue.unpark(producer_id)
         if not parked:
             return
+
         if isinstance(answer, Ticket):
             for waiting in parked:
                 assert waiting.origin is not None, "only a batch with an origin asks for a ticket"
@@ -419,6 +446,7 @@ class AppendQueue:
                 queue.partition.refuse(parked[0].batch, gap, self._now_ms())
             is_fenced = isinstance(answer, InvalidProducerEpoch)
             self._report(queue, parked.pop(0), FencedTransaction(str(answer)) if is_fenced else answer)
+
         if parked:
             queue.ready.extendleft(reversed(parked))
             queue.partition.queue_appends()
@@ -426,7 +454,8 @@ class AppendQueue:
 
     def _step_aside(self, queue: PartitionQueue, waiting: QueuedBatch) -> None:
         """Hold an early batch back until another batch of its producer is appended, or `MAX_EARLY_S` has passed."""
-        partition, producer_id = queue.partition, parse_header(waiting.batch).producer_id
+        partition = queue.partition
+        producer_id = parse_header(waiting.batch).producer_id
         queue.early.setdefault(producer_id, []).append(waiting)
         if waiting.timer is None:
             waiting.timer = asyncio.get_running_loop().call_later(MAX_EARLY_S, self._overdue, queue, waiting)

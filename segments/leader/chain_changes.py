@@ -37,6 +37,7 @@ def switch_generation(partition: Partition, segment_id: int, segment: SealedSegm
     place = place_of(partition.chain.sealed, segment_id)
     if place is None:
         return
+
     old = partition.chain.sealed[place]
     if segment is None:
         partition.chain.remove(place)
@@ -49,9 +50,11 @@ def switch_generation(partition: Partition, segment_id: int, segment: SealedSegm
             work = partial(_remove_segments, partition.resources.files, partition.log, pieces)
             what = f"removing the merged segments of {partition}"
             partition.resources.removals.add(what, work, partition.config.file_delete_delay_ms)
+
         if partition.log.folder.log_of(old) in partition.resources.salvaged_logs:
             return
         work = partial(partition.log.folder.remove_log, old.id, old.generation)
+
     what = f"removing generation {old.generation} of {partition}:{old.id}"
     partition.resources.removals.add(what, work, partition.config.file_delete_delay_ms)
 

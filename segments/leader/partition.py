@@ -192,6 +192,7 @@ class Partition:
         self.index = index
         """The partition's number within its topic."""
         self._config = config
+
         self.chain = chain
         """The sealed segments. All of them end at or before the open segment's first offset."""
         self.log = log
@@ -202,6 +203,7 @@ class Partition:
         """The first offset that consumers may read. It never decreases."""
         self.leader_epoch = log.segment.leader_epoch
         """The open segment's epoch, which is written into each batch. It never decreases."""
+
         self.high_watermark = log.end_offset
         """Consumers see only the offsets below it. It decreases only when a failed sync rewinds an unreplicated log."""
         self.high_position = log.position
@@ -211,6 +213,7 @@ class Partition:
 
         It is valid only while the high watermark is behind the log's end.
         """
+
         self.unloaded = unloaded
         """The state saved by a clean shutdown, or sent by the previous leader.
 
@@ -221,11 +224,13 @@ class Partition:
         """Whether the open segment's files were found missing or unreadable, so that it couldn't be loaded."""
         self.unreadable: UnreadableRanges | None = None
         """The offsets of malformed batches, which consumers skip. Usually None."""
+
         self.read_ends = ReadEnds()
         """Caches the positions in the open log at which recent reads ended."""
         self.fresh_offsets = FreshOffsets()
         """Tracks which records were written so recently that a read needn't verify them."""
         self._watchers: dict[Callable[[Any], None], None] = {}
+
         self.state = OPEN
         self.takes_directly = False
         """Whether a batch may bypass `AppendQueue`, and go straight to `append_fields`.
@@ -234,6 +239,7 @@ class Partition:
         wait must call `queue_appends`. False is always safe, and only slower.
         """
         self._why_gone: type[KafkaError] = UnknownTopicOrPartition
+
         self.followers: Followers | None = None
         """The open segment's followers. None if the segment has a single member, or the partition is gone."""
         self.is_held = False
@@ -243,11 +249,13 @@ class Partition:
 
         The new leader may already be appending, so this node's end offsets may be stale.
         """
+
         self.acknowledgements = Acknowledgements()
         """The callbacks that wait for this node's own sync."""
         self._for_followers = Acknowledgements()
         """The callbacks that wait for the high watermark of a replicated segment."""
         self._syncs_each = False
+
         self.lease = resources.lease
         self.on_full = on_full
         """Called with the reason when a rollover can't wait for the periodic check.
@@ -256,6 +264,7 @@ class Partition:
         """
         self.recovery = recovery
         """The result of recovery at startup, or None for a partition that had no files."""
+
         self.sealed: SealedSegment | None = None
         """The stopped segment's final metadata. It is set from `finish_seal` until `open_next`."""
         self.next_producers: Snapshot | None = None
@@ -292,16 +301,18 @@ class Partition:
     def config(self, config: LogConfig) -> None:
         self._config = config
         self.queue_appends()
+
         # `validate` reads these for each batch. Fields are faster than this property.
         self.max_message_bytes = config.max_message_bytes
         self.is_reserved = config.is_reserved
         self.stamps = config.timestamp_type is TimestampType.LOG_APPEND_TIME
         self.before_max_ms = config.timestamp_before_max_ms
         self.after_max_ms = config.timestamp_after_max_ms
-        self._never_syncs = (
-            config.durability is Durability.NEVER and config.flush_messages == FOREVER == config.flush_ms
-        )
+
+        never_flushes = config.flush_messages == FOREVER and config.flush_ms == FOREVER
+        self._never_syncs = config.durability is Durability.NEVER and never_flushes
         self._syncs_each = syncs_each(config, self.log.segment)
+
         self.thresholds = Thresholds(config, self.log)
         if self in self.resources.refused_writes:
             self.thresholds.ms = AT_ONCE
@@ -345,6 +356,7 @@ class Partition:
         base_offset = log.end_offset
         log.advance(size, entries, max_timestamp)
         end_offset = log.end_offset
+
         if producer_id >= 0:
             last_sequence = (sequence + entries - 1) & MAX_SEQUENCE
             produced = _new_tuple(ProducerBatch, (sequence, last_sequence, base_offset, end_offset, max_timestamp))
@@ -352,23 +364,28 @@ class Partition:
                 self._track_transaction(batch, producer_id, epoch, produced, now_ms, sender)
             else:
                 self.producers.record(producer_id, epoch, produced, now_ms, sender)
+
         # The producer state is updated first, because a checkpoint that begins here takes a snapshot of it.
         thresholds = self.thresholds
         if end_offset >= thresholds.offset or log.position >= thresholds.position or now_ms >= thresholds.ms:
             self._passed_threshold(now_ms)
+
         if self.followers is not None:
             # Send without waiting for the local sync, so that all members sync in parallel.
             self.followers.send(batch)
             if not self._syncs_each:
                 sync_later(self.resources.commit, log, self._config, self._synced)
                 return base_offset, end_offset, append_time_ms, False
+
         if self._syncs_each:
             self.resources.commit.request(log, self._synced)
             return base_offset, end_offset, append_time_ms, False
+
         self.high_watermark = end_offset
         self.high_position = log.position
         if self._watchers:
             self.notify()
+
         is_acknowledged = self._never_syncs or sync_later(self.resources.commit, log, self._config, self._synced)
         return base_offset, end_offset, append_time_ms, is_acknowledged
 
@@ -410,7 +427,8 @@ class Partition:
     def finish_seal(self, sealed: SealedSegment, unwritten_producers: Snapshot | None) -> None:
         """Keep the result of `sealing.seal` until `open_next`, so that a retried rollover proposes the same end."""
         assert not self.is_open, "a segment is stopped before it is sealed"
-        self.sealed, self.next_producers = sealed, unwritten_producers
+        self.sealed = sealed
+        self.next_producers = unwritten_producers
 
     def advance_log_start(self, offset: int) -> list[SealedSegment]:
         """Drop the sealed segments below `offset` from the chain, and return them. The caller removes their files."""
@@ -434,8 +452,9 @@ class Partition:
         log = self.log
         assert segment.first_offset == log.end_offset == self.high_watermark, "the next segment continues the last"
         assert segment.leader_epoch >= self.leader_epoch, "the leader epoch never goes back"
+
         self._end_stream()
-        self.producers.forget_expired(self.resources.clock.now_ms())
+
         if sealed is None:
             log.file.close()
             self.resources.file_thread(log.folder).start(
@@ -446,17 +465,23 @@ class Partition:
             sealed_log = self.resources.make_sealed_log(log.folder, sealed)
             sealed_log.adopt(log)
             self.chain.add(sealed_log)
+
         if log.checkpoint_position:
             work = partial(log.folder.remove_file, log.segment.id, CHECKPOINT)
             self.resources.file_thread(log.folder).start(f"removing the last checkpoint of {self}", work)
-        self.log, self.unloaded = self.resources.make_log(log.folder, segment), None
+
+        self.log = self.resources.make_log(log.folder, segment)
+        self.unloaded = None
         self.log.unwritten_producers = self.next_producers
         self.log.has_file = log.folder.is_made and self.next_producers is None
-        self.high_position, self.high_timestamp = 0, NO_TIMESTAMP
+        self.high_position = 0
+        self.high_timestamp = NO_TIMESTAMP
         self.read_ends = ReadEnds()
+
         self.leader_epoch = segment.leader_epoch
         self._syncs_each = syncs_each(self._config, segment)
         self.thresholds = Thresholds(self._config, self.log)
+
         self.sealed = None
         self.may_have_moved = False
         self._enter(OPEN)
@@ -595,7 +620,8 @@ class Partition:
     def raise_high_watermark(self) -> None:
         """Advance a replicated segment's high watermark to the offset that all members have acknowledged."""
         assert self.followers is not None
-        log, lowest = self.log, self.followers.copied
+        log = self.log
+        lowest = self.followers.copied
         if self._syncs_each and log.synced_offset < lowest[0]:
             lowest = log.synced_offset, log.synced_position, log.synced_max_timestamp
         self._acknowledge(lowest)
@@ -621,7 +647,8 @@ class Partition:
         self._for_followers.fail(error)
 
     def _end_stream(self) -> None:
-        followers, self.followers = self.followers, None
+        followers = self.followers
+        self.followers = None
         self.release()
         if followers is not None:
             followers.close()
@@ -673,15 +700,18 @@ class Partition:
             return
         if sync.end_offset < log.synced_offset:  # a later, more urgent sync has finished first
             return
+
         log.synced_to(sync.end_offset, sync.position, sync.max_timestamp)
         if self.followers is not None:
             self.raise_high_watermark()
             self.acknowledgements.release(sync.end_offset)
             return
+
         has_moved = sync.end_offset > self.high_watermark
         if has_moved:
             self.high_watermark = sync.end_offset
-            self.high_position, self.high_timestamp = sync.position, sync.max_timestamp
+            self.high_position = sync.position
+            self.high_timestamp = sync.max_timestamp
         self.acknowledgements.release(sync.end_offset)
         if has_moved and self._watchers:
             self.notify()
@@ -691,15 +721,18 @@ class Partition:
         log = self.log
         if log.is_rewound:
             return
+
         if self.followers is not None:
             logger.error("%s: a sync failed (%s): the other members of its open segment take over", self, error)
             self.stop()
             self.acknowledgements.fail(self.unacknowledged())
             self.followers.report_failed_sync()
             return
+
         if log.has_final_end:
             logger.error("%s: a sync failed (%s): the segment being sealed may be damaged", self, error)
             return
+
         logger.error(
             "%s: a sync failed (%s): the open segment ends at its last synced offset, %d, instead of %d",
             self,
@@ -707,18 +740,21 @@ class Partition:
             log.synced_offset,
             log.end_offset,
         )
+
         # Expect retries only of the lost batches that weren't acknowledged. Producers never resend an acknowledged
         # batch, so their later batches must not wait for it. This step must run before the seal rebuilds the producer
         # state.
         unanswered = log.synced_offset + 1 if self._syncs_each else self.acknowledgements.first_unanswered_end
         if unanswered is not None:
             self.producers.refuse_lost(unanswered - 1, self.unacknowledged(), self.resources.clock.now_ms())
+
         log.rewind()
         self.unreadable = None  # its offsets may be reused for other records
         self.stop()
         if self.high_watermark > log.end_offset:
             self.high_watermark = log.end_offset
             self.high_position = log.position
+
         self.acknowledgements.fail(self.unacknowledged())
         self.notify()
         self._ask_for_rollover(RolloverReason.RECOVERY)
@@ -773,7 +809,7 @@ class Partition:
 
         Raises FencedLeaderEpoch for an older one, UnknownLeaderEpoch for a newer one.
         """
-        if 0 <= current_leader_epoch != self.leader_epoch:
+        if current_leader_epoch >= 0 and current_leader_epoch != self.leader_epoch:
             text = f"epoch {current_leader_epoch} for {self}, whose leader epoch is {self.leader_epoch}"
             raise FencedLeaderEpoch(text) if current_leader_epoch < self.leader_epoch else UnknownLeaderEpoch(text)
 
@@ -791,7 +827,8 @@ class Partition:
             self.unloaded = None
 
     def _load(self, point: RecoveryPoint) -> None:
-        resources, log = self.resources, self.log
+        resources = self.resources
+        log = self.log
         recovery = LogRecovery(resources.files, log, self.producers, self.chain.sealed, resources.clock.now_ms())
         recovery.trust(point)
         if recovery.recovery.rebuilt:

@@ -25,11 +25,15 @@ async def offset_for_timestamp(partition: Partition, timestamp: int) -> tuple[in
     Raises KafkaStorageError if a log can't be read now.
     """
     partition.load()
-    files, searches, start_offset = partition.resources.files, partition.resources.searches, partition.log_start_offset
+    files = partition.resources.files
+    searches = partition.resources.searches
+    start_offset = partition.log_start_offset
+
     try:
         found = await first_in_chain(
             files, searches, partition.chain, partial(_search_remote, partition), timestamp, start_offset
         )
+
         log = partition.log
         if found is None and log.end_offset > start_offset:
             place = log.place()
@@ -40,6 +44,7 @@ async def offset_for_timestamp(partition: Partition, timestamp: int) -> tuple[in
                 raise
     except (OSError, DamagedLog) as error:
         raise KafkaStorageError(f"{partition} can't be searched: {error}") from error
+
     return found if found is not None and found[1] < partition.high_watermark else None
 
 
@@ -67,13 +72,17 @@ def end_offset_for_epoch(partition: Partition, epoch: int) -> tuple[int, int] | 
         return None
     if epoch == partition.leader_epoch:
         return epoch, partition.log.end_offset
-    sealed, place = partition.chain.sealed, partition.chain.at_epoch(epoch)
-    existed, end_offset = sealed[place - 1].leader_epoch if place else epoch, partition.log.segment.first_offset
-    for span in sealed[place].spans if place < len(sealed) else ():
-        if span.epoch > epoch:
-            end_offset = span.first_offset
-            break
-        existed = span.epoch
+
+    sealed = partition.chain.sealed
+    place = partition.chain.at_epoch(epoch)
+    existed = sealed[place - 1].leader_epoch if place else epoch
+    end_offset = partition.log.segment.first_offset
+    if place < len(sealed):
+        for span in sealed[place].spans:
+            if span.epoch > epoch:
+                end_offset = span.first_offset
+                break
+            existed = span.epoch
     return existed, max(end_offset, partition.log_start_offset)
 
 

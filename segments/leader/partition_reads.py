@@ -56,6 +56,7 @@ def read_records(partition: Partition, offset: int, max_bytes: int, minimum_one:
     """
     if partition.unreadable is not None:
         offset = partition.unreadable.past(offset)
+
     if not partition.log_start_offset <= offset < partition.high_watermark:
         if partition.log_start_offset <= offset <= partition.log.end_offset:
             return None
@@ -64,6 +65,7 @@ def read_records(partition: Partition, offset: int, max_bytes: int, minimum_one:
             raise NotLeaderOrFollower(f"{partition} ends before offset {offset} here: another node may lead it by now")
         held = f"{partition.log_start_offset} to {partition.log.end_offset}"
         raise OffsetOutOfRange(f"{partition} has no offset {offset}: it has {held}")
+
     try:
         if offset < partition.log.segment.first_offset:
             try:
@@ -95,10 +97,12 @@ def read_committed(partition: Partition, offset: int, max_bytes: int, minimum_on
     stable = partition.last_stable_offset
     if partition.unreadable is not None:
         offset = partition.unreadable.past(offset)
+
     if not partition.log_start_offset <= offset < partition.high_watermark:
         return CommittedRead(read_records(partition, offset, max_bytes, minimum_one))
     if offset >= stable:
         return _NOTHING
+
     first_offset = partition.log.segment.first_offset
     try:
         if offset < first_offset:
@@ -131,30 +135,42 @@ def read_on(
     A segment that can't be read now ends the result, so the next Fetch gets its error. So does an aborted transaction:
     if its marker is lost, a client would skip the producer's later records too. Raises KafkaStorageError.
     """
-    place, records = partition.chain.at_offset(offset), first.records
+    place = partition.chain.at_offset(offset)
+    records = first.records
     if records is None or first.aborts or place < 0 or partition.unreadable is not None:
         return first
+
     segment = partition.chain.sealed[place]
-    if offset >= segment.end_offset or not len(records) == segment.size_bytes <= SMALL_SEGMENT_BYTES:
+    if offset >= segment.end_offset or len(records) != segment.size_bytes or segment.size_bytes > SMALL_SEGMENT_BYTES:
         return first
+
     following = list(small_segments_after(partition, offset, max_bytes - len(records)))
     if not following:
         return first
-    parts, aborts = [_copied(partition, records)], first.aborts
+
+    parts = [_copied(partition, records)]
+    aborts = first.aborts
     if parse_header(parts[0]).base_offset >= segment.end_offset:  # that segment was skipped, and the next has its size
         return first._replace(records=parts[0])
+
     for segment in following:
         try:
-            wanted = partition, segment.first_offset, segment.size_bytes, False
-            more = read_committed(*wanted) if is_committed_only else CommittedRead(read_records(*wanted))
+            if is_committed_only:
+                more = read_committed(partition, segment.first_offset, segment.size_bytes, minimum_one=False)
+            else:
+                more = CommittedRead(
+                    read_records(partition, segment.first_offset, segment.size_bytes, minimum_one=False)
+                )
             data = b"" if more.records is None else _copied(partition, more.records)
         except KafkaStorageError:
             break
+
         if data:
             parts.append(data)
             aborts = more.aborts
         if aborts or len(data) != segment.size_bytes or parse_header(data).base_offset >= segment.end_offset:
             break
+
     return CommittedRead(b"".join(parts), aborts)
 
 
@@ -180,7 +196,8 @@ def crossing_aborts(partition: Partition) -> Aborts:
 
 def _aborts_after(partition: Partition, segment: SealedSegment, end_offset: int) -> list[Abort]:
     """The aborted transactions that began before `end_offset`, and whose marker is in a later segment."""
-    sealed, opened = partition.chain.crossing_aborts(), partition.log.transactions.crossing
+    sealed = partition.chain.crossing_aborts()
+    opened = partition.log.transactions.crossing
     return sealed.overlapping(segment.end_offset, end_offset) + opened.overlapping(0, end_offset)
 
 
@@ -191,6 +208,7 @@ def _read_sealed_committed(
     segment = partition.chain.sealed[place]
     if records is None:
         return _NOTHING
+
     if isinstance(records, bytes):
         cut = cut_remote(records, stable, segment.end_offset, segment.epoch_at(offset))
     elif not partition.chain.holds(segment):
@@ -200,6 +218,7 @@ def _read_sealed_committed(
             cut = cut_sealed_committed(partition.resources.files, records, partition.chain.log(place), offset, stable)
         except IndexBeingRebuilt:
             return _NOTHING
+
     return CommittedRead(cut.records, cut.aborts + _aborts_after(partition, segment, cut.end_offset))
 
 
@@ -209,20 +228,28 @@ def _read_open_committed(
     region = _read_open(partition, offset, max_bytes, minimum_one)
     if region is None:
         return _NOTHING
-    log, size = partition.log, region.size
+
+    log = partition.log
+    size = region.size
     is_at_end = region.position + size == partition.high_position
     try:
         if not log.transactions.has_all_aborts:
             raise KafkaStorageError(f"{log.file.path} is damaged, and its aborted transactions aren't known")
         cut = cut_committed(
-            partition.resources.files, region, log.indexes.offsets, log.transactions.aborts, range(offset, stable),
-            partition.high_watermark, partition.leader_epoch,
-        )  # fmt: skip
+            partition.resources.files,
+            region,
+            log.indexes.offsets,
+            log.transactions.aborts,
+            range(offset, stable),
+            partition.high_watermark,
+            partition.leader_epoch,
+        )
     except (KafkaStorageError, OSError) as error:
         region.handle.unpin()
         if isinstance(error, KafkaStorageError):
             partition.mark_open_log_suspect()
         raise
+
     return CommittedRead(cut.records, cut.aborts, cut.end_offset == stable and (is_at_end or region.size < size))
 
 
@@ -238,8 +265,13 @@ def _read_sealed(
 def _read_open(partition: Partition, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | None:
     if partition.unloaded is not None:
         partition.load()
-    log, ends, limit = partition.log, partition.read_ends, partition.high_position
-    resources, index = partition.resources, log.indexes.offsets
+
+    log = partition.log
+    ends = partition.read_ends
+    limit = partition.high_position
+    resources = partition.resources
+    index = log.indexes.offsets
+
     start = ends.get(offset)
     first_read = index.lookup(offset)[0] if start is None else offset  # a search reads the headers before the offset
     is_fresh = partition.fresh_offsets.is_fresh(first_read, partition.high_watermark, resources.clock.monotonic())
@@ -247,6 +279,7 @@ def _read_open(partition: Partition, offset: int, max_bytes: int, minimum_one: b
         max_bytes = resources.verifier.allowance(max_bytes, minimum_one)
     elif minimum_one:
         resources.verifier.begin_response()
+
     try:
         region = cut_region(resources.files, log.file, index, log.place, offset, start, limit, max_bytes, minimum_one)
         if not is_fresh:
@@ -262,6 +295,7 @@ def _read_open(partition: Partition, offset: int, max_bytes: int, minimum_one: b
     except KafkaStorageError:
         partition.mark_open_log_suspect()
         raise
+
     if region is not None and region.position + region.size == limit:
         ends.remember(partition.high_watermark, limit)
     return region

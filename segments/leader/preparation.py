@@ -63,7 +63,9 @@ def is_out_of_time(batch: memoryview, config: LogConfig, now_ms: int) -> bool:
     """Whether an append would refuse the timestamps in the header. If so, `prepared` finds the records at fault."""
     if len(batch) < HEADER_BYTES:
         return False
-    header, (minimum, maximum) = parse_header(batch), _times(config, now_ms)
+
+    header = parse_header(batch)
+    minimum, maximum = _times(config, now_ms)
     return header.max_timestamp > maximum or (header.base_timestamp < minimum and header.base_timestamp != NO_TIMESTAMP)
 
 
@@ -111,8 +113,10 @@ def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tupl
         header, records = unpack(batch, config.max_unpacked_bytes)
     except CorruptMessage as error:
         raise InvalidRecord(str(error)) from None
+
     needs_keys = config.needs_keys
     minimum, maximum = _times(config, now_ms)
+
     faults: dict[int, str] = {}
     late = without_key = 0
     latest = NO_TIMESTAMP
@@ -121,6 +125,7 @@ def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tupl
         timestamp = wrapped(header.base_timestamp + timestamp_delta)
         if timestamp > latest:
             latest = timestamp
+
         fault = None
         if not minimum <= timestamp <= maximum and timestamp != NO_TIMESTAMP:
             late += 1
@@ -130,6 +135,7 @@ def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tupl
             fault = NO_KEY
         if fault is not None and len(faults) < MAX_REPORTED_FAULTS:
             faults[index] = fault
+
     if late:
         raise RecordsOutOfTime(f"{late} records have timestamps out of range", faults)
     if without_key:

@@ -123,9 +123,11 @@ class PartitionQueue:
         """By producer id: batches that wait for the producer's earlier ones."""
         self.parked: dict[int, list[QueuedBatch]] = {}
         """By producer id: batches that wait for a ticket."""
+
         self.parked_batches = 0
         self.waiting_bytes = 0
         self.waiting_batches = 0
+
         self.is_writing = False
         """Whether a thread is checking or writing the first batch, or creating its file."""
         self.is_due = False

@@ -56,14 +56,18 @@ async def seal(partition: Partition) -> SealedSegment:
     """
     if partition.sealed is not None:
         return partition.sealed
+
     await _settle(partition)
     sealed: SealedSegment
     if not partition.log.segment.is_replicated and _must_sync(partition):
         await _wait_for_sync(partition)  # only then is its end certain
+
     if partition.log.is_rewound:
-        sealed, unwritten = await _finish_log(partition), await _start_next(partition)
+        sealed = await _finish_log(partition)
+        unwritten = await _start_next(partition)
     else:
         sealed, unwritten = await all_of(_finish_log(partition), _start_next(partition))
+
     _check_present(partition)
     partition.finish_seal(sealed, unwritten)
     return sealed
@@ -88,23 +92,28 @@ def _must_sync(partition: Partition) -> bool:
 
 async def _finish_log(partition: Partition) -> SealedSegment:
     _check_present(partition)
-    log, resources = partition.log, partition.resources
+    log = partition.log
+    resources = partition.resources
+
     if _must_sync(partition):
         await _wait_for_sync(partition)
     # Sync in the background, because a clean shutdown assumes that all sealed logs are on disk.
     elif log.synced_offset < log.end_offset:
         log.has_final_end = True
         resources.commit.request(log, lambda sync: None)
+
     if not log.has_final_end:
         await resources.commit.sync_file(log)  # if the sync fails, the journal keeps the acknowledged batches
     if log.segment.is_replicated and log.sync_error is not None:
         partition.sync_soon()  # its callback reports the failure, which the partition may not have seen yet
         raise SegmentGone(f"a sync of {partition} has failed, so another member seals it")
+
     if log.is_rewound:
         now_ms = resources.clock.now_ms()
         await _run(
             partition, partial(_rebuild, resources.files, log, partition.producers, partition.chain.sealed, now_ms)
         )
+
     blocks = None
     if log.index_files.are_behind(log.position):
         blocks = log.index_files.next_blocks(log.indexes, log.position, log.end_offset)
@@ -114,9 +123,11 @@ async def _finish_log(partition: Partition) -> SealedSegment:
 async def _start_next(partition: Partition) -> Snapshot | None:
     """Store the producer state for the next segment. Returns it if the disk refuses."""
     _check_present(partition)
-    log, resources = partition.log, partition.resources
-    snapshot = partition.producers.snapshot(resources.clock.now_ms())
+    log = partition.log
+    resources = partition.resources
+    snapshot = partition.producers.snapshot_and_expire(resources.clock.now_ms())
     start = SegmentStart(resources.files, log.folder, log.segment.id + 1, log.end_offset, encode_snapshot(snapshot))
+
     try:
         await store_start(resources, start, partial(resources.files.exists, log.folder.path))
     except OSError as error:
@@ -158,15 +169,19 @@ def _rebuild(files: Files, log: OpenLog, producers: Producers, sealed: list[Seal
 
     If the log can't be read, the lost batches are removed from the state that is in memory.
     """
-    fresh, before = OpenLog(log.segment, log.folder, log.file, files), producers.snapshot(now_ms)
+    fresh = OpenLog(log.segment, log.folder, log.file, files)
+    before = producers.snapshot(now_ms)
     try:
         LogRecovery(files, fresh, producers, sealed, now_ms).scan(limit=log.position)
-        log.indexes, log.index_files, log.transactions = fresh.indexes, fresh.index_files, fresh.transactions
+        log.indexes = fresh.indexes
+        log.index_files = fresh.index_files
+        log.transactions = fresh.transactions
     except OSError as error:
         logger.error("%s can't be read, so its producer state may be incomplete: %s", log.file.path, error)
         producers.restore(up_to(before, log.end_offset))
         log.indexes.offsets.truncate(log.position)
         log.indexes.times.truncate(log.end_offset)
+
     try:
         _cut(files, log.file.path, log.position)
     except OSError as error:

@@ -157,10 +157,12 @@ class SlowWrites:
         validated = validate(partition, batch, now_ms, origin, is_checked)
         if type(validated) is Appended:
             return validated
+
         try:
             handle = partition.log.open_for_write()
         except OSError as error:
             raise partition.write_failed(validated, error, now_ms) from error
+
         handle.pin()
         write = _Write(partition, batch, validated, handle, partition.log.position, now_ms, sender)
         writing = self._background.run(partial(write.run, self._files))

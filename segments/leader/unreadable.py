@@ -52,20 +52,23 @@ def check_for_unreadable(partition: Partition, offset: int) -> None:
     resources = partition.resources
     if resources.is_checking_unreadable:
         return
+
     if partition.unreadable is not None:
         offset = partition.unreadable.past(offset)
     region = read_records(partition, offset, MAX_CHECK_BYTES, minimum_one=True)
     if region is None:
         return
+
     resources.is_checking_unreadable = True
     if isinstance(region, bytes):  # another node holds the segment
-        read, start, end = partial(_from, region), 0, len(region)
+        read = partial(_from, region)
+        start = 0
+        end = len(region)
     else:
-        read, start, end = (
-            partial(resources.files.pread, region.handle.fd),
-            region.position,
-            region.position + region.size,
-        )
+        read = partial(resources.files.pread, region.handle.fd)
+        start = region.position
+        end = region.position + region.size
+
     check = resources.searches.run(partial(_find, read, start, end, offset))
     check.add_done_callback(partial(_check_ended, partition, offset, region))
 
@@ -80,6 +83,7 @@ def _check_ended(
     if not isinstance(region, bytes):
         region.handle.unpin()
     partition.resources.is_checking_unreadable = False
+
     if not check.cancelled() and isinstance(damage := check.exception(), DamagedLog):
         logger.error("%s is damaged at or after offset %d, where a consumer reads: %s", partition, offset, damage)
         if not partition.is_gone:
@@ -88,6 +92,7 @@ def _check_ended(
     if check.cancelled() or check.exception() is not None:
         logger.warning("%s: couldn't check the records at which a consumer is stuck: %s", partition, check)
         return
+
     found = check.result()
     known = partition.unreadable or UnreadableRanges()
     if found is not None and found.end <= partition.high_watermark and known.past(found.start) == found.start:
@@ -105,8 +110,10 @@ def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
     """Find the unreadable range that begins at `offset`, if any. Runs on a thread. Raises DamagedLog, OSError."""
     pause = Pace().step
     stops_s = perf_counter() + MAX_CHECK_S
-    end, reason = offset, ""
+    end = offset
+    reason = ""
     batches = scan_verified(read, start, limit)
+
     try:
         for position, header in batches:
             records = memoryview(read(header.size_bytes, position))[HEADER_BYTES:]
@@ -117,11 +124,13 @@ def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
             end = header.last_offset + 1
             if perf_counter() > stops_s:
                 break
+
         for _ in batches:  # verify the rest too: a damaged length there can send a consumer to a random offset
             pause()
     except DamagedLog:
         if not reason:
             raise
+
     return Unreadable(offset, end, reason) if reason else None
 
 

@@ -99,12 +99,14 @@ def validate(
         raise _without_lease(partition, batch, now_ms)
     if origin is MARKER:
         return _validate_marker(partition, batch, now_ms)
+
     size = len(batch)
     if size > partition.max_message_bytes:
         raise MessageTooLarge(f"a batch of {size} bytes: {partition} accepts at most {partition.max_message_bytes}")
     _, length, _, _, _, attributes, last_delta, base_timestamp, max_timestamp, producer_id, epoch, sequence, _ = (
         parse_header(batch) if is_checked else check_fields(batch)
     )
+
     append_time_ms = -1
     if partition.stamps:
         set_log_append_time(batch, now_ms)
@@ -118,6 +120,7 @@ def validate(
         )
     elif attributes & LOG_APPEND_TIME:
         set_create_time(batch)
+
     if partition.unloaded is not None:
         _load_for(partition, producer_id, epoch, sequence, now_ms)
     if producer_id >= 0 or attributes & TRANSACTIONAL:
@@ -131,6 +134,7 @@ def validate(
         if original is not None:
             is_acknowledged = original.end_offset <= partition.high_watermark
             return Appended(original.base_offset, original.end_offset, original.max_timestamp, is_acknowledged)
+
     pack_place(batch, 0, partition.log.end_offset, length, partition.leader_epoch)
     return size, last_delta + 1, max_timestamp, append_time_ms, producer_id, epoch, sequence
 
@@ -153,10 +157,13 @@ def _check_transactional(
         raise TransactionalIdAuthorizationFailed("a transactional batch needs a request with a transactional id")
     if producer_id < 0 or epoch < 0:
         raise InvalidRecord(f"a transactional batch of producer {producer_id}, epoch {epoch}")
-    producers, has_sequence = partition.producers, not partition.is_reserved
+
+    producers = partition.producers
+    has_sequence = not partition.is_reserved
     is_open = producer_id in partition.log.transactions.open
     if has_sequence:
         producers.check_after_marker(producer_id, epoch, sequence)
+
     if not (is_open and has_sequence and epoch == producers.epoch_of(producer_id)):
         check_ticket(producers, producer_id, epoch, origin.ticket, now_ms)
         if not is_open and len(partition.log.transactions.open) >= MAX_OPEN_TRANSACTIONS:
@@ -165,6 +172,7 @@ def _check_transactional(
             raise error
         if is_open and partition.log.transactions.open[producer_id].epoch not in (epoch, -1):
             raise InvalidTxnState(f"producer {producer_id} has a hanging transaction of an older epoch in {partition}")
+
     if not has_sequence:
         return None
     original = producers.check(producer_id, epoch, sequence, last_sequence, now_ms)
@@ -180,10 +188,12 @@ def _validate_marker(partition: Destination, batch: memoryview, now_ms: int) -> 
     acknowledged together with the producer's last marker.
     """
     partition.load()
-    marker, header = read_marker(batch), parse_header(batch)
+    marker = read_marker(batch)
+    header = parse_header(batch)
     if is_late(partition.producers, marker):
         end_offset = min(partition.producers.marker_end_offset(marker.producer_id), partition.log.end_offset)
         return Appended(-1, end_offset, -1, acknowledged=False)
+
     if partition.stamps:
         set_log_append_time(batch, now_ms)
     pack_place(batch, 0, partition.log.end_offset, header.batch_length, partition.leader_epoch)

@@ -48,30 +48,38 @@ class RecoveryPoint:
         return (self.segment_id, self.first_offset) == (segment.id, segment.first_offset)
 
     def encode(self) -> bytes:
-        return (
-            _POINT.pack(
-                self.segment_id,
-                self.first_offset,
-                self.end_offset,
-                self.position,
-                self.max_timestamp,
-                self.started_ms,
-                len(self.producers),
-                len(self.transactions),
-            )
-            + self.producers
-            + self.transactions
+        head = _POINT.pack(
+            self.segment_id,
+            self.first_offset,
+            self.end_offset,
+            self.position,
+            self.max_timestamp,
+            self.started_ms,
+            len(self.producers),
+            len(self.transactions),
         )
+        return head + self.producers + self.transactions
 
 
 def _decode(data: bytes, at: int) -> tuple[RecoveryPoint, int]:
     """The point that begins at `at`, and where it ends. The data passed the checksum of its file."""
     segment_id, first_offset, end_offset, position, max_timestamp, started_ms, *sizes = _POINT.unpack_from(data, at)
-    at += _POINT.size
-    middle, end = at + sizes[0], at + sum(sizes)
-    return RecoveryPoint(
-        segment_id, first_offset, end_offset, position, max_timestamp, started_ms, data[at:middle], data[middle:end]
-    ), end
+    producers_bytes, transactions_bytes = sizes
+    producers_at = at + _POINT.size
+    transactions_at = producers_at + producers_bytes
+    end = transactions_at + transactions_bytes
+
+    point = RecoveryPoint(
+        segment_id=segment_id,
+        first_offset=first_offset,
+        end_offset=end_offset,
+        position=position,
+        max_timestamp=max_timestamp,
+        started_ms=started_ms,
+        producers=data[producers_at:transactions_at],
+        transactions=data[transactions_at:end],
+    )
+    return point, end
 
 
 def read_checkpoint(files: Files, folder: PartitionFolder, segment_id: int, first_offset: int) -> RecoveryPoint | None:

@@ -70,9 +70,11 @@ def describe_missing(read: Read, position: int, end: int, next_offset: int, plac
     for at, header in _scan_past_damage(read, position, end, next_offset, place, []):
         if at > position and header.base_offset > next_offset:
             missing.append((next_offset, header.base_offset - 1))
-        position, next_offset = at + header.size_bytes, header.last_offset + 1
+        position = at + header.size_bytes
+        next_offset = header.last_offset + 1
     if position < max(end, place.size_bytes) and next_offset < place.end_offset:
         missing.append((next_offset, place.end_offset - 1))
+
     if not missing:
         return "the damaged batches"
     names = [str(first) if first == last else f"{first} to {last}" for first, last in missing[:MAX_NAMED_RANGES]]
@@ -125,14 +127,19 @@ def next_whole_batch(read: Read, position: int, end: int, next_offset: int, plac
     claimed_end = position
     if damaged is not None and (_fits(damaged, next_offset, place) or is_whole(read, position, end)):
         claimed_end = position + damaged.size_bytes
-    false_batches, checksum, summed = 0, 0, position + CRC_COVERS_FROM
+
+    false_batches = 0
+    checksum = 0
+    summed = position + CRC_COVERS_FROM
     for at, header in _candidates(read, position + 1, end, next_offset, place):
         if at < claimed_end and damaged is not None:
             if header.base_offset <= damaged.last_offset or at < summed:
                 continue
-            checksum, summed = _checksum(read, summed, at, checksum), at
+            checksum = _checksum(read, summed, at, checksum)
+            summed = at
             if checksum != damaged.crc:
                 continue
+
         if is_whole(read, at, end):
             return at
         false_batches += 1
@@ -152,11 +159,13 @@ def _candidates(
     if place.leader_epoch is None or len(place.epochs) > 1:
         yield from _matches(read, position, end, next_offset, place, _ANY_EPOCH_AND_MAGIC)
         return
+
     epochs = [place.leader_epoch]
     if (first := header_at(read, 0, end)) is not None:
         epochs.append(first.partition_leader_epoch)
     patterns = {re.escape(_EPOCH_AND_MAGIC.pack(epoch, CURRENT_MAGIC)) for epoch in epochs}
     yield from _matches(read, position, end, next_offset, place, b"|".join(sorted(patterns)))
+
     # An upgrade or a restore may have changed the segment's epoch. If the first header is damaged too, the epoch in the
     # batches is unknown, so try every plausible value.
     if place.max_other_epoch > 0 and next_offset == place.first_offset:
@@ -216,6 +225,7 @@ def remove_ranges(files: Files, path: str, ranges: Sequence[ByteRange], kept_pat
         is_tail = ranges[0].end == size
         starts = [0, *(batch_range.end for batch_range in ranges)]
         ends = [*(batch_range.start for batch_range in ranges), size]
+
         try:
             copy_out(files, path, ranges, kept_path)
             if not is_tail:
@@ -225,6 +235,7 @@ def remove_ranges(files: Files, path: str, ranges: Sequence[ByteRange], kept_pat
                 with suppress(OSError):  # the first error is the one to report
                     files.unlink(unfinished)
             raise
+
         if is_tail:
             files.ftruncate(fd, ranges[0].start)
             return

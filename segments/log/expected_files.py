@@ -40,7 +40,8 @@ class ExpectedFiles:
 
     def load(self, topics_folder: str, *, is_void: bool) -> None:
         """Read the list that the previous run left. With `is_void`, ignore its content. Raises OSError."""
-        self._topics_folder, self._path = topics_folder, f"{os.path.dirname(topics_folder)}/{EXPECTED_FILE}"
+        self._topics_folder = topics_folder
+        self._path = f"{os.path.dirname(topics_folder)}/{EXPECTED_FILE}"
         content = b"" if is_void else read_whole(self._files, self._path) or b""
         self._sizes = {name.decode(): int(size) for name, size in _LINE.findall(content)}
         self._sizes |= {name.partition("/")[0]: 0 for name in self._sizes}

@@ -29,7 +29,8 @@ class Gaps:
     __slots__ = ("ends", "starts")
 
     def __init__(self) -> None:
-        self.starts, self.ends = array("q"), array("q")
+        self.starts = array("q")
+        self.ends = array("q")
 
     @property
     def size_bytes(self) -> int:
@@ -75,8 +76,10 @@ def decode_any_gaps(data: bytes) -> tuple[Gaps, int, int] | None:
 
 
 def _gaps_in(payload: bytes) -> Gaps:
-    offsets, gaps = little_endian(array("q", payload[_HEAD.size :])), Gaps()
-    gaps.starts, gaps.ends = offsets[: len(offsets) // 2], offsets[len(offsets) // 2 :]
+    offsets = little_endian(array("q", payload[_HEAD.size :]))
+    gaps = Gaps()
+    gaps.starts = offsets[: len(offsets) // 2]
+    gaps.ends = offsets[len(offsets) // 2 :]
     return gaps
 
 

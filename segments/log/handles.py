@@ -56,14 +56,16 @@ class OpenFile:
 
     def _close(self) -> None:
         if self.fd >= 0:
-            fd, self.fd = self.fd, -1
+            fd = self.fd
+            self.fd = -1
             self._pool.files.close(fd)
 
     def __del__(self) -> None:
         """Close the descriptor even if an error dropped an unsent region without unpinning it."""
         if self._pins:
             self._pool.pinned -= 1
-            self._pool.dropped -= self._is_dropped
+            if self._is_dropped:
+                self._pool.dropped -= 1
         self._close()
 
 

@@ -52,6 +52,7 @@ def decode_blocks(data: bytes, columns: Columns, end_position: int) -> tuple[int
             break
         if crc32c(memoryview(data)[at + _CRC_BYTES : body_at + size]) != checksum:
             break
+
         parts = []
         for column in columns:
             part = array(column.typecode)
@@ -60,9 +61,11 @@ def decode_blocks(data: bytes, columns: Columns, end_position: int) -> tuple[int
             body_at += count * column.itemsize
         if count and any(column and part[0] < column[-1] for column, part in zip(columns, parts, strict=True)):
             break
+
         for column, part in zip(columns, parts, strict=True):
             column.extend(part)
-        at, covered = body_at, block_covered
+        at = body_at
+        covered = block_covered
     return at, covered
 
 
@@ -110,8 +113,10 @@ class IndexFiles:
         covered = min(index_covered, times_covered)
         if index_covered != times_covered:
             indexes, _, _ = self._decode(index_data, times_data, first_offset, covered)
+
         indexes.offsets.truncate(covered)
-        self._index_entries, self._times_entries = len(indexes.offsets), len(indexes.times)
+        self._index_entries = len(indexes.offsets)
+        self._times_entries = len(indexes.times)
         if indexes.times:
             indexes.max_timestamp = indexes.times.timestamps[-1]
         self.covered = covered
@@ -119,14 +124,16 @@ class IndexFiles:
 
     def synced_bytes(self) -> int:
         """How much of the log the offset index proves to have been synced. Raises OSError."""
-        offsets, data = SegmentIndexes(0).offsets, read_derived(self._files, self._index_path)
+        offsets = SegmentIndexes(0).offsets
+        data = read_derived(self._files, self._index_path)
         return decode_blocks(data, (offsets.relative_offsets, offsets.positions), sys.maxsize)[1]
 
     def _decode(
         self, index_data: bytes, times_data: bytes, first_offset: int, end_position: int
     ) -> tuple[SegmentIndexes, int, int]:
         indexes = SegmentIndexes(first_offset)
-        offsets, times = indexes.offsets, indexes.times
+        offsets = indexes.offsets
+        times = indexes.times
         self._index_bytes, index_covered = decode_blocks(
             index_data, (offsets.relative_offsets, offsets.positions), end_position
         )
@@ -141,16 +148,20 @@ class IndexFiles:
 
     def next_blocks(self, indexes: SegmentIndexes, covered: int, end_offset: int) -> IndexBlocks:
         """Encode the entries that aren't in the files yet, up to position `covered`, which is at `end_offset`."""
-        offsets, times = indexes.offsets, indexes.times
+        offsets = indexes.offsets
+        times = indexes.times
         entries = offsets.count_before(covered)
         time_entries = times.count_before(end_offset)
+
         blocks = IndexBlocks(
             encode_block((offsets.relative_offsets, offsets.positions), self._index_entries, entries, covered),
             self._index_bytes,
             encode_block((times.timestamps, times.relative_offsets), self._times_entries, time_entries, covered),
             self._times_bytes,
         )
-        self._index_entries, self._times_entries = entries, time_entries
+
+        self._index_entries = entries
+        self._times_entries = time_entries
         self._index_bytes += len(blocks.index)
         self._times_bytes += len(blocks.times)
         self.covered = covered

@@ -52,12 +52,15 @@ class SegmentIndexes:
 
     def thinned(self, max_entries: int) -> SegmentIndexes:
         """A copy of a sealed log's indexes with fewer entries, evenly spaced. Lookups then scan a little more."""
-        thin, step = SegmentIndexes(self.offsets.first_offset), -(-len(self.offsets) // max_entries)
+        thin = SegmentIndexes(self.offsets.first_offset)
+        step = -(-len(self.offsets) // max_entries)  # rounded up
         thin.offsets.relative_offsets = self.offsets.relative_offsets[::step]
         thin.offsets.positions = self.offsets.positions[::step]
         thin.times.timestamps = self.times.timestamps[::step]
         thin.times.relative_offsets = self.times.relative_offsets[::step]
-        thin.max_timestamp, thin.aborts, thin.gaps = self.max_timestamp, self.aborts, self.gaps
+        thin.max_timestamp = self.max_timestamp
+        thin.aborts = self.aborts
+        thin.gaps = self.gaps
         return thin
 
     def add_batches(self, batches: Iterable[tuple[int, BatchHeader]]) -> None:

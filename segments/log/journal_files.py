@@ -34,7 +34,9 @@ JOURNAL_FILES = ("journal-0", "journal-1")
 GROWTH_BYTES = 256 << 10
 """A file grows by this many zeros at a time. That delays one sync by about a millisecond."""
 
-BATCHES, CREATED, SYNCED = 1, 2, 3
+BATCHES = 1
+CREATED = 2
+SYNCED = 3
 """The kinds of entry.
 
 BATCHES holds bytes of a log. CREATED says that the log file is new, and holds its topic's name. SYNCED says that the
@@ -70,11 +72,13 @@ class JournalFile:
         self._fd: int | None = None
         self._use = b""
         self._is_named = False
+
         self.number = 0
         """The file with the higher number has the later frames."""
         self.position = 0
         """Where the next frame goes."""
         self._size_bytes = 0
+
         self.verdict = Verdict.WHOLE
         """Whether `load` found the file intact, torn or damaged."""
         self.synced_bytes = 0
@@ -83,26 +87,32 @@ class JournalFile:
     def begin(self, number: int) -> None:
         """Begin a new use of a file that has no frames."""
         assert not self.position
-        self.number, self._use = number, _USE.pack(_KIND, number, os.urandom(8))
+        self.number = number
+        self._use = _USE.pack(_KIND, number, os.urandom(8))
 
     def must_grow_for(self, size_bytes: int) -> bool:
         return self.position + _FRAME.size + size_bytes > self._size_bytes
 
     def append(self, entries: bytes) -> None:
         """Write a frame, and sync it. If that fails, the next frame takes its place."""
-        files, position = self._files, self.position
+        files = self._files
+        position = self.position
         if self._fd is None:
             self._fd = files.open(self.path, create=True)
+
         frame = _FRAME.pack(self._use, len(entries), crc32c(entries, crc32c(self._use))) + entries
         end = position + len(frame)
         if end > self._size_bytes:
             frame += bytes(-end % GROWTH_BYTES)
+
         write_exactly(files, self._fd, frame, position)
         files.fdatasync(self._fd)
         if not self._is_named:
             files.sync_folder(os.path.dirname(self.path))
             self._is_named = True
-        self.position, self._size_bytes = end, max(self._size_bytes, position + len(frame))
+
+        self._size_bytes = max(self._size_bytes, position + len(frame))
+        self.position = end
 
     def frames(self) -> list[memoryview]:
         """The entries of each intact frame."""
@@ -116,7 +126,10 @@ class JournalFile:
         data = read_whole(self._files, self.path) or b""
         use, frames, intact_bytes, end = _scan(data)
         if frames:
-            self._use, self.number, self.position = use, _USE.unpack(use)[1], end
+            self._use = use
+            self.number = _USE.unpack(use)[1]
+            self.position = end
+
         has_bad_end = bool(use) and data.startswith(use, end)
         used_bytes = len(data) if has_bad_end else end
         last_start = end if has_bad_end or not frames else end - _FRAME.size - len(frames[-1])
@@ -146,10 +159,13 @@ class JournalFile:
         if self._files.exists(self.path):
             self._files.unlink(self.path)
             self._files.sync_folder(os.path.dirname(self.path))
-        self._is_named, self.position, self._size_bytes = False, 0, 0
+        self._is_named = False
+        self.position = 0
+        self._size_bytes = 0
 
     def close(self) -> None:
-        fd, self._fd = self._fd, None
+        fd = self._fd
+        self._fd = None
         if fd is not None:
             self._files.close(fd)
 
@@ -202,8 +218,14 @@ def _last_use(data: bytes) -> bytes:
 
 
 def _scan(data: bytes) -> _Scan:
-    use, frames, intact_bytes, end = _last_use(data), [], 0, 0
-    for at, _, entries in _intact_frames(data, use) if use else ():
+    use = _last_use(data)
+    if not use:
+        return _Scan(use, [], 0, 0)
+
+    frames = []
+    intact_bytes = 0
+    end = 0
+    for at, _, entries in _intact_frames(data, use):
         frames.append(entries)
         end = at + _FRAME.size + len(entries)
         if at == intact_bytes:
@@ -266,6 +288,7 @@ class JournaledLog:
             folder.create(path)
         elif not files.exists(path):
             return
+
         fd = files.open(path)
         try:
             for position, data in self.runs:
@@ -278,6 +301,7 @@ class JournaledLog:
             files.fdatasync(fd)
         finally:
             files.close(fd)
+
         if self.producers is not None:
             _replay_producers(files, path.removesuffix(LOG) + PRODUCERS, self.producers)
         if self.topic is not None:
@@ -309,6 +333,7 @@ def journaled_logs(frames: Iterable[memoryview]) -> dict[bytes, JournaledLog]:
         if kind == SYNCED:
             logs.pop(log_id, None)
             continue
+
         log = logs.get(log_id) or logs.setdefault(log_id, JournaledLog(log_id))
         if kind == CREATED and position == OF_PRODUCERS:
             log.producers = bytes(data)

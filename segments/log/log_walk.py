@@ -34,9 +34,11 @@ def find_batch(files: Files, fd: int, position: int, end: int, offset: int) -> t
             if base_offset + last_delta >= offset:
                 return position + at, length + LOG_OVERHEAD_BYTES
             at += length + LOG_OVERHEAD_BYTES
+
         if not at:
             break
         position += at
+
     if position == end:
         return end, 0
     raise KafkaStorageError(f"no batch at position {position} while looking for offset {offset}")
@@ -59,6 +61,7 @@ def last_boundary(files: Files, fd: int, position: int, limit: int) -> int:
             if boundary + after > limit:
                 return boundary + at
             at = after
+
         if not at:
             break
         boundary += at

@@ -74,13 +74,16 @@ class OpenLog:
         self.folder = folder
         self.id = pack_log_id(folder.topic_id, folder.index, segment.id)
         """Identifies this log in the journal's entries."""
+
         self.indexes = SegmentIndexes(segment.first_offset)
         self.index_files = IndexFiles(files, folder, segment.id)
         self.transactions = Transactions(segment.first_offset, segment.transactions)
+
         self.end_offset = segment.first_offset
         """The offset that the next batch gets."""
         self.position = 0
         """Where the next batch goes."""
+
         self.synced_offset = segment.first_offset
         self.synced_position = 0
         self.synced_max_timestamp = NO_TIMESTAMP
@@ -93,12 +96,14 @@ class OpenLog:
         """How far the commit thread has synced the log. The event loop updates `synced_position` a little later."""
         self.recent: bytearray | None = None
         """What `write` has written since the last request for a sync, so that the journal needn't read it back."""
+
         self.checkpoint_position = 0
         """The position of the last checkpoint, where a recovery starts scanning."""
         self.is_damaged = False
         """Whether anything has found damage before `position`. A failover then can't rely on this log."""
         self.started_ms = -1
         """When the first batch came; -1 while there is none."""
+
         self.folders_to_sync: tuple[str, ...] = ()
         """Folders whose entries must be on disk before any batch counts as synced."""
         self.has_file = False
@@ -107,6 +112,7 @@ class OpenLog:
         """Why a thread couldn't make the file: the next write fails with it."""
         self.has_leftover = False
         """Whether a failed write may have left bytes past the end."""
+
         self.is_rewound = False
         """Whether a sync has failed, and the log was rewound to its end at the last successful sync."""
         self.has_final_end = False
@@ -114,6 +120,7 @@ class OpenLog:
 
         Syncs then bypass the journal, and a failed sync doesn't rewind the log.
         """
+
         self.unwritten_producers: Snapshot | None = None
         """The producer state at the first offset, if its file couldn't be written.
 
@@ -177,6 +184,7 @@ class OpenLog:
             handle = self.open_for_write()
         else:
             handle.was_used = True
+
         try:
             if self._pwrite(handle.fd, batch, self.position) != len(batch):
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
@@ -184,6 +192,7 @@ class OpenLog:
             record_failed_append(self._files, self.file.path, error)
             self.undo_write()
             raise
+
         recent = self.recent
         if recent is not None:
             if len(recent) + len(batch) <= MAX_JOURNALED_BYTES:
@@ -194,8 +203,10 @@ class OpenLog:
     def open_for_write(self) -> OpenFile:
         """Create or open the file, and remove any bytes past the end. Raises OSError."""
         if self.file_error is not None:
-            error, self.file_error = self.file_error, None
+            error = self.file_error
+            self.file_error = None
             raise error
+
         if not self.position and not self.folders_to_sync:
             self.folders_to_sync = self.folder.create(self.file.path)
         handle = self.file.open(create=not self.has_file)
@@ -205,13 +216,16 @@ class OpenLog:
 
     def undo_write(self) -> None:
         """Remove whatever a failed write has left past the end."""
-        self.has_leftover, self.recent = True, None
+        self.has_leftover = True
+        self.recent = None
         with suppress(OSError):  # the next write retries this, and doesn't proceed until it succeeds
             self.cut_leftover()
 
     def advance(self, size: int, entries: int, max_timestamp: int) -> None:
         """Move the end past a batch that was written at `position`."""
-        position, offset, indexes = self.position, self.end_offset, self.indexes
+        position = self.position
+        offset = self.end_offset
+        indexes = self.indexes
         if position >= indexes.offsets.next_position:
             indexes.add_batch(offset, position, max_timestamp)
         elif max_timestamp > indexes.max_timestamp:
@@ -234,7 +248,8 @@ class OpenLog:
 
     def synced_to(self, end_offset: int, position: int, max_timestamp: int) -> None:
         """Record that the log is on disk up to here, along with the names of its file and folder."""
-        self.synced_offset, self.synced_position = end_offset, position
+        self.synced_offset = end_offset
+        self.synced_position = position
         self.synced_max_timestamp = max_timestamp
         if end_offset > self.flush_offset:
             self.flush_offset = end_offset

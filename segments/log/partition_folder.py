@@ -20,8 +20,14 @@ logger = logging.getLogger("walrusmq.segments")
 
 TOPIC_ID_BYTES = 16
 TOPIC_NAME_FILE = "topic"
-LOG, INDEX, TIMES, PRODUCERS, CHECKPOINT = "log", "index", "times", "producers", "checkpoint"
-ABORTS, GAPS, FLOOR = "aborts", "gaps", "floor"
+LOG = "log"
+INDEX = "index"
+TIMES = "times"
+PRODUCERS = "producers"
+CHECKPOINT = "checkpoint"
+ABORTS = "aborts"
+GAPS = "gaps"
+FLOOR = "floor"
 UNSYNCED = "unsynced"
 """Marks a log whose sync failed. The page cache may hold data that it wrongly considers written."""
 INDEXES = (INDEX, TIMES, ABORTS)
@@ -50,14 +56,27 @@ class PartitionFolder:
     """Where one partition's files are. The folder is only created by the first append."""
 
     __slots__ = (
-        "_files", "_has_name", "_parent", "_unwritten_marks", "index", "is_durable", "is_made", "path", "topic",
+        "_files",
+        "_has_name",
+        "_parent",
+        "_unwritten_marks",
+        "index",
+        "is_durable",
+        "is_made",
+        "path",
+        "topic",
         "topic_id",
-    )  # fmt: skip
+    )
 
     def __init__(
-        self, files: Files, parent: str, topic: str, topic_id: bytes, index: int,
+        self,
+        files: Files,
+        parent: str,
+        topic: str,
+        topic_id: bytes,
+        index: int,
         unwritten_marks: set[str] | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """``unwritten_marks`` is the store's set of `UNSYNCED` files that couldn't be created on disk."""
         self._files = files
         self._unwritten_marks = set() if unwritten_marks is None else unwritten_marks
@@ -146,8 +165,10 @@ class PartitionFolder:
         logger.error(
             "the metadata doesn't know %s (%s): it is kept as %s. `walrusmq dump FILE --export` prints its records. "
             "Delete the file once you don't need them",
-            path, self.topic, kept_path,
-        )  # fmt: skip
+            path,
+            self.topic,
+            kept_path,
+        )
 
     def set_aside_damaged(self, segment_id: int, generation: int) -> None:
         """Set aside a log that has unreadable parts. Raises OSError."""
@@ -156,14 +177,16 @@ class PartitionFolder:
 
     def move_logs(self, logs: Iterable[tuple[int, int]], parent: str) -> None:
         """Move logs, given by id and generation, to this partition's folder in ``parent``. Raises OSError."""
-        files, target = self._files, PartitionFolder(self._files, parent, self.topic, self.topic_id, self.index)
+        files = self._files
+        target = PartitionFolder(self._files, parent, self.topic, self.topic_id, self.index)
+
         files.mkdir(parent)
         files.mkdir(target.path)
-        write_whole(
-            files, f"{target.path}/{TOPIC_NAME_FILE}", read_whole(files, f"{self.path}/{TOPIC_NAME_FILE}") or b""
-        )
+        topic_name = read_whole(files, f"{self.path}/{TOPIC_NAME_FILE}") or b""
+        write_whole(files, f"{target.path}/{TOPIC_NAME_FILE}", topic_name)
         for folder in (self._parent, parent.rpartition("/")[0], parent):
             files.sync_folder(folder)
+
         for segment_id, generation in logs:
             self._set_aside(segment_id, generation, target.file(segment_id, LOG, generation))
 
@@ -195,15 +218,18 @@ class PartitionFolder:
             return (self.path,)
         if self._has_name:
             return (self.path, self._parent)
+
         self.is_made = True
         name = self.topic.encode()
         self._files.mkdir(self.path)
         self._files.close(self._files.open(log_path, create=True))  # before the name file, see `had_log`
+
         fd = self._files.open(f"{self.path}/{TOPIC_NAME_FILE}", create=True)
         try:
             write_exactly(self._files, fd, name, 0)
         finally:
             self._files.close(fd)
+
         self._has_name = True
         return (self.path, self._parent)
 
@@ -269,10 +295,12 @@ class PartitionFolder:
         """
         generations = {segment.id: segment.generation for segment in sealed}
         shared = {segment.id for segment in sealed if not holds_alone(segment)}
+
         for name in self._files.listdir(self.path):
             path = f"{self.path}/{name}"
             if name.endswith(UNFINISHED):
                 self._files.unlink(path)
+
             parsed = parse_file_name(name)
             if parsed is None:
                 continue
@@ -284,6 +312,7 @@ class PartitionFolder:
                 continue
             if suffix in OF_A_LOG and generations.get(segment_id) == generation:
                 continue
+
             if suffix == LOG and self._files.size_of(path):
                 if segment_id > open_id or not self._has_all(filter(holds_alone, sealed)):
                     kept_path = self.path_aside(path)
@@ -312,7 +341,9 @@ class PartitionFolder:
 
     def remove_empty(self, segment_ids: Iterable[int]) -> None:
         """Remove the files of each listed segment whose log of generation 0 is empty or missing. Raises OSError."""
-        self.remove_segments((each, 0) for each in segment_ids if not self._files.size_of(self.file(each, LOG)))
+        self.remove_segments(
+            (segment_id, 0) for segment_id in segment_ids if not self._files.size_of(self.file(segment_id, LOG))
+        )
 
     def remove_log(self, segment_id: int, generation: int) -> None:
         """Remove one generation of a segment's log. Raises OSError."""

@@ -78,17 +78,20 @@ def load_producers(
 
     `sealed` lists the earlier segments. Raises OSError.
     """
-    folder, segment = log.folder, log.segment
+    folder = log.folder
+    segment = log.segment
     snapshot = read_producers(files, folder, segment.id, segment.first_offset)
     begin = len(sealed)
     while snapshot is None and begin > 0:
         begin -= 1
         snapshot = read_producers(files, folder, sealed[begin].id, sealed[begin].first_offset)
+
     producers.restore(snapshot or [])
     for info in sealed[begin:]:
         _observe(files, folder, info, producers, now_ms)
     if begin == len(sealed):
         return False
+
     # The rebuilt state may be incomplete. A file would keep a failover from asking other replicas for the exact state.
     if not segment.is_replicated:
         save_producers(files, log, producers.snapshot(now_ms))
@@ -111,15 +114,18 @@ def observe_log(files: Files, path: str, place: LogPlace, producers: Producers, 
 def _observe(files: Files, folder: PartitionFolder, segment: SealedSegment, producers: Producers, now_ms: int) -> None:
     if not segment.size_bytes:
         return
+
     path = folder.file(segment.id, LOG, segment.generation)
     try:
         fd = files.open(path)
     except FileNotFoundError:
         logger.error("%s is missing: the sequence numbers in it are lost", path)
         return
+
     try:
         read = partial(files.pread, fd)
-        size, intact_bytes = min(files.size(fd), segment.size_bytes), 0
+        size = min(files.size(fd), segment.size_bytes)
+        intact_bytes = 0
         for position, header in scan_intact(read, size, LogPlace.of_sealed(segment, load_gaps(files, path, segment))):
             intact_bytes += header.size_bytes
             producers.observe(header, now_ms, marker_at(read, position, header))

@@ -18,10 +18,8 @@ def up_to(snapshot: Snapshot, end_offset: int) -> Snapshot:
     """Return the snapshot without the batches and markers after `end_offset`. Producers left with none are dropped."""
     kept = []
     for producer in snapshot:
-        batches, known = (
-            tuple(each for each in producer.batches if each.end_offset <= end_offset),
-            producer.transactions,
-        )
+        batches = tuple(batch for batch in producer.batches if batch.end_offset <= end_offset)
+        known = producer.transactions
         # The last marker is lost, so its transaction is open again. The previous transaction had ended, since a
         # producer has only one transaction at a time.
         if known.marker_end_offset > end_offset:
@@ -38,10 +36,11 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
         out += _PRODUCER.pack(producer_id, epoch, last_seen_ms, len(batches))
         for batch in batches:
             out += _BATCH.pack(*batch)
-    out += _senders(len(snapshot)).pack(*(each.sender for each in snapshot))
-    for place, each in enumerate(snapshot):
-        if each.transactions != NO_TRANSACTIONS:
-            out += _TRANSACTIONS.pack(place, *each.transactions)
+
+    out += _senders(len(snapshot)).pack(*(producer.sender for producer in snapshot))
+    for place, producer in enumerate(snapshot):
+        if producer.transactions != NO_TRANSACTIONS:
+            out += _TRANSACTIONS.pack(place, *producer.transactions)
     return bytes(out)
 
 
@@ -57,10 +56,12 @@ def decode_snapshot(data: bytes) -> Snapshot:
         batches = tuple(map(ProducerBatch._make, _BATCH.iter_unpack(data[position:end])))
         position = end
         snapshot.append(ProducerSnapshot(producer_id, epoch, last_seen_ms, batches))
+
     if position == len(data):
         return snapshot  # the older format, without senders
     senders = _senders(count).unpack_from(data, position)
-    snapshot = [each._replace(sender=sender) for each, sender in zip(snapshot, senders, strict=True)]
+    snapshot = [producer._replace(sender=sender) for producer, sender in zip(snapshot, senders, strict=True)]
+
     for place, *fields in _TRANSACTIONS.iter_unpack(data[position + _senders(count).size :]):
         if place >= count:
             raise struct.error(f"transactions of producer {place}, where there are {count}")

@@ -164,7 +164,10 @@ class ProducerTotals:
     def change(self, before: int, after: int) -> None:
         """Record a change in a partition's producer count."""
         self.producers += after - before
-        self.partitions += bool(after) - bool(before)
+        if after and not before:
+            self.partitions += 1
+        elif before and not after:
+            self.partitions -= 1
 
     def leave_room_for(self, producers: int) -> bool:
         """Whether a partition with this many producers may have one more."""
@@ -175,9 +178,16 @@ class Producers:
     """The producers of one partition."""
 
     __slots__ = (
-        "_admitted", "_complete_ms", "_crowded_ms", "_paused_s", "_refusals", "_states", "_totals", "expiration_ms",
+        "_admitted",
+        "_complete_ms",
+        "_crowded_ms",
+        "_paused_s",
+        "_refusals",
+        "_states",
+        "_totals",
+        "expiration_ms",
         "restored_offset",
-    )  # fmt: skip
+    )
 
     def __init__(
         self,
@@ -223,10 +233,12 @@ class Producers:
             for batch in state.batches:
                 if batch.base_sequence == base_sequence and batch.last_sequence == last_sequence:
                     return batch
+
         if is_ahead(self._complete_ms - HAND_OVER_MS, now_ms) or is_ahead(self._crowded_ms, now_ms):
             self._lower_future_times(now_ms)
         if self._refusals:
             self._refuse_behind(producer_id, epoch, base_sequence, now_ms)
+
         may_be_early = (
             base_sequence and (state is None or epoch >= state.epoch) and self._awake_ms(now_ms) < self._complete_ms
         )
@@ -236,6 +248,7 @@ class Producers:
             raise EarlierBatchesPending(
                 f"producer {producer_id}: earlier batches may still come from the previous leader"
             )
+
         if state is None:
             if self._crowded_ms:
                 self._check_room(producer_id, epoch, base_sequence, now_ms)
@@ -243,13 +256,16 @@ class Producers:
         if state.has_expired(now_ms, self.expiration_ms):
             self._forget([producer_id])
             return None
+
         if epoch < state.epoch:
             raise InvalidProducerEpoch(f"producer {producer_id} sent epoch {epoch}, its epoch here is {state.epoch}")
         if epoch > state.epoch and base_sequence == 0:
             return None
+
         is_later = epoch > state.epoch or comes_after(base_sequence, state.next_sequence)
         if is_later and state.end_offset < self.restored_offset:
             return None
+
         expected = state.next_sequence if epoch == state.epoch else 0
         raise OutOfOrderSequenceNumber(
             f"producer {producer_id}, epoch {epoch}: sequence number {base_sequence} where {expected} is next"
@@ -314,9 +330,9 @@ class Producers:
     def refused(self, now_ms: int) -> list[tuple[int, int, int]]:
         """The producer id, epoch and sequence number of the batches that are expected to be sent again."""
         return [
-            (key, each.epoch, each.base_sequence)
-            for key, each in self._refusals.items()
-            if self._awake_ms(now_ms) < each.until_ms
+            (key, refusal.epoch, refusal.base_sequence)
+            for key, refusal in self._refusals.items()
+            if self._awake_ms(now_ms) < refusal.until_ms
         ]
 
     def refuse(self, producer_id: int, epoch: int, base_sequence: int, error: KafkaError, now_ms: int) -> None:
@@ -326,12 +342,14 @@ class Producers:
         epoch, and resends records that other partitions have stored. And if the producer is unknown, it may start at
         any sequence number, so its later batches would be stored ahead of the refused batch.
         """
-        refusal, awake_ms = self._refusals.get(producer_id), self._awake_ms(now_ms)
+        refusal = self._refusals.get(producer_id)
+        awake_ms = self._awake_ms(now_ms)
         if refusal is not None and refusal.epoch == epoch and awake_ms < refusal.until_ms:
             if comes_after(base_sequence, refusal.base_sequence):
                 return
         elif len(self._refusals) >= MAX_REFUSALS:
             self._forget_refusals()
+
         self._refusals[producer_id] = _Refusal(epoch, base_sequence, awake_ms + REFUSAL_MS, type(error), str(error))
 
     def refuse_lost(self, end_offset: int, error: KafkaError, now_ms: int) -> None:
@@ -361,6 +379,7 @@ class Producers:
             self._clear_refusal(producer_id, epoch, batch.base_sequence)
         if state is None:
             state = self._add(producer_id, epoch, sender, now_ms)
+
         batches = state.batches
         if epoch != state.epoch:
             state.epoch = epoch
@@ -368,6 +387,7 @@ class Producers:
         batches.append(batch)
         if len(batches) > REMEMBERED_BATCHES:
             del batches[0]
+
         state.next_sequence = (batch[1] + 1) & MAX_SEQUENCE
         state.last_seen_ms = now_ms
 
@@ -383,8 +403,10 @@ class Producers:
         if state is None:
             state = self._add(marker.producer_id, marker.epoch, UNKNOWN_SENDER, now_ms)
         if marker.epoch > state.epoch:
-            state.epoch, state.next_sequence = marker.epoch, 0
+            state.epoch = marker.epoch
+            state.next_sequence = 0
             state.batches.clear()
+
         number = state.transactions.closed_number if marker.number == NO_NUMBER else marker.number
         state.transactions = TransactionState(False, number, end_offset, now_ms)
         state.last_seen_ms = now_ms
@@ -405,20 +427,28 @@ class Producers:
     def snapshot(self, now_ms: int) -> Snapshot:
         """The current state, without producers that have expired."""
         self._lower_future_times(now_ms)
-        oldest = now_ms - self.expiration_ms
         return [
-            ProducerSnapshot(key, each.epoch, each.last_seen_ms, tuple(each.batches), each.sender, each.transactions)
-            for key, each in self._states.items()
-            if each.last_seen_ms > oldest or each.must_stay(now_ms)
+            ProducerSnapshot(
+                key, state.epoch, state.last_seen_ms, tuple(state.batches), state.sender, state.transactions
+            )
+            for key, state in self._states.items()
+            if not state.has_expired(now_ms, self.expiration_ms)
         ]
+
+    def snapshot_and_expire(self, now_ms: int) -> Snapshot:
+        """Take a `snapshot`, and free the expired producers, which would otherwise stay until their room is needed."""
+        snapshot = self.snapshot(now_ms)
+        if len(snapshot) < len(self._states):
+            self._forget(self._states.keys() - {producer.producer_id for producer in snapshot})
+        return snapshot
 
     def last_offsets(self, now_ms: int) -> dict[int, int]:
         """Map the id of each unexpired producer to the last offset of its last batch."""
-        return {each.producer_id: each.batches[-1].end_offset - 1 for each in self.snapshot(now_ms) if each.batches}
+        return {state.producer_id: state.batches[-1].end_offset - 1 for state in self.snapshot(now_ms) if state.batches}
 
     def last_markers(self, now_ms: int) -> set[int]:
         """Return the offsets of the unexpired producers' last markers."""
-        return {end - 1 for each in self.snapshot(now_ms) if (end := each.transactions.marker_end_offset) >= 0}
+        return {end - 1 for state in self.snapshot(now_ms) if (end := state.transactions.marker_end_offset) >= 0}
 
     def restore(self, snapshot: Snapshot) -> None:
         """Replace the state with a snapshot."""
@@ -427,12 +457,9 @@ class Producers:
             state = self._states[producer_id] = _Producer(epoch, sender)
             state.batches.extend(batches)
             state.next_sequence = (batches[-1].last_sequence + 1) & MAX_SEQUENCE if batches else 0
-            state.last_seen_ms, state.transactions = last_seen_ms, transactions
+            state.last_seen_ms = last_seen_ms
+            state.transactions = transactions
         self._totals.change(0, len(self._states))
-
-    def forget_expired(self, now_ms: int) -> None:
-        """Free the producers that have expired. Otherwise they stay until their room is needed."""
-        self._forget([key for key, state in self._states.items() if state.has_expired(now_ms, self.expiration_ms)])
 
     def clear(self) -> None:
         """Drop all state, because the partition is gone."""
@@ -504,7 +531,7 @@ class Producers:
     def _forget_refusals(self) -> None:
         """Evict the oldest refusals of the sender with the most refusals. Unknown producers count as one sender."""
         states = self._states
-        senders = {each: states[each].sender if each in states else UNKNOWN_SENDER for each in self._refusals}
+        senders = {key: states[key].sender if key in states else UNKNOWN_SENDER for key in self._refusals}
         ((maximum, count),) = Counter(senders.values()).most_common(1)
         theirs = (producer_id for producer_id, sender in senders.items() if sender == maximum)
         for producer_id in islice(theirs, 1 + count // EVICT_ONE_IN):

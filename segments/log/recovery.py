@@ -132,7 +132,8 @@ class LogRecovery:
         segment = self._log.segment
         point = read_checkpoint(self._files, self._folder, segment.id, segment.first_offset)
         if point is not None:
-            self.synced_bytes, self._synced_offset = max(self.synced_bytes, point.position), point.end_offset
+            self.synced_bytes = max(self.synced_bytes, point.position)
+            self._synced_offset = point.end_offset
         if self._path == self._folder.file(segment.id, LOG):  # a compacted log has indexes of its own
             self.synced_bytes = max(self.synced_bytes, self._log.index_files.synced_bytes())
         return point
@@ -146,18 +147,22 @@ class LogRecovery:
 
     def recover(self) -> None:
         """`scan` a partition's last log, and skip the offsets that an earlier start has found lost. Raises OSError."""
-        log, segment = self._log, self._log.segment
+        log = self._log
+        segment = self._log.segment
         floor = 0 if segment.is_replicated else read_floor(self._files, self._folder, segment.id)
         self.scan()
         if floor <= log.end_offset:
             return
+
         if not self.recovery.verdict.is_loss:
             self.recovery.verdict = Verdict.SHORT
             self._folder.allow_gaps(segment.id)
             logger.error(
                 "%s (%s) lost its records from offset %d on, as an earlier recovery found. It continues after a gap",
-                self._path, self._folder.topic, log.end_offset,
-            )  # fmt: skip
+                self._path,
+                self._folder.topic,
+                log.end_offset,
+            )
         log.skip_to(min(floor, segment.first_offset + MAX_RELATIVE_OFFSET))
 
     def scan(self, limit: int | None = None, *, from_start: bool = False) -> None:
@@ -166,21 +171,27 @@ class LogRecovery:
         With `limit`, only the log before that position is scanned, and the log's file isn't changed. That is used after
         a failed sync, and by `scan_prefix`. With `from_start`, the scan doesn't skip to the checkpoint. Raises OSError.
         """
-        log, size, point = self._log, self._files.size_of(self._path), self._gather_proofs()
+        log = self._log
+        size = self._files.size_of(self._path)
+        point = self._gather_proofs()
         end = min(size or 0, sys.maxsize if limit is None else limit)
+
         if size is None:
             self._record_verdict(self._judge(None, 0), 0)
             self._load_producers()
             self._files.sync_folder(self._folder.path)
             log.skip_to(0 if log.segment.is_replicated else self._synced_offset)
             return
+
         with opened(self._files, self._path) as fd:
             read = partial(self._files.pread, fd)
             if point is None or point.position > end or from_start:
                 self._load_producers()
             else:
                 self._begin_at(point, read)
-            begin, place = log.position, self._place(end)
+
+            begin = log.position
+            place = self._place(end)
             self._scan_from_here(read, place)
             if (uploaded := self.uploaded_end) is not None and log.position < uploaded.position <= end:
                 self._skip_uploaded(uploaded, read)
@@ -191,12 +202,14 @@ class LogRecovery:
             if not damage and self._misplaced_last(read, end) is not None:
                 is_followed = not self._may_be_torn(read, ByteRange(log.position, log.position + HEADER_BYTES))
             self._record_verdict(self._judge(end, log.position, is_followed=is_followed), end)
+
             damage = self._unusable(read, damage, end) if limit is None else []
             if damage:
                 missing = self._describe_missing(read, damage, end)
                 self._prepare_gap(self._synced_offset)
             if limit is None and not damage:
                 self._finish(fd, begin, size)
+
         if damage:
             self._scan_without(damage, begin, missing)
         log.synced_to(log.end_offset, log.position, log.indexes.max_timestamp)
@@ -248,11 +261,13 @@ class LogRecovery:
 
         With `is_kept`, the removed bytes are set aside. Raises OSError.
         """
-        log, size = self._log, self._files.size_of(self._path)
+        log = self._log
+        size = self._files.size_of(self._path)
         if self.recovery.verdict.is_loss:
             self._remove_proofs()
         if size is None:
             return
+
         if is_kept and log.position < size:
             remove_ranges(self._files, self._path, [ByteRange(log.position, size)], self._folder.path_aside(self._path))
         with opened(self._files, self._path) as fd:
@@ -290,13 +305,15 @@ class LogRecovery:
         batches are removed from the log too, which keeps the records in order. They are set aside instead of deleted,
         because a sector that was zeroed after a sync looks the same as such a hole.
         """
-        start, segment_id = self._log.position, self._log.segment.id
+        start = self._log.position
+        segment_id = self._log.segment.id
         if not damage and self.recovery.verdict is Verdict.DAMAGED:
             if (last := self._misplaced_last(read, end)) is not None and not self._folder.allows_gaps(segment_id):
                 self._synced_offset = max(self._synced_offset, self._log.end_offset + last.last_offset_delta + 1)
             else:
                 self._skip_offsets(read, start, end)
             return [ByteRange(start, end)]
+
         for place, bad in enumerate(damage):
             if self._may_be_torn(read, bad):
                 self._skip_offsets(read, damage[-1].end, end, may_be_torn=True)
@@ -305,7 +322,8 @@ class LogRecovery:
 
     def _skip_offsets(self, read: Read, position: int, end: int, *, may_be_torn: bool = False) -> None:
         """Make sure that the offsets of the batches at or after `position` aren't reused, judging by their headers."""
-        end_offset, unknown = self._log.end_offset, self._log.end_offset + UNKNOWN_ENTRIES
+        end_offset = self._log.end_offset
+        unknown = self._log.end_offset + UNKNOWN_ENTRIES
         try:
             for _, header in scan_headers(read, position, end):
                 if not end_offset <= header.base_offset <= header.last_offset < unknown:
@@ -317,7 +335,8 @@ class LogRecovery:
 
     def _describe_missing(self, read: Read, damage: list[ByteRange], end: int) -> str:
         """Name the offsets in these ranges, without those of a torn tail."""
-        log, place = self._log, self._place(end)
+        log = self._log
+        place = self._place(end)
         if (following := header_at(read, damage[-1].end, end)) is None:
             place = place._replace(end_offset=self._synced_offset)
         else:
@@ -327,20 +346,32 @@ class LogRecovery:
 
     def _scan_without(self, damage: list[ByteRange], begin: int, missing: str) -> None:
         """Remove the damaged ranges, and resume the scan at the first of them. `missing` names their offsets."""
-        log, files, recovery = self._log, self._files, self.recovery
+        log = self._log
+        files = self._files
+        recovery = self.recovery
         kept_path = self._folder.path_aside(self._path)
-        damaged_at, last_offset, reason = log.position, log.end_offset - 1, recovery.cut_reason
+        damaged_at = log.position
+        last_offset = log.end_offset - 1
+        reason = recovery.cut_reason
         reaches_end = damage[-1].end == files.size_of(self._path)
+
         remove_ranges(files, self._path, damage, kept_path)
         if damaged_at < self.synced_bytes:
             self._remove_proofs()
-        recovery.cut_bytes, recovery.cut_reason = 0, ""
+
+        recovery.cut_bytes = 0
+        recovery.cut_reason = ""
         self.log_start_offset = sys.maxsize  # the mark that allows the new gaps may be missing on a full disk
         with opened(files, self._path) as fd:
             size = files.size(fd)
             self._scan_from_here(partial(files.pread, fd), self._place(size))
             self._finish(fd, begin, size)
+
         recovery.damaged_bytes = sum(batch_range.end - batch_range.start for batch_range in damage)
+        if self.has_lost_power and reaches_end and recovery.verdict is Verdict.TORN:
+            consequence = "what followed them may not have been synced before the power loss, and is kept there too"
+        else:
+            consequence = f"consumers skip {missing}"
         logger.error(
             "%s (%s) is damaged at byte %d, after offset %d (%s): %d bytes can't be read and are kept in %s; %s. %s",
             self._path,
@@ -350,9 +381,7 @@ class LogRecovery:
             reason,
             recovery.damaged_bytes,
             kept_path,
-            "what followed them may not have been synced before the power loss, and is kept there too"
-            if self.has_lost_power and reaches_end and recovery.verdict is Verdict.TORN
-            else f"consumers skip {missing}",
+            consequence,
             DELETE_ADVICE,
         )
 
@@ -363,6 +392,7 @@ class LogRecovery:
         """
         if self._log.position < size:
             self._files.ftruncate(fd, self._log.position)
+
         segment_id = self._log.segment.id
         has_failed = self._folder.is_unsynced(segment_id)
         if has_failed:
@@ -370,6 +400,7 @@ class LogRecovery:
                 piece = self._files.pread(fd, min(COPY_BYTES, self._log.position - position), position)
                 write_exactly(self._files, fd, piece, position)
             self.recovery.rebuilt.append("data that a failed sync may have lost")
+
         self._folder.sync_log(fd, segment_id)
         self._files.sync_folder(self._folder.path)
         if has_failed:
@@ -435,8 +466,11 @@ class LogRecovery:
         transactions.aborts = aborts
 
     def _scan_from_here(self, read: Read, place: LogPlace) -> None:
-        log, recovery = self._log, self.recovery
-        begin, end = log.position, place.size_bytes
+        log = self._log
+        recovery = self.recovery
+        begin = log.position
+        end = place.size_bytes
+
         try:
             for position, header in scan_log(read, begin, end, log.end_offset, place):
                 marker = marker_at(read, position, header)
@@ -450,6 +484,7 @@ class LogRecovery:
         except DamagedLog as damage:
             recovery.cut_reason = damage.reason
             recovery.cut_bytes = end - log.position
+
         recovery.scanned_bytes += end - begin
 
 

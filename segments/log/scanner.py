@@ -53,9 +53,14 @@ class LogPlace(NamedTuple):
         """The place of a sealed segment's log. The gaps come from `load_gaps`."""
         other = -1 if segment.was_replicated or segment.epochs else _max_other_epoch(segment)
         return cls(
-            segment.first_offset, segment.leader_epoch, segment.end_offset, segment.size_bytes, gaps, other,
+            segment.first_offset,
+            segment.leader_epoch,
+            segment.end_offset,
+            segment.size_bytes,
+            gaps,
+            other,
             epochs=segment.epochs,
-        )  # fmt: skip
+        )
 
     @classmethod
     def of_open(cls, segment: OpenSegment, end_offset: int, size_bytes: int) -> LogPlace:
@@ -71,14 +76,17 @@ def scan_log(
 
     Raises DamagedLog at the first batch that is torn or damaged, and OSError.
     """
-    epoch, end_offset = None if len(place.epochs) > 1 else place.leader_epoch, place.end_offset
+    epoch = None if len(place.epochs) > 1 else place.leader_epoch
+    end_offset = place.end_offset
     has_gaps = place.gaps is not None and len(place.gaps.starts) > 0
+
     for found in scan_verified(read, position, end):
         at, header = found
         if has_gaps or header.base_offset != next_offset:
             _check_offset(read, at, end, header, next_offset, place)
         if header.partition_leader_epoch != epoch:
             _check_epoch(read, at, end, header, place)
+
         next_offset = header.base_offset + header.last_offset_delta + 1
         if next_offset > end_offset:
             raise DamagedLog(at, f"offset {header.last_offset} in a segment that ends before it")
@@ -94,13 +102,17 @@ def skim_log(read: Read, position: int, end: int, next_offset: int, place: LogPl
     """
     if (place.gaps is not None and len(place.gaps.starts) > 0) or len(place.epochs) > 1:
         return
+
     leader_epoch = place.leader_epoch
     while end - position > SMALL_BATCH_BYTES:
         first = header_at(read, position, end)
         if first is None or first.size_bytes > SMALL_BATCH_BYTES:
             return
+
         block = read(min(SKIM_BLOCK_BYTES, end - position), position)
-        at, size, batches = 0, len(block), 0
+        at = 0
+        size = len(block)
+        batches = 0
         last_header_at = size - HEADER_BYTES
         while at <= last_header_at:
             base_offset, length, epoch, magic, crc, last_offset_delta = unpack_outline(block, at)
@@ -109,7 +121,10 @@ def skim_log(read: Read, position: int, end: int, next_offset: int, place: LogPl
                 break
             if length < MIN_BATCH_LENGTH or after > size or crc32c(block[at + CRC_COVERS_FROM : after]) != crc:
                 break
-            at, next_offset, batches = after, base_offset + last_offset_delta + 1, batches + 1
+            at = after
+            next_offset = base_offset + last_offset_delta + 1
+            batches += 1
+
         if not batches or next_offset > place.end_offset:
             return
         position += at
@@ -173,14 +188,18 @@ def _may_have_other_epoch(read: Read, at: int, end: int, header: BatchHeader, pl
     """Whether the batch is among those that were written before the segment's epoch got its present number."""
     if place.max_other_epoch < 0:
         return False
-    epoch, first = header.partition_leader_epoch, header_at(read, 0, end) if at else None
+
+    epoch = header.partition_leader_epoch
+    first = header_at(read, 0, end) if at else None
     if first is not None and first.partition_leader_epoch == epoch:
         return True
+
     # If the log's first batch is a transaction marker, its epoch proves nothing: `salvage` may have recreated the
     # marker with the segment's present epoch.
     may_be_early = first is None or first.partition_leader_epoch != place.leader_epoch or first.is_control
     if may_be_early and 0 <= epoch <= place.max_other_epoch:
         return True
+
     following = header_at(read, at + header.size_bytes, max(end, place.size_bytes))
     return following is not None and following.partition_leader_epoch == epoch
 

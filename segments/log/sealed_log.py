@@ -152,15 +152,19 @@ class SealedLog:
     def _load(self) -> SegmentIndexes:
         if self._is_rebuilding:
             raise IndexBeingRebuilt(f"the index of {self.file.path} is being rebuilt")
-        segment, files = self.segment, self._files
+
+        segment = self.segment
+        files = self._files
         if self._damage is None and (size := files.size_of(self.file.path) or 0) < segment.size_bytes:
             self._damage = f"only {size} of its {segment.size_bytes} bytes are there"
         if self._damage is not None and not self._skips_damage:
             if self._report_damage(self._folder, self.segment, self._damage):
                 raise IndexBeingRebuilt(f"{self.file.path} is being mended: {self._damage}")
             self._skips_damage = True
+
         index_files = IndexFiles(files, self._folder, segment.id, segment.generation)
-        indexes, covered = SegmentIndexes(segment.first_offset), 0
+        indexes = SegmentIndexes(segment.first_offset)
+        covered = 0
         if not (self.must_verify or self._skips_damage):
             end = segment.size_bytes, segment.end_offset
             aborts = read_aborts(files, self._aborts_path(), *end) if segment.abort_count else None
@@ -171,11 +175,16 @@ class SealedLog:
             if lacks_aborts or index_files.are_behind(segment.size_bytes):
                 what = "aborted transactions" if lacks_aborts else "index"
                 logger.warning("%s: rebuilding its %s from the log", self.file.path, what)
+
         indexes.gaps = load_gaps(files, self.file.path, segment)
         if covered == segment.size_bytes:
             indexes.max_timestamp = segment.max_timestamp
             return indexes
-        rebuild = partial(self._find_runs if self._skips_damage else partial(self._rebuild, index_files), indexes)
+
+        if self._skips_damage:
+            rebuild: Callable[[], SegmentIndexes | None] = partial(self._find_runs, indexes)
+        else:
+            rebuild = partial(self._rebuild, index_files, indexes)
         if segment.size_bytes - covered > INLINE_REBUILD_BYTES:
             self._is_rebuilding = True
             self._background.run(rebuild).add_done_callback(self._rebuild_ended)
@@ -184,10 +193,12 @@ class SealedLog:
 
     def _rebuild(self, index_files: IndexFiles, indexes: SegmentIndexes) -> SegmentIndexes | None:
         """Verify and index the rest of the log, and write its index files. None if it is damaged. Raises OSError."""
-        place, pace = LogPlace.of_sealed(self.segment, indexes.gaps), Pace()
+        place = LogPlace.of_sealed(self.segment, indexes.gaps)
+        pace = Pace()
         offset, begin = indexes.offsets.lookup_position(place.size_bytes)
         lacks_aborts = self.segment.abort_count and indexes.aborts is None
         finder = AbortFinder(self.segment.crossing_aborts)
+
         try:
             with opened(self._files, self.file.path) as fd:  # not the loop's descriptor, which may be closed meanwhile
                 read = partial(self._files.pread, fd)
@@ -199,6 +210,7 @@ class SealedLog:
         except DamagedLog as damage:
             self._damage = str(damage)
             return None
+
         try:
             if lacks_aborts:
                 indexes.aborts = finder.aborts
@@ -207,6 +219,7 @@ class SealedLog:
                 index_files.write(index_files.next_blocks(indexes, place.size_bytes, place.end_offset))
         except OSError as error:
             logger.warning("%s: its index couldn't be written: %s", self.file.path, error)
+
         self.must_verify = False
         return indexes
 
@@ -218,8 +231,11 @@ class SealedLog:
         size = min(self._files.size_of(self.file.path) or 0, self.segment.size_bytes)
         if size < self.segment.size_bytes:  # releases up to 0.5.0 cut damage out of a log, which left further gaps
             indexes.gaps = None
+
         runs: list[Run] = []
-        place, pace, missing = LogPlace.of_sealed(self.segment, indexes.gaps), Pace(), "the whole segment"
+        place = LogPlace.of_sealed(self.segment, indexes.gaps)
+        pace = Pace()
+        missing = "the whole segment"
         if size:
             with opened(self._files, self.file.path) as fd:
                 read = partial(self._files.pread, fd)
@@ -233,9 +249,16 @@ class SealedLog:
                     indexes.add_batch(header.base_offset, position, header.max_timestamp)
                     runs.append(Run(first_offset, header.last_offset + 1, position + header.size_bytes))
                 missing = describe_missing(read, 0, size, place.first_offset, place)
+
         if self._runs != runs:
-            text, folder = "%s is damaged (%s). Consumers of %s-%d skip %s.", self._folder
-            logger.error(text, self.file.path, self._damage, folder.topic, folder.index, missing)
+            logger.error(
+                "%s is damaged (%s). Consumers of %s-%d skip %s.",
+                self.file.path,
+                self._damage,
+                self._folder.topic,
+                self._folder.index,
+                missing,
+            )
         self._runs = runs
         return indexes
 
@@ -247,6 +270,7 @@ class SealedLog:
         self._is_rebuilding = False
         if future.cancelled():
             return
+
         error = future.exception()
         if error is not None:
             logger.error("%s: its index couldn't be rebuilt: %s", self.file.path, error)

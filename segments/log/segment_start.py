@@ -27,7 +27,8 @@ class SegmentStart:
         self._files = files
         self.folder = folder
         self.log_id = pack_log_id(folder.topic_id, folder.index, segment_id)
-        self.log_path, self.path = folder.file(segment_id, LOG), folder.file(segment_id, PRODUCERS)
+        self.log_path = folder.file(segment_id, LOG)
+        self.path = folder.file(segment_id, PRODUCERS)
         self.content = producers_file(first_offset, producers)
         self.folders: tuple[str, ...] = (folder.path,)
         """The folders whose entries must be synced: also the parent, if the partition's folder is new."""
@@ -36,7 +37,9 @@ class SegmentStart:
         """Write the files. Returns False if that replaces another producer state, which the journal can't record."""
         files = self._files
         files.close(files.open(self.log_path, create=True))
-        fd, size = files.open(self.path, create=True), None
+
+        fd = files.open(self.path, create=True)
+        size = None
         try:
             size = files.size(fd)
             if not size or read_exactly(files, fd, size, 0) == self.content:
@@ -48,6 +51,7 @@ class SegmentStart:
             raise
         finally:
             files.close(fd)
+
         write_whole(files, self.path, self.content)
         return False
 

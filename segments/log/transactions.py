@@ -48,7 +48,9 @@ class Aborts:
     __slots__ = ("_earliest", "first_offsets", "marker_offsets", "producer_ids")
 
     def __init__(self, aborts: Iterable[Abort] = ()) -> None:
-        self.producer_ids, self.first_offsets, self.marker_offsets = array("q"), array("q"), array("q")
+        self.producer_ids = array("q")
+        self.first_offsets = array("q")
+        self.marker_offsets = array("q")
         self._earliest = array("q")
         """The lowest first offset of each block."""
         for abort in aborts:
@@ -58,7 +60,9 @@ class Aborts:
     def of_columns(cls, producer_ids: array[int], first_offsets: array[int], marker_offsets: array[int]) -> Aborts:
         """Build the list from its three arrays, without copying them."""
         aborts = cls()
-        aborts.producer_ids, aborts.first_offsets, aborts.marker_offsets = producer_ids, first_offsets, marker_offsets
+        aborts.producer_ids = producer_ids
+        aborts.first_offsets = first_offsets
+        aborts.marker_offsets = marker_offsets
         starts = range(0, len(first_offsets), BLOCK_ABORTS)
         aborts._earliest.extend(min(first_offsets[at : at + BLOCK_ABORTS]) for at in starts)
         return aborts
@@ -92,7 +96,8 @@ class Aborts:
     def overlapping(self, offset: int, end_offset: int) -> list[Abort]:
         """Return the aborts that began before `end_offset`, and whose marker is at or after `offset`."""
         found: list[Abort] = []
-        first_offsets, count = self.first_offsets, len(self)
+        first_offsets = self.first_offsets
+        count = len(self)
         begin = bisect_left(self.marker_offsets, offset)
         for block in range(begin // BLOCK_ABORTS, len(self._earliest)):
             if self._earliest[block] < end_offset:
@@ -142,7 +147,7 @@ class Transactions:
 
     def __init__(self, first_offset: int, opened: Iterable[OpenTransaction] = ()) -> None:
         self._first_offset = first_offset
-        self.open = {each.producer_id: each for each in opened}
+        self.open = {transaction.producer_id: transaction for transaction in opened}
         """The open transactions by producer id, the oldest first."""
         self.aborts = NO_ABORTS
         """The aborts whose marker is in this log. See `has_all_aborts`."""
@@ -181,10 +186,12 @@ class Transactions:
         ended = self.open.get(marker.producer_id)
         if ended is None:
             return
+
         if offset >= high_watermark:
             self._settle(high_watermark)
             self._ending = self._ending or deque()
             self._ending.append((offset, next(iter(self.open.values())).first_offset, ended))
+
         del self.open[marker.producer_id]
         if not marker.is_commit:
             abort = Abort(marker.producer_id, ended.first_offset, offset)
@@ -223,22 +230,25 @@ class Transactions:
             *self.open.values(),
             *(ended for marker_offset, _, ended in self._ending or () if marker_offset >= end_offset),
         ]
-        epochs = {each.producer_id: each.epoch for each in candidates if each.first_offset < end_offset}
+
+        epochs = {opened.producer_id: opened.epoch for opened in candidates if opened.first_offset < end_offset}
         lost = self.aborts.overlapping(end_offset, 2**63 - 1)
         candidates += [OpenTransaction(key, epochs.get(key, UNKNOWN_EPOCH), first) for key, first, _ in lost]
         candidates.sort(key=attrgetter("first_offset"))
-        self.open = {each.producer_id: each for each in candidates if each.first_offset < end_offset}
-        self._ending = deque(each for each in self._ending or () if each[0] < end_offset)
+
+        self.open = {opened.producer_id: opened for opened in candidates if opened.first_offset < end_offset}
+        self._ending = deque(ending for ending in self._ending or () if ending[0] < end_offset)
         self.abort_count -= len(lost)
-        self.aborts, self.crossing = self.aborts.before(end_offset), self.crossing.before(end_offset)
+        self.aborts = self.aborts.before(end_offset)
+        self.crossing = self.crossing.before(end_offset)
 
     def encode(self) -> bytes:
         """Encode everything except `aborts`, for a checkpoint. The result is empty for a log without transactions."""
         if not (self.open or self.abort_count):
             return b""
         parts = [_COUNTS.pack(self.abort_count, len(self.open), len(self.crossing))]
-        parts += [_OPEN.pack(*each) for each in self.open.values()]
-        parts += [_ABORT.pack(*each) for each in self.crossing]
+        parts += [_OPEN.pack(*transaction) for transaction in self.open.values()]
+        parts += [_ABORT.pack(*abort) for abort in self.crossing]
         return b"".join(parts)
 
     @classmethod

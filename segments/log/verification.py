@@ -51,8 +51,10 @@ class FreshOffsets:
     def is_fresh(self, offset: int, end_offset: int, now_s: float) -> bool:
         """Whether a read that starts at `offset` needs no verification. The log now ends at `end_offset`."""
         if now_s - self._newer_s >= FRESH_S / 2:
-            self._older_offset, self._older_s = self._newer_offset, self._newer_s
-            self._newer_offset, self._newer_s = end_offset, now_s
+            self._older_offset = self._newer_offset
+            self._older_s = self._newer_s
+            self._newer_offset = end_offset
+            self._newer_s = now_s
         return offset >= self._newer_offset or (offset >= self._older_offset and now_s - self._older_s < FRESH_S)
 
 
@@ -89,6 +91,7 @@ class ReadVerifier:
         """
         if region is None:
             return None
+
         scan = partial(self._scan, region, *index.lookup_position(region.position), place, self._left_bytes)
         size = 0
         try:
@@ -98,6 +101,7 @@ class ReadVerifier:
                 region.handle.unpin()
         if not size:
             return None
+
         region.size = size
         self._left_bytes -= cost
         return region
@@ -107,13 +111,18 @@ class ReadVerifier:
 
         Returns the region's verified size, and the budget used. Safe on any thread.
         """
-        start, end, cost = region.position, region.position + region.size, 0
+        start = region.position
+        end = region.position + region.size
+        cost = 0
         read = partial(self.files.pread, region.handle.fd)
+
         for position, next_offset, batches in skim_log(read, begin, end, offset, place):
             cost += position - begin + batches * SKIMMED_BATCH_COST_BYTES
-            begin, offset = position, next_offset
+            begin = position
+            offset = next_offset
             if cost >= budget and position > start:
                 return position - start, cost
+
         for at, header in scan_log(read, begin, end, offset, place):
             cost += header.batch_length + BATCH_COST_BYTES
             if cost >= budget and at >= start:

@@ -56,9 +56,14 @@ def empty_batch(offset: int, leader_epoch: int) -> bytes:
 
 
 def cut_committed(
-    files: Files, region: FileRegion, index: OffsetIndex, aborts: Aborts, offsets: range, known_end: int,
+    files: Files,
+    region: FileRegion,
+    index: OffsetIndex,
+    aborts: Aborts,
+    offsets: range,
+    known_end: int,
     leader_epoch: int,
-) -> Cut:  # fmt: skip
+) -> Cut:
     """Shorten a region of a log to `offsets`, and find its aborts. All of its records are below `known_end`.
 
     If nothing is left, the region is unpinned, and an empty batch replaces it. Raises KafkaStorageError, OSError.
@@ -71,6 +76,7 @@ def cut_committed(
     elif stop < known_end:
         begin = min(end, max(region.position, index.lookup(stop)[1]))
         region.size = find_batch(files, region.handle.fd, begin, end, stop)[0] - region.position
+
     if not region.size:
         region.handle.unpin()
         return Cut(empty_batch(stop - 1, leader_epoch), [], stop)
@@ -85,7 +91,8 @@ def cut_sealed_committed(files: Files, region: FileRegion, log: SealedLog, offse
     segment = log.segment
     offsets = range(max(offset, segment.first_offset), min(end_offset, segment.end_offset))
     try:
-        index, aborts = log.indexes().offsets, log.aborts()
+        index = log.indexes().offsets
+        aborts = log.aborts()
         try:
             return cut_committed(files, region, index, aborts, offsets, segment.end_offset, segment.epoch_at(offset))
         except KafkaStorageError:
@@ -101,6 +108,7 @@ def cut_remote(records: bytes, stable_offset: int, end_offset: int, leader_epoch
     aborts = records.aborts if isinstance(records, RecordsWithAborts) else ()
     if stable_offset >= end_offset:
         return Cut(records, list(aborts), end_offset)
+
     size = 0
     with suppress(DamagedLog):  # stop at damage, because later batches may be past the last stable offset
         for position, header in scan_headers(lambda count, at: records[at : at + count], 0, len(records)):
@@ -109,6 +117,7 @@ def cut_remote(records: bytes, stable_offset: int, end_offset: int, leader_epoch
                     return Cut(empty_batch(stable_offset - 1, leader_epoch), [], stable_offset)
                 break
             size = position + header.size_bytes
+
     if not size:
         raise KafkaStorageError("the replica on another node is damaged")
-    return Cut(records[:size], [each for each in aborts if each.first_offset < stable_offset], stable_offset)
+    return Cut(records[:size], [abort for abort in aborts if abort.first_offset < stable_offset], stable_offset)

@@ -69,6 +69,7 @@ def _first_from(
     pause = Pace().step
     left = MAX_LOOKUP_BYTES
     claimed = None
+
     for at, header in scan_log(partial(files.pread, fd), position, place.size_bytes, offset, place):
         pause()
         left -= HEADER_COST_BYTES
@@ -76,6 +77,7 @@ def _first_from(
             as_claimed = header.max_timestamp, max(header.base_offset, start_offset)
             if header.has_log_append_time:
                 return as_claimed
+
             claimed = claimed or as_claimed
             left -= header.record_count * RECORD_COST_BYTES
             if left > 0:
@@ -90,6 +92,7 @@ def _first_from(
                 if found is not None:
                     return found
                 left -= len(records)
+
         if left <= 0 and claimed is not None:
             return claimed
     return None
@@ -136,10 +139,12 @@ async def search_sealed(
 
     Raises KafkaStorageError, DamagedLog, OSError.
     """
-    indexes, whole = log.indexes(), log.place()
+    indexes = log.indexes()
+    whole = log.place()
     try:
         for run in log.runs():
-            place, offset = whole._replace(size_bytes=run.end_position), max(start_offset, run.first_offset)
+            place = whole._replace(size_bytes=run.end_position)
+            offset = max(start_offset, run.first_offset)
             if found := await first_in_log(files, searches, log.file, indexes, place, timestamp, offset):
                 return found
     except (DamagedLog, FileNotFoundError):

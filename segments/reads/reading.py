@@ -109,10 +109,12 @@ def cut_region(
     """
     if not (minimum_one or file.may_be_pinned):
         return None
+
     handle = file.open()
     if handle.has_failed:  # sending a region of it has failed, and this read must report that
         handle.has_failed = False
         raise KafkaStorageError(f"{file.path} has lost bytes, or can't be read")
+
     size = 0
     if start is None:
         base_offset, start = index.lookup(offset)
@@ -124,6 +126,7 @@ def cut_region(
                     pass  # a damaged offset or length would look like a gap
             if start == limit:
                 raise OffsetInGap
+
     target = start + max_bytes
     if target >= limit:
         end = limit
@@ -131,33 +134,41 @@ def cut_region(
         _, end = index.lookup_position(target)
         if end <= start:
             end = last_boundary(files, handle.fd, start, target)
+
     if end <= start:
         if not minimum_one:
             return None
         end = start + (size or batch_size(files, handle.fd, start))
         if end > limit:
             raise KafkaStorageError(f"the batch at position {start} would end at {end}, and the log ends at {limit}")
+
     handle.pin()
     return FileRegion(handle, start, end - start)
 
 
 def cut_sealed(files: Files, log: SealedLog, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | None:
     """Like `cut_region`, for a sealed log. It may also raise IndexBeingRebuilt."""
-    run = next((each for each in log.runs() if offset < each.end_offset), None)
+    run = next((candidate for candidate in log.runs() if offset < candidate.end_offset), None)
     if run is None:
         raise OffsetInGap
-    index, offset = log.indexes().offsets, max(offset, run.first_offset)
+    index = log.indexes().offsets
+    offset = max(offset, run.first_offset)
     return cut_region(files, log.file, index, log.place, offset, None, run.end_position, max_bytes, minimum_one)
 
 
 def _read_verified(
-    verifier: ReadVerifier, log: SealedLog, offset: int, max_bytes: int, minimum_one: bool,
+    verifier: ReadVerifier,
+    log: SealedLog,
+    offset: int,
+    max_bytes: int,
+    minimum_one: bool,
     when_ready: Callable[[], None],
-) -> FileRegion | None:  # fmt: skip
+) -> FileRegion | None:
     """Read intact batches from a sealed log. If there is damage, request a repair, and try once more."""
 
     def read() -> FileRegion | None:
-        index, place = log.indexes().offsets, log.place()
+        index = log.indexes().offsets
+        place = log.place()
         region = cut_sealed(verifier.files, log, offset, verifier.allowance(max_bytes, minimum_one), minimum_one)
         return verifier.verified(region, index, place, when_ready)
 
@@ -167,6 +178,7 @@ def _read_verified(
         raise
     except (DamagedLog, KafkaStorageError, FileNotFoundError):
         log.repair()
+
     try:
         return read()
     except DamagedLog as damage:
@@ -174,9 +186,14 @@ def _read_verified(
 
 
 def read_sealed(
-    verifier: ReadVerifier, chain: Chain, read_remote: ReadRemote, offset: int, max_bytes: int, minimum_one: bool,
+    verifier: ReadVerifier,
+    chain: Chain,
+    read_remote: ReadRemote,
+    offset: int,
+    max_bytes: int,
+    minimum_one: bool,
     when_ready: Callable[[], None],
-) -> tuple[int, FileRegion | bytes | None]:  # fmt: skip
+) -> tuple[int, FileRegion | bytes | None]:
     """Read from the sealed segment that holds `offset`, or from the next one if that offset is in a gap.
 
     Returns the segment's index in the chain, and the records. The records are None while another node is asked for
@@ -193,6 +210,7 @@ def read_sealed(
             if read == NOTHING_HERE:
                 continue
             return place, read
+
         try:
             return place, _read_verified(verifier, chain.log(place), offset, max_bytes, minimum_one, when_ready)
         except IndexBeingRebuilt:

@@ -54,11 +54,14 @@ class FolderStamps:
 
     def gather(self, *, had_lock: bool) -> Evidence:
         """Create the missing parts, and describe the folder, which may have come with a lock file. Raises OSError."""
-        files, folder = self._files, self._folder
-        for each in (self._metadata, self._topics):
-            files.mkdir(each)
+        files = self._files
+        folder = self._folder
+        for path in (self._metadata, self._topics):
+            files.mkdir(path)
         files.sync_folder(folder)
-        lacks_topics, last_use = not files.listdir(self._topics), _last_use(files, folder)
+
+        lacks_topics = not files.listdir(self._topics)
+        last_use = _last_use(files, folder)
         return Evidence(
             is_empty=lacks_topics and not files.listdir(self._metadata),
             metadata=read_stamp(files, self._metadata),
@@ -92,13 +95,15 @@ class FolderStamps:
         Returns whether the next start keeps the offsets. Metadata that was marked as outdated is accepted only so that
         the node can vote. A sole voter doesn't need that, and its mark may stand for the offsets of lost nodes.
         """
-        files, found = self._files, self.gather(had_lock=True)
+        files = self._files
+        found = self.gather(had_lock=True)
         if judge(found).demands(Action.ALLOW_MOVE):
             record_use(files, self._folder, (_last_use(files, self._folder) or [""])[0])
             files.sync_folder(self._folder)
             stamp(files, self._topics)
         if has_other_voters or found.metadata is not Stamp.VOID:
             stamp(files, self._metadata)
+
         verdict = judge(self.gather(had_lock=True))
         return not (verdict.demands(Action.SKIP_OFFSETS) or verdict.demands(Action.AWAIT_TOPICS))
 

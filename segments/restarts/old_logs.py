@@ -27,7 +27,8 @@ def add_empty_logs(files: Files, data_folder: str) -> None:
     points = read_clean_shutdown(files, data_folder)
 
     def add(folder: PartitionFolder) -> None:
-        point, last = points.get((folder.topic_id, folder.index)), max(folder.segment_ids(), default=1)
+        point = points.get((folder.topic_id, folder.index))
+        last = max(folder.segment_ids(), default=1)
         if not (point and point.position) and folder.had_log(last) and last not in dict(folder.logs()):
             files.close(files.open(folder.file(last, LOG), create=True))
             files.sync_folder(folder.path)
@@ -63,15 +64,17 @@ def _in_each_folder(files: Files, data_folder: str, work: Callable[[PartitionFol
 def _has_gap_near_end(files: Files, folder: PartitionFolder, segment_id: int) -> bool:
     """Scan at least the last two batches, by starting at the second-to-last index entry. Raises OSError."""
     with opened(files, folder.file(segment_id, LOG)) as fd:
-        size, next_offset = files.size(fd), None
+        size = files.size(fd)
+        next_offset = None
         indexed = IndexFiles(files, folder, segment_id).load(0, size)[0].offsets.positions
+        start = indexed[-2] if len(indexed) > 1 else 0
+
         with suppress(DamagedLog):  # recovery deals with a torn or damaged log
-            for position, header in scan_headers(
-                partial(files.pread, fd), indexed[-2] if len(indexed) > 1 else 0, size
-            ):
+            for position, header in scan_headers(partial(files.pread, fd), start, size):
                 offset = header.base_offset
                 if next_offset is not None and offset > next_offset:
                     return True
+
                 # Check for a gap before the first batch. The metadata isn't loaded yet, so compare the batch's offset
                 # with the segment's first offset in the `.producers` file.
                 if not position and offset and read_producers(files, folder, segment_id, offset) is None:

@@ -40,8 +40,11 @@ Any further segments are set aside.
 def set_aside_later_logs(firsts: Iterable[tuple[PartitionFolder, tuple[int, int]]]) -> None:
     """In each folder, set aside the non-empty logs from the given (segment id, generation) on. Runs on a thread."""
     for folder, first in firsts:
+        if not folder.is_made:
+            continue
+
         try:
-            for segment_id, generation in folder.logs(first) if folder.is_made else ():
+            for segment_id, generation in folder.logs(first):
                 folder.set_aside_unknown(segment_id, generation)
         except OSError as error:  # one partition's bad folder must not stop the node
             logger.error("%s (%s) can't be checked for unknown segments: %s", folder.path, folder.topic, error)
@@ -73,31 +76,37 @@ class FoundSegments:
         Returns their new generations, in which a size of 0 means that compaction had emptied them. Raises OSError.
         """
         logs = set(self._logs())
-        missing = [each for each in sealed if each.size_bytes and (each.id, each.generation) not in logs]
-        logs -= {(opened.id, 0), *((each.id, each.generation) for each in sealed)}
+        missing = [known for known in sealed if known.size_bytes and (known.id, known.generation) not in logs]
+        logs -= {(opened.id, 0), *((known.id, known.generation) for known in sealed)}
         if not (missing and logs):
             return []
+
         from walrusmq.segments.sealed.gathering import gather, sources_of, stray_logs
 
-        strays, wanted, sources, included = stray_logs(self._files, self._folder, logs), [], {}, set()
+        strays = stray_logs(self._files, self._folder, logs)
+        wanted = []
+        sources = {}
+        included = set()
         for segment in missing:
             found = sources_of(segment, strays)
-            if any(each.includes(segment) for each in found):
+            if any(stray.includes(segment) for stray in found):
                 included.add(segment.id)
+
             # Incomplete files must not replace a segment that has a replica elsewhere.
             if found and (self._holds(segment) or (segment.id in included and opened.leader in segment.holders)):
                 generations = (generation for segment_id, generation in logs if segment_id == segment.id)
                 wanted.append((segment, max([segment.generation, *generations]) + 1))
                 sources.update(dict.fromkeys(found))
+
         if not wanted:
             return []
         self._listed = None
         gathered = gather(self._files, self._folder, wanted, list(sources))
-        return [each for each in gathered if each.size_bytes or each.id in included]
+        return [rebuilt for rebuilt in gathered if rebuilt.size_bytes or rebuilt.id in included]
 
     def split_later(self, opened: OpenSegment) -> None:
         """Make ordinary logs of merged ones that are newer than the metadata. Raises OSError."""
-        logs = [each for each in self._logs() if each[0] >= opened.id]
+        logs = [log for log in self._logs() if log[0] >= opened.id]
         if any(generation for _, generation in logs):
             from walrusmq.segments.sealed.gathering import split_later_logs, stray_logs
 
@@ -115,6 +124,7 @@ class FoundSegments:
                 if header is not None and not generations and opened.id < log[0] <= opened.id + MAX_UNRECORDED:
                     self._later.append((log[0], header))
                 generations.append(log[1])
+
         return [
             segment
             for segment in sealed
@@ -145,17 +155,28 @@ class FoundSegments:
         Returns its metadata, and the transactions that are open at its end.
         """
         if not self._folder.is_made:
-            return SealedSegment(
-                opened.id, opened.leader, opened.leader_epoch, opened.first_offset,
-                max(opened.first_offset, min_end_offset), 0, NO_TIMESTAMP, NO_TIMESTAMP, opened.members,
-            ), opened.transactions  # fmt: skip
+            empty = SealedSegment(
+                id=opened.id,
+                leader=opened.leader,
+                leader_epoch=opened.leader_epoch,
+                first_offset=opened.first_offset,
+                end_offset=max(opened.first_offset, min_end_offset),
+                size_bytes=0,
+                max_timestamp=NO_TIMESTAMP,
+                max_timestamp_offset=NO_TIMESTAMP,
+                holders=opened.members,
+            )
+            return empty, opened.transactions
+
         # Use the oldest generation: it has every record of the later generations, and was completely written.
         if generation := min(self._generations.get(opened.id, [0])):
             self._resources.uploaded_ends.pop(self._folder.file(opened.id, LOG), None)  # it has other bytes
             self._folder.rename_log(opened.id, generation, 0)
             self._generations[opened.id] = [0]
+
         log, producers = self._scan(opened, 0, sealed)
         log.skip_to(min_end_offset)
+
         if (following := self.first_batch_after(opened.id)) is not None and following.base_offset > log.end_offset:
             self._folder.allow_gaps(opened.id + 1)
         if following is None and (floor := read_floor(self._files, self._folder, opened.id)) > log.end_offset:
@@ -168,8 +189,15 @@ class FoundSegments:
         if generation < segment.generation:  # the metadata accepts only a higher generation number
             generation = segment.generation + 1
             self._folder.rename_log(segment.id, found, generation)
+
         self._folder.remove_file(segment.id, CHECKPOINT)
-        opened = OpenSegment(segment.id, segment.leader, segment.leader_epoch, segment.first_offset, (segment.leader,))
+        opened = OpenSegment(
+            id=segment.id,
+            leader=segment.leader,
+            leader_epoch=segment.leader_epoch,
+            first_offset=segment.first_offset,
+            members=(segment.leader,),
+        )
         log, _ = self._scan(opened, generation, sealed[: place_of(sealed, segment.id)])
         return replace(
             segment,
@@ -200,7 +228,8 @@ class FoundSegments:
     def _scan(
         self, segment: OpenSegment, generation: int, sealed: Sequence[SealedSegment]
     ) -> tuple[OpenLog, Producers]:
-        log, producers = self._resources.make_log(self._folder, segment, generation), Producers()
+        log = self._resources.make_log(self._folder, segment, generation)
+        producers = Producers()
         uploaded_end = self._resources.uploaded_ends.get(log.file.path)
         LogRecovery(self._files, log, producers, sealed, self._now_ms, uploaded_end=uploaded_end).scan()
         return log, producers

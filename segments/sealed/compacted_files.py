@@ -51,7 +51,8 @@ def salvage(
     try:
         size = min(files.size(fd), segment.size_bytes) if found == segment.generation else files.size(fd)
         stored = read_aborts(files, folder.file(segment.id, ABORTS, found), size, segment.end_offset)
-        old, intact_bytes = replace(segment, generation=found), 0
+        old = replace(segment, generation=found)
+        intact_bytes = 0
         gaps = load_gaps(files, folder.log_of(old), old) if size == segment.size_bytes else None
 
         def batches() -> Iterator[Kept]:
@@ -71,16 +72,23 @@ def salvage(
 
 
 def write_salvaged(
-    files: Files, folder: PartitionFolder, segment: SealedSegment, generation: int, batches: Iterable[Kept],
-    aborts: Aborts | None, dated_by: str,
-) -> SealedSegment:  # fmt: skip
+    files: Files,
+    folder: PartitionFolder,
+    segment: SealedSegment,
+    generation: int,
+    batches: Iterable[Kept],
+    aborts: Aborts | None,
+    dated_by: str,
+) -> SealedSegment:
     """Write what is left of a segment, as `salvage` does. Without ``aborts``, only the metadata's are known.
 
     ``dated_by`` is the log whose modification time the new one gets. Raises OSError.
     """
-    crossing = [each for each in segment.crossing_aborts if each.marker_offset < segment.end_offset]
-    waiting, is_empty = deque(crossing if aborts is None else aborts), True
+    crossing = [abort for abort in segment.crossing_aborts if abort.marker_offset < segment.end_offset]
+    waiting = deque(crossing if aborts is None else aborts)
+    is_empty = True
     writer = _Writer(files, folder, segment, generation, waiting, dated_by)
+
     try:
         for kept in batches:
             while waiting and waiting[0].marker_offset <= kept.header.last_offset:
@@ -88,9 +96,11 @@ def write_salvaged(
                     writer.add(_new_marker(abort, segment))
             writer.add(kept)
             is_empty = False
+
         if is_empty:
             writer.discard()
             return replace(segment, generation=generation, size_bytes=0)
+
         for abort in waiting:
             writer.add(_new_marker(abort, segment))
         return writer.finish()
@@ -206,7 +216,8 @@ class CompactedFiles:
         """
         writer = _Writer(self._files, self._folder, segment, generation, self._enter(segment))
         read_bytes = unchanged_bytes = 0
-        is_over, is_writing = True, False
+        is_over = True
+        is_writing = False
 
         def batches() -> Iterator[bytes]:
             nonlocal read_bytes
@@ -218,21 +229,25 @@ class CompactedFiles:
             for kept in compacted(
                 batches(), newest, self._rules, segment.end_offset - 1, self._pace.step, self._outcomes
             ):
-                header, self.expiry_ms = kept.header, min(self.expiry_ms, kept.expiry_ms)
+                header = kept.header
+                self.expiry_ms = min(self.expiry_ms, kept.expiry_ms)
                 if header.record_count or header.is_control or self._rules.is_producers_end(header):
                     is_over = False
                 if kept.is_as_it_was and unchanged_bytes + len(kept.data) == read_bytes:
                     unchanged_bytes = read_bytes  # most segments don't change, so nothing is written until one does
                     continue
+
                 if not is_writing:
                     is_writing = True
                     self._copy_start(segment, unchanged_bytes, writer)
                 writer.add(kept)
+
             if is_over and may_leave:
                 writer.discard()
                 return replace(segment, generation=generation, size_bytes=0)
             if unchanged_bytes == segment.size_bytes:
                 return None
+
             if not is_writing:
                 self._copy_start(segment, unchanged_bytes, writer)
             return writer.finish()
@@ -246,7 +261,9 @@ class CompactedFiles:
         Only the empty batches are left out that marked the end of a piece.
         """
         aborts = [abort for piece in pieces if piece.abort_count for abort in self._aborts_of(piece)]
-        writer, epochs = _Writer(self._files, self._folder, merged(pieces), generation, aborts), set()
+        writer = _Writer(self._files, self._folder, merged(pieces), generation, aborts)
+        epochs = set()
+
         try:
             for piece in pieces:
                 for header, data in self._batches(piece):
@@ -274,10 +291,12 @@ class CompactedFiles:
         return own
 
     def _aborts_of(self, segment: SealedSegment) -> Aborts:
-        files, path = self._files, self._folder.file(segment.id, ABORTS, segment.generation)
+        files = self._files
+        path = self._folder.file(segment.id, ABORTS, segment.generation)
         aborts = read_aborts(files, path, segment.size_bytes, segment.end_offset)
         if aborts is not None:
             return aborts
+
         fd = files.open(self._folder.log_of(segment))
         try:
             return find_aborts(
@@ -292,13 +311,16 @@ class CompactedFiles:
     def _batches(self, segment: SealedSegment) -> Generator[tuple[BatchHeader, bytes]]:
         if not segment.size_bytes:
             return
+
         fd = self._files.open(self._folder.file(segment.id, LOG, segment.generation))
         try:
             size = self._files.size(fd)
             if size < segment.size_bytes:
                 raise DamagedLog(size, f"{segment.size_bytes - size} bytes are missing")
+
             # Verify every batch: the new generation replaces all replicas, so damage in this one would spread.
-            read, place = partial(read_exactly, self._files, fd), self._place(segment)
+            read = partial(read_exactly, self._files, fd)
+            place = self._place(segment)
             for position, header in scan_log(read, 0, segment.size_bytes, segment.first_offset, place):
                 self._pace.step()
                 yield header, read_batch(read, position, header)
@@ -310,9 +332,14 @@ class _Writer:
     """Writes a new generation of a segment's log."""
 
     def __init__(
-        self, files: Files, folder: PartitionFolder, segment: SealedSegment, generation: int, aborts: Iterable[Abort],
+        self,
+        files: Files,
+        folder: PartitionFolder,
+        segment: SealedSegment,
+        generation: int,
+        aborts: Iterable[Abort],
         dated_by: str = "",
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`aborts` are the old log's aborted transactions. Each is kept if its marker is added to the new log."""
         self._aborts = AbortFinder(aborts)
         self._files = files
@@ -320,10 +347,12 @@ class _Writer:
         self._segment = segment
         self._generation = generation
         self._dated_by = dated_by or folder.log_of(segment)
+
         self._indexes = SegmentIndexes(segment.first_offset)
         self._gaps = Gaps()
         self._next_offset = segment.first_offset
         self._max_timestamp = self._max_timestamp_offset = NO_TIMESTAMP
+
         self._waiting: list[bytes | memoryview] = []
         self._waiting_bytes = 0
         self._position = 0
@@ -334,11 +363,13 @@ class _Writer:
         self._aborts.observe(header, marker_at(lambda size, position: bytes(kept.data), self._position, header))
         self._gaps.add(self._next_offset, header.base_offset)
         self._next_offset = header.last_offset + 1
+
         if header.max_timestamp > self._indexes.max_timestamp:
             self._max_timestamp_offset = header.base_offset
         self._indexes.add_batch(header.base_offset, self._position + self._waiting_bytes, header.max_timestamp)
         if header.record_count:
             self._max_timestamp = max(self._max_timestamp, header.max_timestamp)
+
         self._waiting.append(kept.data)
         self._waiting_bytes += len(kept.data)
         if self._waiting_bytes >= WRITE_BYTES:
@@ -347,23 +378,29 @@ class _Writer:
     def finish(self) -> SealedSegment:
         """Sync the file, and return its metadata."""
         self._write()
-        files, segment = self._files, self._segment
+        files = self._files
+        segment = self._segment
+
         # Keep the modification time, which retention uses for records without timestamps.
         if self._max_timestamp < 0:
             written_ms = files.modified_ms(self._dated_by)
             files.set_modified_ms(self._folder.file(segment.id, LOG, self._generation), written_ms)
         files.fdatasync(self._fd)
+
         gaps = encode_gaps(self._gaps, replace(segment, size_bytes=self._position))
         write_whole(files, self._folder.file(segment.id, GAPS, self._generation), gaps)
         files.sync_folder(self._folder.path)
+
         index_files = IndexFiles(files, self._folder, segment.id, self._generation)
         if index_files.are_behind(self._position):
             index_files.write(index_files.next_blocks(self._indexes, self._position, segment.end_offset))
+
         aborts = self._aborts.aborts
         if aborts:
             path = self._folder.file(segment.id, ABORTS, self._generation)
             write_aborts(files, path, aborts, self._position, segment.end_offset)
-        inherited = [each for each in segment.crossing_aborts if each.marker_offset >= segment.end_offset]
+
+        inherited = [abort for abort in segment.crossing_aborts if abort.marker_offset >= segment.end_offset]
         self._close()
         return replace(
             segment,
@@ -391,5 +428,6 @@ class _Writer:
 
     def _close(self) -> None:
         if self._fd >= 0:
-            fd, self._fd = self._fd, -1
+            fd = self._fd
+            self._fd = -1
             self._files.close(fd)

@@ -168,7 +168,8 @@ class CompactionRules:
 
     def horizon_of(self, header: BatchHeader) -> int | None:
         """A batch's delete horizon. If a clock that was behind has set it, retention counts from the batch's time."""
-        horizon_ms, time_ms = header.delete_horizon_ms, header.max_timestamp
+        horizon_ms = header.delete_horizon_ms
+        time_ms = header.max_timestamp
         if horizon_ms is not None and is_ahead(time_ms, horizon_ms) and not is_ahead(time_ms, self.now_ms):
             return time_ms + self.delete_retention_ms
         return horizon_ms
@@ -239,6 +240,7 @@ def compacted(
         if header.base_offset >= newest.end_offset:
             yield Kept(data, header, True)
             continue
+
         kept = None
         if header.is_control:
             is_needed = header.producer_id in outcomes.have_records
@@ -252,6 +254,7 @@ def compacted(
                 kept = Kept(data, header, True)
             if kept is not None and header.is_transactional:
                 outcomes.have_records.add(header.producer_id)
+
         if kept is None and (header.last_offset == last_offset or rules.is_producers_end(header)):
             kept = Kept(data, header, True) if not header.record_count else _emptied(header)
         if kept is not None:
@@ -266,8 +269,11 @@ def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRule
     header, records = unpack(data, rules.max_unpacked_bytes)
     horizon = rules.horizon_of(header)
     is_over = rules.has_expired(horizon)
+
     kept = bytearray()
-    count, latest, has_tombstones = 0, NO_TIMESTAMP, False
+    count = 0
+    latest = NO_TIMESTAMP
+    has_tombstones = False
     for start, end, timestamp_delta, offset_delta, key_at, key_bytes, _, value_bytes in walk(records, header, pause):
         is_tombstone = value_bytes < 0
         if key_bytes < 0 or (is_over and is_tombstone):
@@ -279,10 +285,12 @@ def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRule
             has_tombstones |= is_tombstone
     if not count:
         return None
+
     begins_to_wait = horizon is None and has_tombstones and rules.may_expire
     expiry_ms = horizon if horizon is not None and has_tombstones and rules.may_expire else FOREVER
     if count == header.record_count and not begins_to_wait:
         return Kept(data, header, True, expiry_ms)
+
     after = header._replace(
         record_count=count,
         attributes=header.attributes & (TRANSACTIONAL | CONTROL | LOG_APPEND_TIME | DELETE_HORIZON),

@@ -70,8 +70,10 @@ def stray_logs(files: Files, folder: PartitionFolder, logs: Iterable[tuple[int, 
 
 def sources_of(segment: SealedSegment, strays: Iterable[StrayLog]) -> list[StrayLog]:
     """The logs to gather a segment from. None are needed if it has no logs but other generations of itself."""
-    found = [each for each in strays if each.overlaps(segment)]
-    has_other_bounds = any(each.segment_id != segment.id or each.first_offset < segment.first_offset for each in found)
+    found = [stray for stray in strays if stray.overlaps(segment)]
+    has_other_bounds = any(
+        stray.segment_id != segment.id or stray.first_offset < segment.first_offset for stray in found
+    )
     return found if segment.epochs or has_other_bounds else []
 
 
@@ -83,20 +85,29 @@ def gather(
     Returns their metadata. A size of 0 means that the sources have nothing of that segment.
     """
     with closing(_in_order(files, folder, sources)) as batches:
-        upcoming = deque(each for each in [next(batches, None)] if each is not None)
+        upcoming = next(batches, None)
 
         def batches_of(segment: SealedSegment) -> Iterator[Kept]:
+            nonlocal upcoming
             next_offset = segment.first_offset
-            while upcoming and upcoming[0].header.base_offset < segment.end_offset:
-                kept = upcoming.popleft()
-                upcoming.extend(each for each in [next(batches, None)] if each is not None)
+            while upcoming is not None and upcoming.header.base_offset < segment.end_offset:
+                kept = upcoming
+                upcoming = next(batches, None)
                 if kept.header.base_offset >= next_offset and _belongs(kept, segment):
                     next_offset = kept.header.last_offset + 1
                     yield kept
 
         dated_by = folder.file(sources[-1].segment_id, LOG, sources[-1].generation)
         return [
-            write_salvaged(files, folder, segment, generation, batches_of(segment), None, dated_by)
+            write_salvaged(
+                files=files,
+                folder=folder,
+                segment=segment,
+                generation=generation,
+                batches=batches_of(segment),
+                aborts=None,
+                dated_by=dated_by,
+            )
             for segment, generation in wanted
         ]
 
@@ -107,7 +118,8 @@ def split_later_logs(files: Files, folder: PartitionFolder, opened: OpenSegment,
     Afterwards each log from the open segment on has one epoch, and none overlaps another. The caller must have gathered
     the sealed segments. An interrupted call can be repeated.
     """
-    previous_id, generation = opened.id - 1, max(each.generation for each in strays) + 1
+    previous_id = opened.id - 1
+    generation = max(stray.generation for stray in strays) + 1
     for group in _overlapping(files, folder, strays):
         last_id = group[-1].segment_id
         spans = _spans(files, folder, group, opened.first_offset)
@@ -115,29 +127,46 @@ def split_later_logs(files: Files, folder: PartitionFolder, opened: OpenSegment,
         if (surplus := len(spans) - (last_id - previous_id)) > 0:
             spans[: surplus + 1] = [spans[surplus]._replace(first_offset=spans[0].first_offset)]
         previous_id = last_id
-        is_one_segment = all(each.segment_id == last_id and each.first_offset >= opened.first_offset for each in group)
+
+        is_one_segment = all(
+            stray.segment_id == last_id and stray.first_offset >= opened.first_offset for stray in group
+        )
         if is_one_segment and len(spans) == 1:
             continue
+
         segments = [
-            SealedSegment(segment_id, opened.leader, epoch, first, end, 0, NO_TIMESTAMP, NO_TIMESTAMP, opened.members)
+            SealedSegment(
+                id=segment_id,
+                leader=opened.leader,
+                leader_epoch=epoch,
+                first_offset=first,
+                end_offset=end,
+                size_bytes=0,
+                max_timestamp=NO_TIMESTAMP,
+                max_timestamp_offset=NO_TIMESTAMP,
+                holders=opened.members,
+            )
             for segment_id, (epoch, first, end) in enumerate(spans, last_id - len(spans) + 1)
         ]
-        gather(files, folder, [(each, generation) for each in segments], group)
-        for each in group:
-            folder.remove_file(each.segment_id, CHECKPOINT)
-            folder.remove_log(each.segment_id, each.generation)
+        gather(files, folder, [(segment, generation) for segment in segments], group)
+
+        for stray in group:
+            folder.remove_file(stray.segment_id, CHECKPOINT)
+            folder.remove_log(stray.segment_id, stray.generation)
         folder.sync()
 
 
 def _overlapping(files: Files, folder: PartitionFolder, strays: Iterable[StrayLog]) -> list[list[StrayLog]]:
     """Group the logs that share offsets or an id. The groups and their logs are in the order of their ids."""
     groups: list[tuple[list[StrayLog], int]] = []
-    for stray in sorted(strays, key=lambda each: each.segment_id):
+    for stray in sorted(strays, key=lambda log: log.segment_id):
         ends = (kept.header.last_offset + 1 for kept in _batches(files, folder, stray))
-        group, end_offset = [stray], max(ends, default=0)
+        group = [stray]
+        end_offset = max(ends, default=0)
         while groups and (stray.first_offset < groups[-1][1] or groups[-1][0][-1].segment_id == stray.segment_id):
             earlier, earlier_end = groups.pop()
-            group, end_offset = earlier + group, max(end_offset, earlier_end)
+            group = earlier + group
+            end_offset = max(end_offset, earlier_end)
         groups.append((group, end_offset))
     return [group for group, _ in groups]
 
@@ -166,7 +195,7 @@ def _in_order(files: Files, folder: PartitionFolder, logs: Iterable[StrayLog]) -
     What a newer log has dropped is left out, since the tombstones for it may be gone too. There may be thousands of
     logs, so each is opened only when its turn has come.
     """
-    waiting = deque(sorted(logs, key=lambda each: each[:3]))
+    waiting = deque(sorted(logs, key=lambda stray: stray[:3]))
     heads: list[tuple[int, int, int, StrayLog, Kept, Iterator[Kept]]] = []
 
     def advance(log: StrayLog, batches: Iterator[Kept]) -> None:
@@ -179,6 +208,7 @@ def _in_order(files: Files, folder: PartitionFolder, logs: Iterable[StrayLog]) -
                 log = waiting.popleft()
                 advance(log, opened.enter_context(closing(_batches(files, folder, log))))
                 continue
+
             offset, _, _, log, kept, batches = heapq.heappop(heads)
             newer = (other.gaps for _, _, _, other, _, _ in heads if other.generation > log.generation)
             if not any(gaps is not None and offset in gaps for gaps in newer):
@@ -187,9 +217,11 @@ def _in_order(files: Files, folder: PartitionFolder, logs: Iterable[StrayLog]) -
 
 
 def _batches(files: Files, folder: PartitionFolder, log: StrayLog) -> Generator[Kept]:
-    fd = files.open(path := folder.file(log.segment_id, LOG, log.generation))
+    path = folder.file(log.segment_id, LOG, log.generation)
+    fd = files.open(path)
     try:
-        place, intact_bytes = LogPlace(log.first_offset, None, size_bytes=files.size(fd), gaps=log.gaps), 0
+        place = LogPlace(log.first_offset, None, size_bytes=files.size(fd), gaps=log.gaps)
+        intact_bytes = 0
         for kept in intact_batches(partial(read_readable, files, fd), place):
             intact_bytes += len(kept.data)
             yield kept

@@ -72,7 +72,9 @@ class LocalSegments:
         Raises KafkaStorageError, IndexBeingRebuilt, OSError.
         """
         log = self._log(held)
-        index, place = log.indexes().offsets, log.place()
+        index = log.indexes().offsets
+        place = log.place()
+
         try:
             region = cut_sealed(self._files, log, offset, max_bytes, minimum_one=True)
             assert region is not None, "one batch is always read"
@@ -93,7 +95,8 @@ class LocalSegments:
         A region with aborted transactions may be shortened first, based on its batch headers. The original region is
         still verified in full, because a damaged header could have put the new end in the wrong place.
         """
-        end, cut = region.position + region.size, None
+        end = region.position + region.size
+        cut = None
         try:
             if log.segment.abort_count:
                 region.handle.pin()  # the next call may unpin the file, which we still need
@@ -103,6 +106,7 @@ class LocalSegments:
             batch_range = await self._searches.run(partial(self._read, region, end, index, place))
         finally:
             region.handle.unpin()
+
         if cut is not None and isinstance(cut.records, bytes):
             return BatchRange(cut.records, cut.end_offset)
         return batch_range._replace(aborts=() if cut is None else cut.aborts)
@@ -136,12 +140,14 @@ class LocalSegments:
 
     def _read(self, region: FileRegion, end: int, index: OffsetIndex, place: LogPlace) -> BatchRange:
         """Read a region, and verify the log up to `end`. Runs on the search thread. Raises DamagedLog, OSError."""
-        read, pace = partial(read_exactly, self._files, region.handle.fd), Pace()
+        read = partial(read_exactly, self._files, region.handle.fd)
+        pace = Pace()
         next_offset, begin = index.lookup_position(region.position)
         data = read(end - begin, begin)
         for at, header in scan_log(read_from(data, begin, read), begin, end, next_offset, place):
             pace.step()
             if at < region.position + region.size:
                 next_offset = header.last_offset + 1
+
         start = region.position - begin
         return BatchRange(data[start : start + region.size], next_offset)

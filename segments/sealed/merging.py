@@ -26,7 +26,8 @@ def plan_merges(
     sealed: Sequence[SealedSegment], max_bytes: int, may_merge: Callable[[SealedSegment], bool]
 ) -> Steps[list[list[SealedSegment]]]:
     """Find the runs to merge, oldest first. A run's largest piece has at most half of its bytes."""
-    runs, start = [], 0
+    runs = []
+    start = 0
     while len(sealed) - start >= MIN_PIECES:
         count = _run_length(sealed[start : start + MAX_PIECES], min(max_bytes, MAX_MERGED_BYTES), may_merge)
         if count:
@@ -40,15 +41,22 @@ def _run_length(sealed: Sequence[SealedSegment], max_bytes: int, may_merge: Call
     """How many segments the longest run has that begins with the first. 0 if there is none."""
     length = size_bytes = largest_bytes = 0
     epochs: set[int] = set()
-    for count, each in enumerate(sealed, 1):
-        size_bytes, largest_bytes = size_bytes + each.size_bytes, max(largest_bytes, each.size_bytes)
-        epochs.update(span.epoch for span in each.spans)
-        if size_bytes > max_bytes or len(epochs) > MAX_EPOCHS or each.end_offset - sealed[0].first_offset > MAX_OFFSETS:
+    for count, segment in enumerate(sealed, 1):
+        size_bytes += segment.size_bytes
+        largest_bytes = max(largest_bytes, segment.size_bytes)
+        epochs.update(span.epoch for span in segment.spans)
+        if (
+            size_bytes > max_bytes
+            or len(epochs) > MAX_EPOCHS
+            or segment.end_offset - sealed[0].first_offset > MAX_OFFSETS
+        ):
             break
+
         # The aborts that a segment has inherited from a lost one have no marker that a merged log could keep.
-        has_inherited = any(abort.marker_offset >= each.end_offset for abort in each.crossing_aborts)
-        if not each.size_bytes or has_inherited or not may_merge(each):
+        has_inherited = any(abort.marker_offset >= segment.end_offset for abort in segment.crossing_aborts)
+        if not segment.size_bytes or has_inherited or not may_merge(segment):
             break
+
         if count >= MIN_PIECES and 2 * largest_bytes <= size_bytes:
             length = count
     return length

@@ -82,7 +82,9 @@ def first_epoch_in(files: Files, path: str) -> int:
 
 def is_of_another_segment(first_offsets: list[int], segment: SealedSegment) -> bool:
     """Whether a log that has this segment's name holds other records, judging by its `first_offsets_in`."""
-    return bool(first_offsets) and not any(segment.first_offset <= each < segment.end_offset for each in first_offsets)
+    return bool(first_offsets) and not any(
+        segment.first_offset <= offset < segment.end_offset for offset in first_offsets
+    )
 
 
 def cut(files: Files, path: str, size_bytes: int) -> None:
@@ -98,27 +100,34 @@ def set_aside_surplus(files: Files, folder: PartitionFolder, segment_id: int, en
 
     The first ``size_bytes`` are known to be sealed, and stay whatever their offsets say.
     """
-    path, start = folder.file(segment_id, LOG), None
+    path = folder.file(segment_id, LOG)
+    start = None
     with suppress(FileNotFoundError, DamagedLog), opened(files, path) as fd:
         size = files.size(fd)
         headers = scan_headers(partial(files.pread, fd), size_bytes, size)
         start = next((at for at, header in headers if header.base_offset >= end_offset), None)
+
     if start is not None:
-        kept_path, written_ms = folder.path_aside(path), files.modified_ms(path)
+        kept_path = folder.path_aside(path)
+        written_ms = files.modified_ms(path)
         remove_ranges(files, path, [ByteRange(start, size)], kept_path)
         files.set_modified_ms(path, written_ms)
         logger.error(
             "%s (%s) has records from offset %d on, where the segment was sealed after an outage without this node's "
             "answer. They were never acknowledged, unless the other nodes' disks have lost them. They are kept in %s",
-            path, folder.topic, end_offset, kept_path,
-        )  # fmt: skip
+            path,
+            folder.topic,
+            end_offset,
+            kept_path,
+        )
 
 
 def is_intact(files: Files, path: str, place: LogPlace) -> bool:
     """Whether a log can be read and verified up to `place.size_bytes`. Raises OSError unless the file is to blame."""
     try:
         with opened(files, path) as fd:
-            pace, end = Pace(), min(place.size_bytes, files.size(fd))
+            pace = Pace()
+            end = min(place.size_bytes, files.size(fd))
             for _ in scan_log(partial(files.pread, fd), 0, end, place.first_offset, place):
                 pace.step()
     except DamagedLog:
@@ -141,17 +150,21 @@ class SealedReplica:
         self._files = files
         self._folder = folder
         self._segment = segment
+
         self._indexes = SegmentIndexes(segment.first_offset)
         self._aborts = AbortFinder(segment.crossing_aborts)
         self._next_offset = segment.first_offset
         self._is_unsynced = False
+
         self._gaps: Gaps | None = None
         self._has_loaded_gaps = False
         self._copied_gaps = b""
+
         self.is_unreadable = False
         """Whether `check` has met a read error."""
         self.was_damaged = False
         """Whether `check` has ever met a read error or damage. A short file doesn't count: it may be a new replica."""
+
         self._pending = bytearray()
         """Bytes from another node that don't form a whole batch yet. They begin at `position`."""
         self.path = folder.log_of(segment)
@@ -169,7 +182,9 @@ class SealedReplica:
 
     def begin(self) -> None:
         """Call this before anything is added. A file that has the records of another segment is set aside."""
-        files, folder, segment = self._files, self._folder, self._segment
+        files = self._files
+        folder = self._folder
+        segment = self._segment
         if is_of_another_segment(first_offsets_in(files, self.path), segment):
             folder.set_aside_unknown(segment.id, segment.generation)
         self._is_unsynced = folder.is_unsynced(segment.id)
@@ -181,7 +196,9 @@ class SealedReplica:
     def add_gaps(self, data: bytes) -> None:
         """Use another node's `.gaps` file, which lists the offsets that compaction removed. Invalid data is ignored."""
         if (gaps := decode_gaps(data, self._segment)) is not None:
-            self._gaps, self._has_loaded_gaps, self._copied_gaps = gaps, True, data
+            self._gaps = gaps
+            self._has_loaded_gaps = True
+            self._copied_gaps = data
 
     def write_unverified(self, position: int, data: bytes) -> None:
         """Store bytes that `check` must verify later."""
@@ -192,8 +209,10 @@ class SealedReplica:
 
     def check(self) -> str | None:
         """Verify the file's next part. Returns what is wrong at `position`, if anything is."""
-        files, begin = self._files, self.position
+        files = self._files
+        begin = self.position
         self._pending.clear()
+
         try:
             with opened(files, self.path) as fd:
                 end = min(files.size(fd), self._segment.size_bytes)
@@ -208,19 +227,22 @@ class SealedReplica:
             self.is_unreadable = error.errno == errno.EIO
             self.was_damaged |= self.is_unreadable
             return "the file is missing" if error.errno == errno.ENOENT else str(error)
+
         if damage is None and self.position == begin and not self.is_whole:
             return f"only {end} of its {self._segment.size_bytes} bytes are there"
         return damage
 
     def add(self, data: bytes) -> str | None:
         """Verify bytes from another node, and write the intact batches. Returns a description of any damage in them."""
-        pending, begin = self._pending, self.position
+        pending = self._pending
+        begin = self.position
         pending += data
         end = begin + len(pending)
         damage = self._advance(read_from(pending, begin, self._read_intact), end, end)
         if self.position > begin:
             self.write_unverified(begin, bytes(pending[: self.position - begin]))
             del pending[: self.position - begin]
+
         left_bytes = self._segment.size_bytes - self.position
         is_cut_off = len(pending) < HEADER_BYTES or len(pending) < parse_header(pending).size_bytes <= left_bytes
         return None if is_cut_off and end < self._segment.size_bytes else damage
@@ -235,13 +257,17 @@ class SealedReplica:
         `written_ms` becomes the file's modification time, unless it is -1.
         """
         assert self.is_whole
-        files, folder, segment = self._files, self._folder, self._segment
+        files = self._files
+        folder = self._folder
+        segment = self._segment
+
         if files.size_of(self.path) != segment.size_bytes:
             cut(files, self.path, segment.size_bytes)
         if written_ms >= 0:
             files.set_modified_ms(self.path, written_ms)
         with opened(files, self.path) as fd:
             folder.sync_log(fd, segment.id)
+
         index_files = IndexFiles(files, folder, segment.id, segment.generation)
         if index_files.are_behind(self.position):
             index_files.write(index_files.next_blocks(self._indexes, self.position, segment.end_offset))
@@ -250,16 +276,18 @@ class SealedReplica:
             write_aborts(files, path, self._aborts.aborts, self.position, segment.end_offset)
         if self._copied_gaps:
             write_whole(files, folder.file(segment.id, GAPS, segment.generation), self._copied_gaps)
+
         folder.remove_file(segment.id, CHECKPOINT)
         # Remove the mark of a failed sync only if the segment has a single log. The mark doesn't name a generation, and
         # only this generation was rewritten.
-        if self._is_unsynced and [each for each, _ in folder.logs()].count(segment.id) == 1:
+        if self._is_unsynced and [segment_id for segment_id, _ in folder.logs()].count(segment.id) == 1:
             folder.unmark_unsynced(segment.id)
         folder.sync()
 
     def _place(self) -> LogPlace:
         if not self._has_loaded_gaps:
-            self._gaps, self._has_loaded_gaps = load_gaps(self._files, self.path, self._segment), True
+            self._gaps = load_gaps(self._files, self.path, self._segment)
+            self._has_loaded_gaps = True
         return LogPlace.of_sealed(self._segment, self._gaps)
 
     def _read_intact(self, size: int, position: int) -> bytes:
@@ -267,7 +295,9 @@ class SealedReplica:
 
     def _advance(self, read: Read, end: int, enough: int) -> str | None:
         """Move `position` over intact batches, until it has reached ``enough``. Returns the damage that stops it."""
-        pace, segment, place = Pace(), self._segment, self._place()
+        pace = Pace()
+        segment = self._segment
+        place = self._place()
         try:
             for at, header in scan_log(read, self.position, end, self._next_offset, place):
                 after = at + header.size_bytes
@@ -276,10 +306,13 @@ class SealedReplica:
                 is_doubtful = place.gaps is None and header.base_offset > self._next_offset
                 if is_doubtful and after > end - HEADER_BYTES and end < segment.size_bytes:
                     break
+
                 if segment.abort_count:
                     self._aborts.observe(header, marker_at(read, at, header))
                 self._indexes.add_batch(header.base_offset, at, header.max_timestamp)
-                self.position, self._next_offset = after, header.last_offset + 1
+                self.position = after
+                self._next_offset = header.last_offset + 1
+
                 if after >= enough:
                     break
                 pace.step()

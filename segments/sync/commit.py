@@ -76,14 +76,17 @@ class CommitThread:
         self._rounds = SyncRounds(files, counters, self._report_soon)
         self.journal = self._rounds.journal
         """Until the store has started the journal, each log is synced separately."""
+
         self._flusher = Background("walrus-journal")
         self._flush_timer: asyncio.TimerHandle | None = None
         """Starts the next flush of the journal. It is never set while a flush runs."""
         self._is_flushing = False
+
         self._queue: SimpleQueue[_Handed | None] = SimpleQueue()
         """Carries syncs to the thread. None is always the last item, and ends the thread."""
         self._starts: deque[_Start] = deque()
         """The files that wait for the journal. The thread takes them with its next round for producers."""
+
         self._requested: dict[OpenLog, SyncDone] = {}
         """The logs that were passed to `request`. While there are any, `_submit_requested` is scheduled."""
         self._dirty: dict[OpenLog, SyncDone] = {}
@@ -91,14 +94,17 @@ class CommitThread:
         self._timer: asyncio.TimerHandle | None = None
         self._timers: dict[OpenLog, asyncio.TimerHandle] = {}
         """The logs that were passed to `request_within`, each with its own timer."""
+
         self._pinned = 0
         """How many of the syncs that were handed to the thread keep a file open. It never exceeds `MAX_PINNED`."""
         self._recent_bytes = 0
         """The total size of the batches that were copied for the journal, in all syncs that were submitted."""
+
         self._is_stopping = False
         """Set before `stop` submits the last requests, so that the thread syncs them all in one round."""
         self._is_closed = False
         """Set after `stop` has submitted the last requests. No sync enters the queue from then on."""
+
         self._unreported: deque[LogSync] = deque()
         """Finished syncs whose callbacks haven't run, oldest first. While there are any, the slicer works on them."""
         self._thread: threading.Thread | None = None
@@ -173,9 +179,11 @@ class CommitThread:
         for timer in (self._timer, self._flush_timer, *self._timers.values()):
             if timer is not None:
                 timer.cancel()
+
         self._is_stopping = True
         self._submit_requested()
         self._is_closed = True
+
         if (thread := self._thread) is not None:
             self._ended = self._running_loop().create_future()
             self._queue.put(None)
@@ -183,6 +191,7 @@ class CommitThread:
             thread.join()
             self._thread = None
         assert self._pinned == self._recent_bytes == len(self._unreported) == 0, "every sync has been reported"
+
         # The journal stops last, because the thread's last round may have written to it.
         is_whole = await self._flusher.run(self.journal.stop) if self.journal.has_files else self.journal.stop()
         await self._flusher.stop()
@@ -194,11 +203,13 @@ class CommitThread:
         return self._loop
 
     def _submit_requested(self) -> None:
-        requested, self._requested = self._requested, {}
+        requested = self._requested
+        self._requested = {}
         self._put(requested, _Need.PRODUCER, needs_file=self._is_stopping or not self.journal.is_in_use)
 
     def _submit_dirty(self) -> None:
-        dirty, self._dirty = self._dirty, {}
+        dirty = self._dirty
+        self._dirty = {}
         self._put(dirty, _Need.NOBODY, needs_file=True)
 
     def _due(self, log: OpenLog, done: SyncDone) -> None:
@@ -209,18 +220,21 @@ class CommitThread:
         """Record where each log ends now, and queue its sync. ``needs_file`` rules out the journal."""
         if self._is_closed or not logs:
             return
+
         syncs = []
         for log, done in logs.items():
             handle = log.file.handle if self._pinned < MAX_PINNED else None
             if handle is not None:
                 handle.pin()
                 self._pinned += 1
+
             sync = LogSync(log, handle, done, needs_file or log.needs_own_sync)
             if log.recent and self._recent_bytes < MAX_RECENT_BYTES:
                 sync.recent = log.recent
                 self._recent_bytes += len(log.recent)
             log.recent = None if sync.needs_file else bytearray()
             syncs.append(sync)
+
         self._enqueue(syncs, need)
 
     def _enqueue(self, syncs: list[LogSync], need: _Need) -> None:
@@ -237,12 +251,15 @@ class CommitThread:
                 self._pinned -= 1
             if sync.recent is not None:
                 self._recent_bytes -= len(sync.recent)
+
         if self._counters.recent_syncs is not None:
             _count(self._counters.recent_syncs, finished, journal_s)
+
         is_reporting = bool(self._unreported)
         self._unreported.extend(finished)
         if not is_reporting:
             self._slicer.work_off(self._report_next)
+
         if self.journal.has_files:
             self._plan_flush()
 
@@ -288,23 +305,33 @@ class CommitThread:
             while self._is_stopping and not must_end:  # the shutdown is still queueing logs
                 more, must_end = self._gather(wait=True)
                 gathered += more
+
             urgent: list[LogSync] = []
             for syncs, need in gathered:
-                (urgent if need is _Need.PRODUCER else final if need is _Need.SEAL else later).extend(syncs)
+                if need is _Need.PRODUCER:
+                    urgent.extend(syncs)
+                elif need is _Need.SEAL:
+                    final.extend(syncs)
+                else:
+                    later.extend(syncs)
+
             if must_end:
                 self._rounds.prefer_journal(urgent, later)
                 urgent = sorted([*later, *final, *urgent], key=lambda sync: sync.end_offset)
                 final.clear()
                 later.clear()
+
             if starts := [self._starts.popleft() for _ in range(len(self._starts))]:
                 started = partial(self._report_starts_soon, starts)
                 self._rounds.run(urgent, [start for start, _ in starts], started)
             elif urgent:
                 self._rounds.run(urgent)
+
             if final:
                 self._rounds.run([final.popleft() for _ in range(min(len(final), FINAL_SYNCS_AT_ONCE))])
             if later:
                 self._rounds.run([later.popleft()])
+
         self._loop.call_soon_threadsafe(self._end)
 
     def _report_soon(self, finished: list[LogSync], journal_s: float) -> None:
@@ -334,6 +361,7 @@ class CommitThread:
                 item = self._queue.get_nowait()
         except Empty:
             return handed, False
+
         if item is None:
             return handed, True
         handed.append(item)
@@ -402,6 +430,7 @@ class Acknowledgements:
 
     def fail(self, error: KafkaError) -> None:
         """Fail all waiting callbacks."""
-        waiting, self._waiting = self._waiting, None
+        waiting = self._waiting
+        self._waiting = None
         for _, callback, _ in waiting or ():
             callback(error)

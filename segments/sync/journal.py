@@ -94,9 +94,11 @@ class Journal:
         self._files = files
         self._sync_failed = sync_failed
         self._folder = ""
+
         self.expected = ExpectedFiles(files)
         self._listed: set[JournalFile] = set()
         """The journal's files that are already listed in `expected`, which reveals missing files at startup."""
+
         self._lock = Lock()
         """Held while the journal's files are used. A flush releases the lock while it syncs the logs."""
         self._pair: list[JournalFile] = []
@@ -107,6 +109,7 @@ class Journal:
         """For each new log, the folders that aren't synced yet. Until they are, a replay would create the file."""
         self._starts: dict[JournalFile, dict[bytes, SegmentStart]] = {}
         """By log id, the segments whose first files a replay would make."""
+
         self._is_failing = False
         self._needs_replay = False
         self._flushes_until_s = math.inf
@@ -115,14 +118,20 @@ class Journal:
         """Whether the journal has been written to since the node started."""
         self.is_in_use = False
         """Whether the journal accepts entries. It does after `start`, unless a log couldn't be replayed."""
+
         self._postponed: dict[str, _Postponed] = {}
         """By the path of the partition's folder."""
         self._is_copy = False
 
     def start(
-        self, topics_folder: str, *, is_outdated: bool = False, is_copy: bool = False, has_lost_power: bool = True,
+        self,
+        topics_folder: str,
+        *,
+        is_outdated: bool = False,
+        is_copy: bool = False,
+        has_lost_power: bool = True,
         on_loss: Callable[[], None] = lambda: None,
-    ) -> bool:  # fmt: skip
+    ) -> bool:
         """Replay the entries that the last run left in the journal. Raises OSError.
 
         With ``is_outdated``, nothing is replayed, because the logs have been used since that run.
@@ -135,28 +144,36 @@ class Journal:
         self._logs = {file: set() for file in self._pair}
         self._starts = {file: {} for file in self._pair}
         self._needs_replay = True
+
         self.expected.load(topics_folder, is_void=is_copy)
         found = load_journal(self._pair)
-        if has_lost := not is_outdated and self._set_aside_damage(has_lost_power=has_lost_power):
+        has_lost = not is_outdated and self._set_aside_damage(has_lost_power=has_lost_power)
+        if has_lost:
             on_loss()
             is_copy = False  # so that the entries after a hole in a log are replayed too
             for log in found.values():
                 log.topic = log.topic or ""  # the entry that creates the log's file may have been lost
         self._is_copy = is_copy
+
         replayed: set[bytes] = set()
         if found and not is_outdated:
-            for log in () if is_copy else found.values():
-                self.expected.expect(log.place(self._files, topics_folder)[1], log.synced_bytes)
+            if not is_copy:
+                for log in found.values():
+                    _, path = log.place(self._files, topics_folder)
+                    self.expected.expect(path, log.synced_bytes)
             in_parallel(lambda log: self._replay(log, replayed), list(found.values()))
             logger.info("replayed the journal after an unclean stop: %d logs", len(replayed))
+
         self.expected.rewrite(without=JOURNAL_FILES)
         if self._postponed:
             self._cancel_replayed([found[log_id] for log_id in sorted(replayed)])
             return has_lost
+
         for file in self._pair:  # the older file first, because the newer file may cancel entries in the older one
             file.remove()
         self._pair[1].begin(1)
-        self.is_in_use, self._needs_replay = True, False
+        self.is_in_use = True
+        self._needs_replay = False
         return has_lost
 
     def _set_aside_damage(self, *, has_lost_power: bool) -> bool:
@@ -169,13 +186,16 @@ class Journal:
             if has_lost_power and not verdict.is_loss:
                 was_used = self.expected.synced_bytes(file.path) is not None
                 verdict = judge(size, size or 0, synced_bytes=max(file.synced_bytes, int(was_used)))
+
             if verdict.is_loss:
                 has_lost = True
                 logger.error(
                     "%s %s, so any partition may lack records that were acknowledged in the last seconds before the "
                     "stop. What is intact is replayed, and no offset is used again%s",
-                    file.path, verdict.value, self._keep_copy(file.path, size) if size else "",
-                )  # fmt: skip
+                    file.path,
+                    verdict.value,
+                    self._keep_copy(file.path, size) if size else "",
+                )
         return has_lost
 
     def _keep_copy(self, path: str, size_bytes: int) -> str:
@@ -217,7 +237,7 @@ class Journal:
     def postponed_folders(self) -> set[str]:
         """The names of the folders in which a postponed replay will create a log. They may not exist yet."""
         waiting = self._postponed.items()
-        return {os.path.basename(path) for path, each in waiting if any(log.topic is not None for log in each.logs)}
+        return {os.path.basename(path) for path, replay in waiting if any(log.topic is not None for log in replay.logs)}
 
     def require_replay(self, folder: PartitionFolder, thread: Background) -> None:
         """Raise OSError if a partition must not be opened, because its logs couldn't be replayed at startup.
@@ -283,7 +303,8 @@ class Journal:
 
     def has_room(self, batch_bytes: int, logs: int) -> bool:
         """Whether `append` should be tried."""
-        size, file = batch_bytes + logs * ENTRY_BYTES, self._pair[1]
+        size = batch_bytes + logs * ENTRY_BYTES
+        file = self._pair[1]
         return file.position + size <= MAX_FILE_BYTES and not (file.must_grow_for(size) and self._is_disk_tight())
 
     def append(self, appended: Iterable[Appended], starts: Iterable[SegmentStart] = ()) -> bool:
@@ -293,10 +314,12 @@ class Journal:
         """
         parts: list[Buffer] = []
         with self._lock:
-            logs, self.has_files = self._logs[self._pair[1]], True
+            logs = self._logs[self._pair[1]]
+            self.has_files = True
             for start in starts:
                 self._starts[self._pair[1]][start.log_id] = start
                 parts.append(start.entries())
+
             for log, position, data, folders in appended:
                 logs.add(log)  # add the log first, because its entry may be replayed even if the sync fails
                 if folders and not (log.has_file and log.folder.is_durable):
@@ -331,12 +354,14 @@ class Journal:
         released = [log for log in logs if self.has(log)]
         if not released:
             return
+
         with self._lock:
             try:
                 self._rewrite_failed(released)
             except OSError as error:
                 logger.error("the journal keeps the records of a log that can't be synced: %s", error)
                 released = [log for log in released if log.sync_error is None]
+
             if released and self._write(_synced_entries(log.id for log in released)):
                 for log in released:
                     self._folders.pop(log, None)
@@ -356,7 +381,9 @@ class Journal:
                 older.begin(newer.number + 1)
                 self._pair = [newer, older]
                 older = newer
-            logs, starts = list(self._logs[older]), list(self._starts[older].values())
+            logs = list(self._logs[older])
+            starts = list(self._starts[older].values())
+
         synced_folders: set[str] = set()  # new partitions share a parent folder, which needs only one sync
         try:
             in_parallel(lambda log: self._sync_file(log, synced_folders, self._check_time), logs)
@@ -368,12 +395,14 @@ class Journal:
                 log.sync_error = log.sync_error or error
                 self._sync_failed(log)
             raise
+
         with self._lock:
             self._rewrite_failed(self._logs[older])
             older.clear()
             for log in self._logs[older]:
                 self._folders.pop(log, None)
-            self._logs[older], self._starts[older] = set(), {}
+            self._logs[older] = set()
+            self._starts[older] = {}
             if self._is_disk_tight():
                 older.shrink()
 
@@ -394,7 +423,9 @@ class Journal:
         """Sync the logs in a partition's folder before it is moved, since no replay would find them. Raises OSError."""
         for log in {log for logs in self._logs.values() for log in logs.copy() if log.folder.path == path}:
             self._sync_file(log, set())
-        for start in [each for starts in self._starts.values() for each in starts.copy().values()]:
+
+        all_starts = [start for starts in self._starts.values() for start in starts.copy().values()]
+        for start in all_starts:
             if start.folder.path == path:
                 start.sync()
 
@@ -405,10 +436,12 @@ class Journal:
             while not self.is_empty:
                 self._check_time()
                 self.flush()
+
             if self.is_in_use:
                 self.expected.rewrite(without=JOURNAL_FILES)
-            for file in self._pair if self.has_files else ():
-                file.remove()
+            if self.has_files:
+                for file in self._pair:
+                    file.remove()
         except _OutOfTime:
             logger.info("there is no time to sync each log, so the journal keeps their last records for the next start")
             self._needs_replay = True
@@ -416,9 +449,11 @@ class Journal:
             logger.warning("the journal couldn't be emptied, so the next start replays it: %s", error)
             self._needs_replay = True
         finally:
-            for file in self._pair if self.is_in_use else ():  # otherwise a postponed replay may be using one
-                file.close()
+            if self.is_in_use:  # otherwise a postponed replay may be using a file
+                for file in self._pair:
+                    file.close()
             self.is_in_use = self.has_files = False
+
         return not self._needs_replay
 
     def _write(self, entries: bytes) -> bool:
@@ -439,6 +474,7 @@ class Journal:
         """Sync a log's file. Raises OSError if the file can't be opened. A failed sync sets `sync_error` instead."""
         if log.sync_error is not None or not self.has(log):
             return
+
         before_sync()
         with suppress(FileNotFoundError):  # it was removed on purpose
             fd = self._files.open(log.file.path)
@@ -449,6 +485,7 @@ class Journal:
                 self._sync_failed(log)
             finally:
                 self._files.close(fd)
+
             for folder in self._folders.get(log, ()):
                 if folder not in synced_folders:
                     before_sync()

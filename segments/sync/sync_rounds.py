@@ -41,9 +41,18 @@ class LogSync:
     """One log to sync, up to where it ended when the loop handed it over."""
 
     __slots__ = (
-        "done", "end_offset", "error", "folders", "handle", "log", "max_timestamp", "needs_file", "position", "recent",
+        "done",
+        "end_offset",
+        "error",
+        "folders",
+        "handle",
+        "log",
+        "max_timestamp",
+        "needs_file",
+        "position",
+        "recent",
         "seconds",
-    )  # fmt: skip
+    )
 
     def __init__(self, log: OpenLog, handle: OpenFile | None, done: SyncDone, needs_file: bool) -> None:
         self.log = log
@@ -51,12 +60,14 @@ class LogSync:
         self.done = done
         self.needs_file = needs_file
         """Whether the log's own file must be synced, because a copy in the journal isn't enough."""
+
         self.end_offset = log.end_offset
         self.position = log.position
         self.max_timestamp = log.indexes.max_timestamp
         self.folders = log.folders_to_sync
         self.recent: bytearray | None = None
         """A copy of the bytes appended since the last sync. If the copy is incomplete, they are read from the file."""
+
         self.error: OSError | None = None
         self.seconds = 0.0
         """How long the sync of the file took; 0 if another sync covered it."""
@@ -106,8 +117,9 @@ class SyncRounds:
         """At shutdown, sync through the journal if there are many logs. There may be no time to sync each file."""
         logs = {sync.log for sync in last}  # other waiting logs may be sealed, and then need their own file synced
         if self.journal.is_in_use and len(logs) > MAX_STOP_FILE_SYNCS:
-            for sync in [*last, *(each for each in waiting if each.log in logs)]:
-                sync.needs_file, sync.recent = sync.log.needs_own_sync, None
+            for sync in [*last, *(other for other in waiting if other.log in logs)]:
+                sync.needs_file = sync.log.needs_own_sync
+                sync.recent = None
 
     def run(self, syncs: list[LogSync], starts: Sequence[SegmentStart] = (), started: Started | None = None) -> None:
         """Sync each log once, even if it was requested several times. The last request has the furthest end.
@@ -122,6 +134,7 @@ class SyncRounds:
             seconds = self._sync_journal(small, starts) if small or starts else 0.0
             if started is not None:
                 started(bool(starts and seconds))
+
             if seconds or not syncs:
                 if len(small) == len(last):
                     self._finish(syncs, seconds)
@@ -130,12 +143,14 @@ class SyncRounds:
                     del last[log]
                 self._finish([sync for sync in syncs if sync.log not in last], seconds)
                 syncs = [sync for sync in syncs if sync.log in last]
+
         try:
             self._sync_files(last)
         except OSError as error:  # the syncs share one flush of the drive's cache, and that flush has failed
             for log in last:
                 log.sync_error = log.sync_error or error
                 self._record_failure(log)
+
         self.journal.release(last)
         self._finish(syncs, 0.0)
 
@@ -174,6 +189,7 @@ class SyncRounds:
         if len(syncs) > len(last):
             for sync in syncs:
                 recent.setdefault(sync.log, []).append(sync.recent or bytearray())
+
         excluded = {sync.log for sync in syncs if sync.needs_file}
         small: list[Appended] = []
         total = 0
@@ -182,14 +198,17 @@ class SyncRounds:
             size = sync.position - start
             if log in excluded or log.sync_error is not None or not 0 <= size <= MAX_JOURNALED_BYTES:
                 continue
+
             total += size
             if total > MAX_FILE_BYTES:
                 return []
+
             data = b"".join(recent[log]) if recent else sync.recent
             if data is None or len(data) != size:
                 data = self._read_back(sync, start)
             if data is not None:
                 small.append((log, start, data, sync.folders))
+
         return small if small and self.journal.has_room(total, len(small)) else []
 
     def _read_back(self, sync: LogSync, start: int) -> bytes | None:
