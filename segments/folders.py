@@ -75,10 +75,10 @@ class PartitionFolders:
         path = f"{self.path}/{name}"
         self._resources.removals.add(f"removing {path}", partial(self._remove_deleted, path))
 
-    def hurry(self) -> None:
+    def begin_shutdown(self) -> None:
         """Begin all removals now, and limit their time, because the node stops."""
         self._removes_until_s = perf_counter() + STOP_REMOVALS_S
-        self._resources.removals.hurry()
+        self._resources.removals.start_now()
 
     def clear_strays(self, known: Container[PartitionKey], deleted_topics: Container[bytes]) -> None:
         """Deal with the folders of partitions that the cluster image doesn't know.

@@ -43,7 +43,7 @@ class Removals:
         else:
             self._queue.add(_Removal(what, work))
 
-    def hurry(self) -> None:
+    def start_now(self) -> None:
         """Start all delayed removals now."""
         self._queue.retry_now()
 

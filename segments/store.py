@@ -103,7 +103,7 @@ class SegmentStore:
         """Sync everything, record the exact ends for the next start, and release all files and threads."""
         await self.appends.stop()
         resources = self.resources
-        self.folders.hurry()
+        self.folders.begin_shutdown()
 
         for partition in self:
             partition.stop()

@@ -116,7 +116,7 @@ class Monitor:
 
         self._is_urgent = is_full and now_s < self._urgent_until_s
         if is_full:
-            self._store.resources.removals.hurry()
+            self._store.resources.removals.start_now()
         await self._proposer.log.refill_reserve()
 
         if is_due or self._is_urgent:

@@ -1,10 +1,10 @@
-"""Decides whether a node's disk is *sick*, which means hanging or failing. `WatchedFiles` reports all file calls.
+"""Decides whether a node's disk is *failing*, with errors or hung calls. `WatchedFiles` reports all file calls.
 
-A disk is sick if a call has taken too long, if a write has failed for a reason other than lack of space, or if the
+A disk is failing if a call has taken too long, if a write has failed for a reason other than lack of space, or if the
 metadata log can't be written. It is healthy again once the problem is over, and a *probe* has written and read a small
 file.
 
-A read error usually means that one file is damaged, so that file is reported for repair. The disk counts as sick only
+A read error usually means that one file is damaged, so that file is reported for repair. The disk is failing only
 if many files have read errors, or if the probe fails too.
 
 A disk that is only *slow* stays in service. Every timeout that waits for a disk grows with it: see `patience_s`.
@@ -30,10 +30,10 @@ logger = logging.getLogger("walrusmq.disk")
 
 CHECK_S = 0.25
 QUIET_S = 1.0
-"""A sick disk is probed once no call has failed or hung for this long."""
+"""A failing disk is probed once no call has failed or hung for this long."""
 MAX_UNREADABLE_FILES = 5
 UNREADABLE_S = 60.0
-"""The disk is sick if `MAX_UNREADABLE_FILES` files have read errors within this time."""
+"""The disk is failing if `MAX_UNREADABLE_FILES` files have read errors within this time."""
 SLOW_SYNC_S = 0.25
 """A disk is slow if its usual sync takes this long."""
 SLOW_PROBE_CHECKS = 20
@@ -46,7 +46,7 @@ LOG_FAILS = "the metadata log can't be written"
 
 
 class DiskFault(NamedTuple):
-    """Why a disk is sick."""
+    """Why a disk is failing."""
 
     call: str
     text: str
@@ -69,7 +69,7 @@ class DiskHealth:
         # The disk's users are built after it, and each sets its own hook when it is ready.
         self.on_fault: Callable[[], None] = lambda: None
         self.on_recovery: Callable[[], None] = lambda: None
-        """Called when the disk becomes sick, and when it is healthy again."""
+        """Called when the disk starts to fail, and when it is healthy again."""
         self.on_unreadable: Callable[[str, str], None] = lambda path, reason: None
         """Called with the path and the reason when a file on a healthy disk can't be read."""
         self.is_log_failing: Callable[[], bool] = lambda: False

@@ -136,7 +136,7 @@ async def test_a_stop_leaves_slow_removals_to_the_next_start(tmp_path: Path, mon
         await put(wire, b"x")
         removals = node.store.resources.removals
         removals.add("a slow removal", is_stopping.wait)  # type: ignore[arg-type]
-        monkeypatch.setattr(removals, "hurry", is_stopping.set)
+        monkeypatch.setattr(removals, "start_now", is_stopping.set)
         await wire.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=10_000), 4)
         await until(lambda: len(node.store) == 0)
     assert has_folders()
