@@ -62,6 +62,10 @@ def test_a_repeated_result_fails_if_duplicates_are_forbidden():
     assert re.search(r"duplicates results.*\n +repeated: inputs? \d", verdict(service("safe"), duplicates=False))
 
 
+def test_two_results_for_each_input_are_not_blamed_on_a_crash():
+    assert "needed no crash" in verdict(service("writes_two_results"), duplicates=False)
+
+
 def test_it_never_passes_in_vain():
     def no_table():
         raise LookupError("no such table")

@@ -180,6 +180,10 @@ def filters():
     commit_after(lambda record: int(record.value()) % 2 and append(record.value()))
 
 
+def writes_two_results():
+    commit_after(lambda record: append(record.value() + b"\n" + record.value()))
+
+
 def writes_nothing():
     commit_after(lambda record: None)
 

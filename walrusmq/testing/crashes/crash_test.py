@@ -192,10 +192,18 @@ class CrashTest:
         self._start()
         self._wait_for_results(kill)
 
-        if not self._options.allows_duplicates and (repeated := self._inputs.repeated()):
-            raise failures.repeats(repeated, kill)
+        if not self._options.allows_duplicates:
+            self._fail_if_repeated(kill)
         if any(self._status.start_offsets.values()) and not any(kill.committed_offsets.values()):
             self._resumes_without_commits = True
+
+    def _fail_if_repeated(self, kill: Kill) -> None:
+        repeated = self._inputs.repeated()
+        if since_restart := {number for number in repeated if number >= self._inputs.first_of_run}:
+            advice = "If that is intended, let results() return only one kind of result"
+            raise NoVerdict(f"the service needed no crash to repeat the result of {listed(since_restart)}. {advice}")
+        if repeated:
+            raise failures.repeats(repeated, kill)
 
     def _start(self, kill_moment: Moment | None = None) -> None:
         """Start the service, and wait until it reads."""
