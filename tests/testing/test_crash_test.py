@@ -90,6 +90,11 @@ def test_it_never_passes_in_vain():
 
 
 @pytest.mark.soak
+def test_a_service_that_rebuilds_its_results_may_take_longer_than_the_timeout():
+    assert verdict(service("rebuilds_its_results"), timeout=10) is None
+
+
+@pytest.mark.soak
 def test_a_cluster_gives_both_verdicts():
     assert verdict(service("in_transactions"), new_broker=Cluster, duplicates=False) is None
     assert "loses records" in verdict(service("commits_first"), new_broker=Cluster, grace=2)

@@ -100,6 +100,26 @@ def truncates_its_results():
     commit_after(lambda record: append(record.value()))
 
 
+def rebuilds_its_results():
+    """Once, it starts without its results, and takes 15 seconds to bring them back."""
+    results = Path("results.txt")
+    mark = Path("rebuilt")
+    dropped = []
+    if not mark.exists() and len(results.read_bytes().split()) > 20:
+        mark.touch()
+        dropped = sorted(set(results.read_bytes().split()))
+        results.write_bytes(b"")
+
+    def handle(record):
+        for value in dropped:
+            time.sleep(15 / len(dropped))
+            append(value)
+        dropped.clear()
+        append(record.value())
+
+    commit_after(handle)
+
+
 def in_transactions():
     consumer = subscribed()
     producer = Producer(CONFIG | {"transactional.id": f"billing-{os.getpid()}"})

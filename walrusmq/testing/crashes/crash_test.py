@@ -226,7 +226,8 @@ class CrashTest:
         """Wait until the inputs from before the restart have results. Each of those results renews the time limits."""
         inputs = self._inputs
         options = self._options
-        fewest_missing = len(inputs.missing_from_earlier_runs())
+        awaited = inputs.missing_from_earlier_runs()
+        arrived: set[int] = set()
         progress_s = perf_counter()
         pause_s = POLL_S
 
@@ -237,8 +238,9 @@ class CrashTest:
             if not missing and self._has_new_results():
                 return
 
-            if len(missing) < fewest_missing:
-                fewest_missing = len(missing)
+            awaited |= missing  # a service may drop its results at the start, and rebuild them
+            if newly_arrived := awaited - missing - arrived:
+                arrived |= newly_arrived
                 progress_s = perf_counter()
 
             limit_s = options.timeout_s
