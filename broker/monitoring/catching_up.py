@@ -138,46 +138,59 @@ class CatchingUp:
         await self._tasks.end()
 
     async def _watch(self) -> None:
-        node, clock = self._node, self._node.awake
-        progress_s, fewest, repaired_bytes = clock.monotonic(), float("inf"), 0
+        node = self._node
+        clock = self._node.awake
+        progress_s = clock.monotonic()
+        fewest = float("inf")
+        repaired_bytes = 0
+
         while True:
             began_s = clock.monotonic()
             self.waits_for, count = await self._find_missing()
             if not self.waits_for:
                 return
+
             now_s = clock.monotonic()
             if (
                 count < fewest
                 or node.metrics.repaired_bytes > repaired_bytes
                 or not node.store.resources.lease.is_valid
             ):
-                progress_s, fewest, repaired_bytes = now_s, count, node.metrics.repaired_bytes
+                progress_s = now_s
+                fewest = count
+                repaired_bytes = node.metrics.repaired_bytes
             elif not self.has_given_up and now_s - progress_s > PATIENCE_S + node.settings.replica_rejoin_ms / 1000:
                 self.has_given_up = True
                 logger.warning(
                     "this node now counts as ready, but it has made no progress for %.0f s, and is still %s. "
                     "Run `walrusmq doctor` before you stop another node",
-                    now_s - progress_s, "; ".join(self.waits_for),
-                )  # fmt: skip
+                    now_s - progress_s,
+                    "; ".join(self.waits_for),
+                )
+
             await asyncio.sleep(max(LOOK_AGAIN_S, PAUSE_FACTOR * (now_s - began_s)))
 
     async def _find_missing(self) -> tuple[list[str], float]:
         """Return lines that say why the node isn't ready, and the number of segments that it waits for."""
-        node, me = self._node, self._node.me.node_id
+        node = self._node
+        me = self._node.me.node_id
         if not node.image.is_live(me):
             return [CHECKING], float("inf")
+
         lines = [CHECKING] if self._is_checking_files() else []
         if node.me.replaces is not None:  # this node gets the replaced node's segments only after its removal
             old = node.image.nodes.get(node.me.replaces[0])
             if old is not None and old.incarnation == node.me.replaces[1] and not old.is_leaving:
                 lines.append(f"waiting for the removal of node {old.id}, which it replaces")
         is_complete = not lines
+
         lacking = await node.slicer.run(lacking_on(me, node.image, node.led.log_config))
         if lacking.open_segments:
             lines.append(f"waiting to be an in-sync replica of {_counted(lacking.open_segments, 'partition')}")
         if lacking.sealed_segments:
             segments = _counted(lacking.sealed_segments, "sealed segment")
             lines.append(f"waiting for copies of {segments} ({lacking.size_bytes / 1e6:,.1f} MB)")
+
         return lines, lacking.open_segments + lacking.sealed_segments if is_complete else float("inf")
 
 

@@ -80,7 +80,8 @@ class Clients:
             query.group and not access.sees(group=query.group)
         ):
             return
-        keys, group = () if topic is None else (topic.name, topic.id), shortened(query.group)
+        keys = () if topic is None else (topic.name, topic.id)
+        group = shortened(query.group)
 
         def is_wanted(connection: Connection) -> bool:
             activity = connection.activity
@@ -99,7 +100,7 @@ class Clients:
         room = PAGE_TOPICS
         for connection in first[:PAGE_CONNECTIONS]:
             described = yield from self._described(connection, access)
-            if not query.topic or query.topic in (*described.reads, *(each.name for each in described.writes)):
+            if not query.topic or query.topic in (*described.reads, *(written.name for written in described.writes)):
                 report.connections.append(described)
             room -= len(described.writes) + len(described.reads)
             report.next_after = 0 if connection is first[-1] else connection.activity.number
@@ -119,7 +120,7 @@ class Clients:
             software_version=connection.software_version,
             age_ms=int((now_s - connection.opened_at) * 1000),
             idle_ms=int((now_s - connection.last_request_at) * 1000),
-            groups=[each for each in activity.groups if access.sees(group=each)],
+            groups=[group for group in activity.groups if access.sees(group=group)],
             has_more=activity.has_forgotten,
             requests_per_s=round(rates.requests, 1),
             received_bytes_per_s=round(rates.received_bytes),
@@ -149,34 +150,39 @@ class Clients:
 
     def _find_one_record_producers(self, access: Access, report: ClientReport) -> Steps[None]:
         since_s = self._node.clock.monotonic() - ONE_RECORD_S
-        closed = [each for listener in self._listeners for each in listener.one_record_connections]
+        closed = [ended for listener in self._listeners for ended in listener.one_record_connections]
         still_open = []
         for connection in self._load.connections():
             if (found := connection.as_one_record_connection()) is not None:
                 still_open.append(found)
             yield
+
         for connections, least in ((closed, CLOSED_ONE_RECORD_CONNECTIONS), (still_open, OPEN_ONE_RECORD_CONNECTIONS)):
             counts: Counter[tuple[str, str, str, str]] = Counter()
             examples: dict[tuple[str, str, str, str], OneRecordConnection] = {}
-            for each in connections:
-                if each.opened_at >= since_s and access.sees(each.topic):
-                    program = each.principal, each.host, each.software, each.topic  # many libraries number their ids
+            for seen in connections:
+                if seen.opened_at >= since_s and access.sees(seen.topic):
+                    program = seen.principal, seen.host, seen.software, seen.topic  # many libraries number their ids
                     counts[program] += 1
-                    examples[program] = each
+                    examples[program] = seen
                 yield
+
             for program, count in counts.most_common(MAX_TROUBLES):
                 if count >= least:
-                    each = examples[program]
-                    report.one_record_producers.append(
-                        OneRecordProducer(
-                            client_id=each.client_id, principal=shortened(each.principal), host=each.host,
-                            topic=each.topic, connections=count,
-                        )
-                    )  # fmt: skip
+                    example = examples[program]
+                    producer = OneRecordProducer(
+                        client_id=example.client_id,
+                        principal=shortened(example.principal),
+                        host=example.host,
+                        topic=example.topic,
+                        connections=count,
+                    )
+                    report.one_record_producers.append(producer)
 
 
 def _find_restless_groups(coordinator: GroupCoordinator, access: Access, report: ClientReport) -> Steps[None]:
-    now_ms, found = coordinator.now_ms(), []
+    now_ms = coordinator.now_ms()
+    found = []
     for group_id, history in coordinator.history.histories():
         shard = coordinator.shards.find(group_id) if history.is_restless(now_ms) else None
         group = None if shard is None else shard.groups.get(group_id)

@@ -88,15 +88,24 @@ class Monitoring:
         self._partitions = partitions
         self._encryption = encryption
         self._object_store = object_store
+
         self.catching_up = CatchingUp(
             services, lambda: partitions.loaded_repair is not None and partitions.loaded_repair.inventory.is_checking
         )
         self.readiness = Readiness(
-            services.me, lifecycle, services.store, services.proposer, partitions.leases, services.disk,
-            self.catching_up, services.store_problems, partitions.led.unopened,
-        )  # fmt: skip
+            me=services.me,
+            lifecycle=lifecycle,
+            store=services.store,
+            proposer=services.proposer,
+            leases=partitions.leases,
+            disk=services.disk,
+            catching_up=self.catching_up,
+            store_problems=services.store_problems,
+            unopened=partitions.led.unopened,
+        )
         self.loop_lag = LoopLag(in_step)
         self.load = LoadWatch(listener, gateway, services.slicer)
+
         metrics = services.metrics
         node_metrics.provide_node_metrics(metrics, services.image, services.store, listener, self.loop_lag)
         node_metrics.provide_disk_metrics(metrics, services.disk)
@@ -105,6 +114,7 @@ class Monitoring:
         node_metrics.provide_cluster_metrics(metrics, services, coordinator)
         node_metrics.provide_follower_metrics(metrics, partitions.follower_backlogs)
         node_metrics.provide_tls_metrics(metrics, encryption)
+
         metrics.provide(CATCHING_UP, lambda: int(bool(self.catching_up.waits_for)))
         metrics.provide(STORE_FAILING, lambda: int(bool(services.store_problems())))
         metrics.provide(STORE_CACHE, lambda: 0 if object_store is None else object_store.cache.size_bytes)
@@ -118,8 +128,10 @@ class Monitoring:
         metrics.provide(OUTVOTED, lambda: int(bool(self.readiness.outvoted())))
         metrics.provide(REQUEST_WAIT, lambda: self.load.wait_s)
         metrics.provide(READY, lambda: int(not self.readiness.reasons()))
+
         services.cluster.register_handlers(lambda: self.own_activity.peer_handlers())
         services.cluster.register_handlers(self._client_handlers)
+
         self._gateway = gateway
         self._shares = ShareMetrics(services, coordinator)
         self._http: HttpServer | None = None
@@ -132,12 +144,11 @@ class Monitoring:
         """Listen on ``http.listen``, and return the address with its real port. Raises OSError."""
         settings = self._services.settings
         address = settings.http_listen
-        unready, warnings = self.readiness.unready, self.readiness.warnings
+        unready = self.readiness.unready
+        warnings = self.readiness.warnings
         if settings.protection.is_on:
-            unready, warnings = (
-                partial(without_names, unready, "not ready"),
-                partial(without_names, warnings, "warning"),
-            )
+            unready = partial(without_names, unready, "not ready")
+            warnings = partial(without_names, warnings, "warning")
         services = self._services
         pages = endpoints(services.metrics, unready, warnings, services.slicer, self._before_scrape, services.access_of)
         pages |= dict.fromkeys(PATHS, self._overview_page)

@@ -120,8 +120,12 @@ def provide_gateway_metrics(metrics: Metrics, gateway: Callable[[], Gateway | No
 
 def provide_follower_metrics(metrics: Metrics, backlogs: Callable[[], dict[int, tuple[int, float]]]) -> None:
     """Register how far each follower is behind. ``backlogs`` returns bytes and seconds by node id."""
-    metrics.provide(catalogue.FOLLOWER_BACKLOG, lambda: {(str(each),): size for each, (size, _) in backlogs().items()})
-    metrics.provide(catalogue.FOLLOWER_LAG, lambda: {(str(each),): lag_s for each, (_, lag_s) in backlogs().items()})
+    metrics.provide(
+        catalogue.FOLLOWER_BACKLOG, lambda: {(str(node_id),): size for node_id, (size, _) in backlogs().items()}
+    )
+    metrics.provide(
+        catalogue.FOLLOWER_LAG, lambda: {(str(node_id),): lag_s for node_id, (_, lag_s) in backlogs().items()}
+    )
 
 
 def provide_transport_metrics(metrics: Metrics, counters: TransportCounters) -> None:
@@ -150,7 +154,9 @@ class ScrapeTotals:
     ) -> None:
         self._node = node
         self._transactions = transactions
-        self._open_transactions, self._oldest_open_s, self._held_back = 0, 0.0, 0
+        self._open_transactions = 0
+        self._oldest_open_s = 0.0
+        self._held_back = 0
         self._coordinator = coordinator
         self._in_cluster: dict[str, int] = {}
         self._segments: dict[str, int] = {}
@@ -159,27 +165,37 @@ class ScrapeTotals:
         self._replicas = ReplicaCounts()
         self._members = 0
         self._syncs = node.store.counters.recent_syncs = RecentSyncs(node.metrics.count_syncs)
-        provide, topics = node.metrics.provide, node.led.traffic.by_topic
+
+        provide = node.metrics.provide
+        topics = node.led.traffic.by_topic
         provide(catalogue.SEGMENTS, lambda: by_one_label(self._in_cluster))
         provide(catalogue.HELD_SEGMENTS, lambda: by_one_label(self._segments))
         provide(catalogue.HELD_ENTRIES, lambda: by_one_label(self._entries))
         provide(catalogue.HELD_BYTES, lambda: by_one_label(self._bytes))
+
         provide(catalogue.PARTITIONS_WITHOUT_LEADER, lambda: self._replicas.partitions_without_leader)
         provide(catalogue.PARTITIONS_UNDER_MIN_ISR, lambda: self._replicas.partitions_under_min_insync)
         provide(catalogue.PARTITIONS_UNDER_REPLICATED, lambda: self._replicas.under_replicated_partitions)
         provide(catalogue.SEALED_UNDER_REPLICATED, lambda: self._replicas.under_replicated_segments)
         provide(catalogue.SEALED_UNREADABLE, lambda: self._replicas.unreadable_segments)
         provide(catalogue.REPAIR_BACKLOG, lambda: self._replicas.repair_bytes)
+
         provide(catalogue.STORED_SEGMENTS, lambda: self._replicas.stored_segments)
         provide(catalogue.STORED_BYTES, lambda: self._replicas.stored_bytes)
         provide(catalogue.STORE_BACKLOG, lambda: self._replicas.upload_bytes)
+
         provide(catalogue.GROUP_MEMBERS, lambda: self._members)
         provide(catalogue.OPEN_TRANSACTIONS, lambda: self._open_transactions)
         provide(catalogue.OLDEST_TRANSACTION, lambda: self._oldest_open_s)
         provide(catalogue.ENDED_TRANSACTIONS, self._ended_transactions)
         provide(catalogue.HELD_BACK, lambda: self._held_back)
-        provide(catalogue.TOPIC_ENTRIES_APPENDED, lambda: {(name,): each.entries for name, each in topics.items()})
-        provide(catalogue.TOPIC_BYTES_APPENDED, lambda: {(name,): each.size_bytes for name, each in topics.items()})
+
+        provide(
+            catalogue.TOPIC_ENTRIES_APPENDED, lambda: {(name,): traffic.entries for name, traffic in topics.items()}
+        )
+        provide(
+            catalogue.TOPIC_BYTES_APPENDED, lambda: {(name,): traffic.size_bytes for name, traffic in topics.items()}
+        )
 
     def refresh(self) -> Steps[None]:
         """Bring the numbers up to date."""
@@ -193,35 +209,47 @@ class ScrapeTotals:
                 yield
             self._members = members
         if (transactions := self._transactions()) is not None:
-            opened, now_ms = (yield from transactions.open_transactions()), transactions.shards.now_ms()
+            opened = yield from transactions.open_transactions()
+            now_ms = transactions.shards.now_ms()
             self._open_transactions = len(opened)
-            self._oldest_open_s = max((each.open_ms(now_ms) for _, each in opened), default=0) / 1000
+            self._oldest_open_s = max((transaction.open_ms(now_ms) for _, transaction in opened), default=0) / 1000
 
     def _ended_transactions(self) -> Reading:
         present = self._transactions()
-        return {(each,): present.counts[each] if present else 0 for each in ("committed", "aborted", "timed_out")}
+        return {
+            (outcome,): present.counts[outcome] if present else 0 for outcome in ("committed", "aborted", "timed_out")
+        }
 
     def _count_segments(self) -> Steps[None]:
-        image, led, me = self._node.image, self._node.led, self._node.me.node_id
+        image = self._node.image
+        led = self._node.led
+        me = self._node.me.node_id
+
         counts = yield from count_replicas(image, led.log_config)
         in_cluster = {
             "open": max(0, image.partition_count - counts.partitions_without_leader),
             "sealed": max(0, image.sealed_segment_count - counts.unreadable_segments),
             "unavailable": counts.partitions_without_leader + counts.unreadable_segments,
         }
-        segments, entries, size_bytes = ({"open": 0, "sealed": 0} for _ in range(3))
+
+        segments = {"open": 0, "sealed": 0}
+        entries = {"open": 0, "sealed": 0}
+        size_bytes = {"open": 0, "sealed": 0}
         for chain in (chain for topic in list(image.topics.values()) for chain in topic.partitions):
-            segments["open"] += me in chain.open.members
-            for each in chain.summary.tallies:
-                if me in each.holders:
-                    segments["sealed"] += each.segments
-                    entries["sealed"] += each.entries
-                    size_bytes["sealed"] += each.size_bytes
+            if me in chain.open.members:
+                segments["open"] += 1
+            for tally in chain.summary.tallies:
+                if me in tally.holders:
+                    segments["sealed"] += tally.segments
+                    entries["sealed"] += tally.entries
+                    size_bytes["sealed"] += tally.size_bytes
             yield
+
         for _, follower in self._node.store.followed:
             entries["open"] += follower.log.end_offset - follower.log.segment.first_offset
             size_bytes["open"] += follower.log.position
             yield
+
         held_back = 0
         for partition in led:
             led.traffic.count(partition)
@@ -229,5 +257,10 @@ class ScrapeTotals:
             entries["open"] += partition.high_watermark - partition.log.segment.first_offset
             size_bytes["open"] += partition.log.position
             yield
-        self._replicas, self._held_back = counts, held_back
-        self._in_cluster, self._segments, self._entries, self._bytes = in_cluster, segments, entries, size_bytes
+
+        self._replicas = counts
+        self._held_back = held_back
+        self._in_cluster = in_cluster
+        self._segments = segments
+        self._entries = entries
+        self._bytes = size_bytes

@@ -34,10 +34,17 @@ class Readiness:
     """Looks at the node's parts each time it is asked, and keeps no state."""
 
     def __init__(
-        self, me: NodeIdentity, lifecycle: Lifecycle, store: SegmentStore, proposer: Proposer, leases: Leases,
-        disk: DiskHealth, catching_up: CatchingUp, store_problems: Callable[[], list[str]],
+        self,
+        me: NodeIdentity,
+        lifecycle: Lifecycle,
+        store: SegmentStore,
+        proposer: Proposer,
+        leases: Leases,
+        disk: DiskHealth,
+        catching_up: CatchingUp,
+        store_problems: Callable[[], list[str]],
         unopened: Mapping[PartitionKey, str],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._me = me
         self._lifecycle = lifecycle
         self._store = store
@@ -60,11 +67,15 @@ class Readiness:
 
     def for_doctor(self, partitions: PartitionServices) -> list[str]:
         """List this node's problems, for ``walrusmq doctor``. No topic is named, since ACLs may hide it."""
-        rollovers, sealed = partitions.rollovers, partitions.loaded_repair
-        refused, stuck = len(self._store.write_failures()), rollovers.count_older(rollovers.patience_s(STUCK_S))
+        rollovers = partitions.rollovers
+        sealed = partitions.loaded_repair
+        refused = len(self._store.write_failures())
+        stuck = rollovers.count_older(rollovers.patience_s(STUCK_S))
+
         lines = [f"the disk has refused the last write of {refused} of its partitions"] if refused else []
-        lines += [f"{stuck} of its partitions can't open their next segment, and take no records"] if stuck else []
-        if unloaded := sum(each.cannot_load and each.unloaded is not None for each in self._store):
+        if stuck:
+            lines.append(f"{stuck} of its partitions can't open their next segment, and take no records")
+        if unloaded := sum(partition.cannot_load and partition.unloaded is not None for partition in self._store):
             lines.append(f"{unloaded} of its partitions can't read their open log, and take no records")
         if self._unopened:
             lines.append(f"{len(self._unopened)} of its partitions can't be opened: its log says why")

@@ -35,7 +35,8 @@ class ShareMetrics:
         self._coordinator = coordinator
         self._backlogs: Counter[tuple[str, ...]] = Counter()
         self._in_flight: Counter[tuple[str, ...]] = Counter()
-        provide, shares = node.metrics.provide, node.shares
+        provide = node.metrics.provide
+        shares = node.shares
         provide(catalogue.SHARE_BACKLOG, lambda: self._first_series(self._backlogs))
         provide(catalogue.SHARE_IN_FLIGHT, lambda: self._first_series(self._in_flight))
         provide(catalogue.SHARE_SESSIONS, lambda: len(shares.started.sessions) if shares.started else 0)
@@ -51,18 +52,22 @@ class ShareMetrics:
         """Bring the numbers up to date. Partitions whose leaders don't answer are left out."""
         from walrusmq.broker.metadata.offset_gaps import gaps_of  # it loads parts of the client
 
-        node, in_flight, backlogs = self._node, Counter[tuple[str, ...]](), Counter[tuple[str, ...]]()
+        node = self._node
+        in_flight = Counter[tuple[str, ...]]()
+        backlogs = Counter[tuple[str, ...]]()
         if node.shares.started is not None:
             async for queue in node.slicer.each(node.shares.started.each_queue()):
                 in_flight[queue.group_id, queue.topic] += queue.in_flight
         stored = await node.slicer.run(self._stored())
         ends = await node.share_store().ends({(topic_id, index) for _, topic_id, index, _ in stored}) if stored else {}
         async for group_id, topic_id, index, state in node.slicer.each(stored):
-            topic, end = node.image.topics.get(topic_id), ends.get((topic_id, index))
+            topic = node.image.topics.get(topic_id)
+            end = ends.get((topic_id, index))
             if topic is not None and end is not None:
                 gaps = gaps_of(topic.partitions[index], state.start_offset)
                 backlogs[group_id, topic.name] += max(state.lag(end.log_start_offset, end.high_watermark, gaps), 0)
-        self._in_flight, self._backlogs = in_flight, backlogs
+        self._in_flight = in_flight
+        self._backlogs = backlogs
 
     def _stored(self) -> Steps[Stored]:
         coordinator = self._coordinator()
@@ -73,9 +78,10 @@ class ShareMetrics:
         stored: Stored = []
         for shard in coordinator.shards.loaded:
             for group in list(shard.groups.values()):
-                for topic_id, states in list(group.states.by_topic.items()) if isinstance(group, ShareGroup) else ():
-                    stored += [(group.group_id, topic_id, index, state) for index, state in states.items()]
-                    yield
+                if isinstance(group, ShareGroup):
+                    for topic_id, states in list(group.states.by_topic.items()):
+                        stored += [(group.group_id, topic_id, index, state) for index, state in states.items()]
+                        yield
                 yield
         return stored
 

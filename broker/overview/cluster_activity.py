@@ -64,6 +64,7 @@ class ClusterActivity:
         self._own = own
         self._request = DescribeActivityRequest(include_health=include_health)
         self._patience_ms = patience_ms
+
         self.clocks_ahead_ms: dict[int, float] = {}
         """How far each node's clock is ahead of this node's, if it has reported its health."""
         self._ends: dict[bytes, dict[int, OpenEnd]] = {}
@@ -79,6 +80,7 @@ class ClusterActivity:
         """Ask all nodes. Returns the partitions that have changed since the last time: indexes by topic id."""
         ids = [node.id for node in self._image.live_nodes]
         responses = dict(zip(ids, await asyncio.gather(*map(self._describe, ids)), strict=True))
+
         self.silent = {node_id: response for node_id, response in responses.items() if isinstance(response, str)}
         self.nodes = {
             node_id: reported
@@ -86,10 +88,14 @@ class ClusterActivity:
             if (reported := self._latest_report(node_id, responses[node_id])) is not None
         }
         self.transactional = {
-            (each.topic_id, each.index): each for reported in self.nodes.values() for each in reported.transactional
+            (partition.topic_id, partition.index): partition
+            for reported in self.nodes.values()
+            for partition in reported.transactional
         }
+
         for topic_id in self._ends.keys() - self._image.topics.keys():
             del self._ends[topic_id]
+
         changed: dict[bytes, list[int]] = {}
         for response in responses.values():
             if isinstance(response, DescribeActivityResponse):
@@ -125,19 +131,27 @@ class ClusterActivity:
 
     def transactions(self, access: Access) -> list[LongTransaction]:
         """List the long-running transactions that a viewer may see, the oldest first."""
-        found = {each.transactional_id: each for reported in self.nodes.values() for each in reported.transactions}
+        found = {
+            transaction.transactional_id: transaction
+            for reported in self.nodes.values()
+            for transaction in reported.transactions
+        }
         seen = []
-        for each in sorted(found.values(), key=lambda each: -each.open_ms):
-            if access.allows(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, each.transactional_id):
-                seen.append(copy(each))
-                seen[-1].topics = [it for it in each.topics if not is_internal(it.topic) and access.sees(it.topic)]
+        for transaction in sorted(found.values(), key=lambda transaction: -transaction.open_ms):
+            if access.allows(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, transaction.transactional_id):
+                seen.append(copy(transaction))
+                seen[-1].topics = [
+                    it for it in transaction.topics if not is_internal(it.topic) and access.sees(it.topic)
+                ]
         return seen
 
     def _latest_report(self, node_id: int, answer: DescribeActivityResponse | str) -> DescribeActivityResponse | None:
         return self.nodes.get(node_id) if isinstance(answer, str) else answer
 
     def _merge(self, answer: DescribeActivityResponse, changed: dict[bytes, list[int]]) -> None:
-        reported, topics, ends = answer.partitions, self._image.topics, self._ends
+        reported = answer.partitions
+        topics = self._image.topics
+        ends = self._ends
         columns = zip(reported.segment_ids, reported.high_watermarks, reported.open_bytes, strict=True)
         for topic_id, index, end in zip(reported.topic_ids, reported.indexes, columns, strict=True):
             of_topic = ends.get(topic_id)
@@ -167,14 +181,17 @@ class ClusterActivity:
             topic = self._image.topics.get(place.topic_id)
             if topic is None:
                 continue
+
             partition = topic.partitions[place.partition]
             details = sealed_at(partition, place.offset)
             if details is not None and details.max_timestamp != UNKNOWN_TIME:
                 times[place] = details.max_timestamp
+
             leader = partition.open.leader
-            able = [each for each in (details.holders if details else [leader]) if self._image.is_live(each)]
+            able = [holder for holder in (details.holders if details else [leader]) if self._image.is_live(holder)]
             if able:  # a leader reads fastest
                 by_holder.setdefault(leader if leader in able else able[0], []).append(place)
+
         responses = await asyncio.gather(*(self._ask_times(holder, asked) for holder, asked in by_holder.items()))
         return times | {
             place: timestamp

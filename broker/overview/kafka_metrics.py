@@ -41,7 +41,8 @@ class KafkaMetrics:
         config_of: ConfigOf,
         access: Access = UNRESTRICTED,
     ) -> None:
-        self._access, self._sees = access, access.sees
+        self._access = access
+        self._sees = access.sees
         self._image = image
         self._activity = activity
         self._lags = lags
@@ -61,7 +62,9 @@ class KafkaMetrics:
                 self._add(kafka_names.BROKER_INFO, f'address="{escaped(str(Address(*address)))}",id="{node.id}"', 1)
         await slicer.run(self._add_all())
         self._left_out["groups"] = sum(reported.groups_left_out for reported in self._activity.nodes.values())
-        self._left_out["running_groups"] = sum(each.running_groups_left_out for each in self._activity.nodes.values())
+        self._left_out["running_groups"] = sum(
+            report.running_groups_left_out for report in self._activity.nodes.values()
+        )
         for kind, count in self._left_out.items():
             self._add(kafka_names.LEFT_OUT, f'kind="{kind}"', count)
         return "".join(
@@ -76,13 +79,16 @@ class KafkaMetrics:
                 yield from self._add_topic(topic)
                 yield from self._add_segments(topic)
             yield
+
         for group in self._activity.groups():
             if self._sees(group=group.group_id):
                 yield from self._add_group(group)
             yield
-        for each in self._activity.transactions(self._access):
-            labels = f'transactional_id="{escaped(each.transactional_id)}"'
-            self._add(kafka_names.TRANSACTION_OPEN_SECONDS, labels, each.open_ms / 1000)
+
+        for transaction in self._activity.transactions(self._access):
+            labels = f'transactional_id="{escaped(transaction.transactional_id)}"'
+            self._add(kafka_names.TRANSACTION_OPEN_SECONDS, labels, transaction.open_ms / 1000)
+
         for lag in self._lags:
             if self._sees(lag.topic, lag.group):
                 labels = f'consumergroup="{escaped(lag.group)}",topic="{lag.topic}"'
@@ -102,11 +108,14 @@ class KafkaMetrics:
         return given
 
     def _add_topic(self, topic: TopicImage) -> Steps[None]:
-        name, log_config = escaped(topic.name), self._config_of(topic)
+        name = escaped(topic.name)
+        log_config = self._config_of(topic)
         self._add(kafka_names.TOPIC_PARTITIONS, f'topic="{name}"', len(topic.partitions))
+
         if self._room["partitions"]:
             held_back = self._activity.held_back(topic, range(len(topic.partitions)))
             self._add(kafka_names.TOPIC_HELD_BACK, f'topic="{name}"', held_back)
+
             configs = {**self._defaults, **topic.configs}
             for config in NUMERIC_CONFIGS:
                 self._add(
@@ -117,15 +126,18 @@ class KafkaMetrics:
             self._add(
                 kafka_names.TOPIC_CONFIG_INFO, f'config="{POLICY}",topic="{name}",value="{escaped(configs[POLICY])}"', 1
             )
+
         for index in range(self._reserve_series("partitions", len(topic.partitions))):
             partition = topic.partitions[index]
-            opened, labels = partition.open, f'partition="{index}",topic="{name}"'
+            opened = partition.open
+            labels = f'partition="{index}",topic="{name}"'
             health = self._replicas.of_open(partition, log_config)
-            if (
-                health.has_leader and opened.leader in self._activity.nodes
-            ):  # rate() would mistake a low estimate for a reset
+
+            # rate() would mistake a low estimate for a reset.
+            if health.has_leader and opened.leader in self._activity.nodes:
                 self._add(kafka_names.CURRENT_OFFSET, labels, self._activity.high_watermark(topic, index))
             self._add(kafka_names.OLDEST_OFFSET, labels, partition.log_start_offset)
+
             if health.has_leader:  # as in kafka_exporter: alerts look for the missing series
                 self._add(kafka_names.LEADER, labels, opened.leader)
             self._add(kafka_names.LEADER_IS_PREFERRED, labels, 1)
@@ -138,7 +150,9 @@ class KafkaMetrics:
         """Add a topic's totals for open, sealed and unavailable segments."""
         held = {state: [0, 0, 0] for state in ("open", "sealed", "unavailable")}
         live = {node.id for node in self._image.live_nodes}
-        config, at_min, under_min = self._config_of(topic), 0, 0
+        config = self._config_of(topic)
+        at_min = 0
+        under_min = 0
 
         def add(state: str, segments: int, entries: int, size_bytes: int) -> None:
             sums = held[state]
@@ -147,10 +161,11 @@ class KafkaMetrics:
             sums[2] += size_bytes
 
         for index, partition in enumerate(topic.partitions):
-            for each in partition.summary.tallies:
-                is_readable = not each.size_bytes or each.is_stored or not live.isdisjoint(each.holders)
-                add("sealed" if is_readable else "unavailable", each.segments, each.entries, each.size_bytes)
-            end, health = self._activity.end_of(topic, index), self._replicas.of_open(partition, config)
+            for tally in partition.summary.tallies:
+                is_readable = not tally.size_bytes or tally.is_stored or not live.isdisjoint(tally.holders)
+                add("sealed" if is_readable else "unavailable", tally.segments, tally.entries, tally.size_bytes)
+            end = self._activity.end_of(topic, index)
+            health = self._replicas.of_open(partition, config)
             state = "open" if health.has_leader else "unavailable"
             add(state, 1, end.high_watermark - partition.open.first_offset, end.size_bytes)
             at_min += len(health.in_sync) == health.min_insync

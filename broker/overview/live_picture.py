@@ -86,6 +86,7 @@ class LivePicture:
         self._activity = activity
         self._lag = lag
         self._lags: list[Lag] = []
+
         self.viewers = 0
         self._number = 0
         """The number of the current picture."""
@@ -95,6 +96,7 @@ class LivePicture:
         """Wakes the viewers when the next picture is ready. It is then replaced by a new event."""
         self._one_by_one = asyncio.Lock()
         self._ticking: asyncio.Task[None] | None = None
+
         self._topics: dict[bytes, Any] = {}
         """The topic table that the picture was built from. Restoring a snapshot replaces it."""
         self._shown: dict[bytes, None] = {}
@@ -106,8 +108,10 @@ class LivePicture:
         """Partitions whose chains have changed since the last picture."""
         self._hidden: dict[tuple[bytes, int], int] = {}
         """The end of each partition's last transaction marker, as last sent."""
+
         self._groups: dict[str, Json] = {}
         self._groups_left_out = 0
+
         self._findings = LiveFindings(node, activity, user)
         self._health = self._findings.health
         self._nodes: object = None
@@ -124,6 +128,7 @@ class LivePicture:
                 self._image.subscribe(self._follow)
                 self._ticking = asyncio.get_running_loop().create_task(self._tick(), name="watching the cluster")
                 await self._is_next.wait()
+
             seen = NOTHING
             while True:
                 is_next = self._is_next
@@ -143,7 +148,8 @@ class LivePicture:
 
     async def stop(self) -> None:
         """Stop polling the nodes."""
-        ticking, self._ticking = self._ticking, None
+        ticking = self._ticking
+        self._ticking = None
         if ticking is not None:
             self._image.unsubscribe(self._follow)
             await end_task(ticking)
@@ -162,7 +168,8 @@ class LivePicture:
                     self._failure = [OUT_OF_DATE]
                     self._is_outdated = True
                     self._number += 2  # skipping a number makes each viewer get a whole picture
-                is_next, self._is_next = self._is_next, asyncio.Event()
+                is_next = self._is_next
+                self._is_next = asyncio.Event()
                 is_next.set()
             await asyncio.sleep(max(0.0, began_s + TICK_S - loop.time()))
 
@@ -180,11 +187,13 @@ class LivePicture:
             await self._choose_topics()
             self._number += 2  # skipping a number makes each viewer get a whole picture
             return
-        touched, self._touched = self._touched, {}
+        touched = self._touched
+        self._touched = {}
         change = self._current_state()
         change["groups"] = groups
-        change["chains"], segment_map = {}, self._segment_map()
-        async for topic_id, index in self._slicer.each((key, each) for key in touched for each in touched[key]):
+        change["chains"] = {}
+        segment_map = self._segment_map()
+        async for topic_id, index in self._slicer.each((key, number) for key in touched for number in touched[key]):
             if (topic := self._topic_shown(topic_id)) is not None:
                 chain = segment_map.chain(topic, index)
                 change["chains"].setdefault(topic.name, {})[index] = chain
@@ -205,7 +214,9 @@ class LivePicture:
         """Mark the partitions with new transaction markers, so that their chains are sent again."""
         before = self._hidden
         self._hidden = {
-            key: each.hidden_ends[-1] for key, each in self._activity.transactional.items() if each.hidden_ends
+            key: partition.hidden_ends[-1]
+            for key, partition in self._activity.transactional.items()
+            if partition.hidden_ends
         }
         for (topic_id, index), _ in before.items() ^ self._hidden.items():
             if (topic := self._topic_shown(topic_id)) and index < min(len(topic.partitions), MAX_PARTITIONS_OF_TOPIC):
@@ -225,7 +236,8 @@ class LivePicture:
 
     async def _whole(self) -> bytes:
         """The whole picture. Its topics are put together one by one, since there may be thousands."""
-        topics, segment_map = [], self._segment_map()
+        topics = []
+        segment_map = self._segment_map()
         async for topic_id in self._slicer.each(list(self._shown)):
             topic = self._topic_shown(topic_id)
             if topic is not None:
@@ -247,7 +259,8 @@ class LivePicture:
         controller = self._findings.cluster.controller_id
         findings = self._failure + self._findings.current()
         transactions = activity.transactions(self._access)
-        unstored_ms = max((each.unstored_age_ms for each in activity.nodes.values()), default=-1)
+        unstored_ms = max((report.unstored_age_ms for report in activity.nodes.values()), default=-1)
+
         return {
             "time": time(),
             "findings": [
@@ -260,19 +273,27 @@ class LivePicture:
             "unstored": roughly(unstored_ms / 1000) if unstored_ms > 0 and self._sees() else "",
             "away": [node.id for node in self._health.reachable().nodes.values() if not node.is_live],
             "repairs": [
-                [topic.name, each.partition, each.segment_id, node_id, each.source, each.done_bytes, each.size_bytes]
+                [
+                    topic.name,
+                    repair.partition,
+                    repair.segment_id,
+                    node_id,
+                    repair.source,
+                    repair.done_bytes,
+                    repair.size_bytes,
+                ]
                 for node_id, reported in activity.nodes.items()
-                for each in reported.repairs
-                if node_id not in activity.silent and (topic := self._topic_shown(each.topic_id)) is not None
+                for repair in reported.repairs
+                if node_id not in activity.silent and (topic := self._topic_shown(repair.topic_id)) is not None
             ],
-            "transactions": [self._transaction(each) for each in transactions[:MAX_TRANSACTIONS]],
+            "transactions": [self._transaction(transaction) for transaction in transactions[:MAX_TRANSACTIONS]],
             "groupsLeftOut": self._groups_left_out,
             "nodes": [self._node(node_id, controller) for node_id in sorted(image.nodes)],
         }
 
     def _transaction(self, found: LongTransaction) -> Json:
         known = self._image.topics_by_name
-        topics = {each.topic: each.indexes for each in found.topics if each.topic in known}
+        topics = {written.topic: written.indexes for written in found.topics if written.topic in known}
         return {
             "id": found.transactional_id,
             "state": found.state,
@@ -283,7 +304,8 @@ class LivePicture:
         }
 
     def _node(self, node_id: int, controller: int) -> Json:
-        node, reported = self._image.nodes[node_id], self._activity.nodes.get(node_id)
+        node = self._image.nodes[node_id]
+        reported = self._activity.nodes.get(node_id)
         state = "down" if not node.is_live else "silent" if node_id in self._activity.silent else "live"
         if state == "live" and is_draining(self._image, node_id):
             state = "draining"
@@ -325,9 +347,9 @@ class LivePicture:
         groups: dict[str, Json] = {}
         self._groups_left_out = sum(reported.groups_left_out for reported in self._activity.nodes.values())
         in_flight = {
-            (each.group_id, each.topic, each.index): each.records
+            (queue.group_id, queue.topic, queue.index): queue.records
             for reported in self._activity.nodes.values()
-            for each in reported.in_flight
+            for queue in reported.in_flight
         }
         behind_s: dict[str, int] = {}
         for lag in self._lags:
@@ -347,12 +369,15 @@ class LivePicture:
                 "members": [[member.client_id, member.client_host] for member in group.members],
                 **self._offsets(group),
             }
-            for each in group.shares:  # for share groups: start offsets, finished records after them, records in flight
-                if self._sees(each.topic):
-                    held = [in_flight.get((group.group_id, each.topic, index), 0) for index in each.indexes]
-                    columns = [each.indexes, each.start_offsets, each.done_counts, held]
-                    groups[group.group_id]["committed"][each.topic] = columns
-        before, self._groups = self._groups, groups
+            for (
+                share
+            ) in group.shares:  # for share groups: start offsets, finished records after them, records in flight
+                if self._sees(share.topic):
+                    held = [in_flight.get((group.group_id, share.topic, index), 0) for index in share.indexes]
+                    columns = [share.indexes, share.start_offsets, share.done_counts, held]
+                    groups[group.group_id]["committed"][share.topic] = columns
+        before = self._groups
+        self._groups = groups
         gone = dict.fromkeys(before.keys() - groups.keys())
         return gone | {name: group for name, group in groups.items() if before.get(name) != group}
 
@@ -368,7 +393,8 @@ class LivePicture:
 
     async def _choose_topics(self) -> None:
         """Choose as many topics as fit in the picture."""
-        self._topics, self._is_outdated = self._image.topics, False
+        self._topics = self._image.topics
+        self._is_outdated = False
         self._touched.clear()
         self._shown.clear()
         room = MAX_PARTITIONS

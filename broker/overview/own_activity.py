@@ -118,7 +118,8 @@ class OwnActivity:
 
     async def describe(self, request: DescribeActivityRequest) -> DescribeActivityResponse:
         """Report the current offsets of this node's partitions and groups."""
-        space, metrics = self._node.disk.space(), self._listener.metrics
+        space = self._node.disk.space()
+        metrics = self._listener.metrics
         described = DescribeActivityResponse(
             version=walrusmq.__version__,
             problems=self._unready(),
@@ -130,7 +131,9 @@ class OwnActivity:
             connections=len(self._listener.connections),
             is_catching_up=self._is_catching_up(),
             repaired_bytes=metrics.repaired_bytes,
-            sick_nodes=[SickNode(node_id=each, problem=why) for each, why in self._node.cluster.sick_disks().items()],
+            sick_nodes=[
+                SickNode(node_id=node_id, problem=why) for node_id, why in self._node.cluster.sick_disks().items()
+            ],
             unstored_age_ms=self._node.unstored_age_ms(),
         )
         if request.include_health:
@@ -145,40 +148,51 @@ class OwnActivity:
             _add_partitions(described.partitions, partitions)
         await self._add_groups(described)
         if (deliveries := self._node.shares.started) is not None:
-            busy = islice((each for each in deliveries.queues() if each.in_flight), MAX_IN_FLIGHT)
+            busy = islice((queue for queue in deliveries.queues() if queue.in_flight), MAX_IN_FLIGHT)
             described.in_flight = [
-                InFlight(group_id=each.group_id, topic=each.topic, index=each.partition, records=each.in_flight)
-                async for each in self._slicer.each(busy)
+                InFlight(group_id=queue.group_id, topic=queue.topic, index=queue.partition, records=queue.in_flight)
+                async for queue in self._slicer.each(busy)
             ]
         return described
 
     async def _add_transactions(self, described: DescribeActivityResponse, coordinator: TransactionCoordinator) -> None:
-        opened, now_ms = await self._slicer.run(coordinator.open_transactions()), coordinator.shards.now_ms()
-        async for key, each in self._slicer.each(nlargest(MAX_TRANSACTIONS, opened, lambda it: it[1].open_ms(now_ms))):
-            if (open_ms := each.open_ms(now_ms)) >= LONG_TRANSACTION_MS:
+        opened = await self._slicer.run(coordinator.open_transactions())
+        now_ms = coordinator.shards.now_ms()
+
+        async for key, transaction in self._slicer.each(
+            nlargest(MAX_TRANSACTIONS, opened, lambda it: it[1].open_ms(now_ms))
+        ):
+            if (open_ms := transaction.open_ms(now_ms)) >= LONG_TRANSACTION_MS:
                 topics = [
                     TransactionTopic(topic=name, indexes=list(islice(indexes, MAX_TRANSACTION_PARTITIONS)))
-                    for name, indexes in islice(each.partitions.items(), MAX_TRANSACTION_TOPICS)
+                    for name, indexes in islice(transaction.partitions.items(), MAX_TRANSACTION_TOPICS)
                 ]
                 described.transactions.append(
                     LongTransaction(
-                        transactional_id=key, state=each.state.value, open_ms=open_ms, timeout_ms=each.timeout_ms,
+                        transactional_id=key,
+                        state=transaction.state.value,
+                        open_ms=open_ms,
+                        timeout_ms=transaction.timeout_ms,
                         topics=topics,
                     )
-                )  # fmt: skip
+                )
 
     async def _add_tails(self, described: DescribeActivityResponse) -> None:
-        tails = await self._tails.of([each for each in self._led if not is_internal(each.topic)])
+        tails = await self._tails.of([led for led in self._led if not is_internal(led.topic)])
         room = max(1, MAX_HIDDEN_RUNS // max(1, sum(bool(tail.hidden) for tail in tails.values())))
+
         async for partition, tail in self._slicer.each(tails.items()):
             if (held_back := partition.high_watermark - partition.last_stable_offset) or tail.hidden:
                 runs = list(tail.hidden)[-room:]
                 described.transactional.append(
                     TransactionalPartition(
-                        topic_id=partition.topic_id, index=partition.index, held_back=held_back,
-                        hidden_firsts=[first for first, _ in runs], hidden_ends=[end for _, end in runs],
+                        topic_id=partition.topic_id,
+                        index=partition.index,
+                        held_back=held_back,
+                        hidden_firsts=[first for first, _ in runs],
+                        hidden_ends=[end for _, end in runs],
                     )
-                )  # fmt: skip
+                )
 
     def _add_repairs(self, described: DescribeActivityResponse, sealed: RepairServices) -> None:
         """Report the missing segments that are being copied here.
@@ -187,38 +201,50 @@ class OwnActivity:
         """
         if sealed.reconciler.is_stuck and sealed.reconciler.problem:
             described.repair_problems = [sealed.reconciler.problem]
+
         described.repairs = [
             Repair(
-                topic_id=name.topic_id, partition=name.partition, segment_id=name.segment_id, source=transfer.source,
-                done_bytes=transfer.done_bytes, size_bytes=transfer.held.segment.size_bytes,
+                topic_id=name.topic_id,
+                partition=name.partition,
+                segment_id=name.segment_id,
+                source=transfer.source,
+                done_bytes=transfer.done_bytes,
+                size_bytes=transfer.held.segment.size_bytes,
             )
             for name, transfer in sealed.transfers.in_progress.items()
             if not self._store.holds(transfer.held.segment)
-        ][:MAX_REPAIRS]  # fmt: skip
+        ][:MAX_REPAIRS]
 
     async def _add_groups(self, described: DescribeActivityResponse) -> None:
         coordinator = self._coordinator()
         if coordinator is None or coordinator.is_loading:
             return
-        groups, room = coordinator.groups(), MAX_GROUP_OFFSETS
+
+        groups = coordinator.groups()
+        room = MAX_GROUP_OFFSETS
         liveliest, running = await self._slicer.run(_liveliest(groups, coordinator))
+
         async for group, committed_ms in self._slicer.each(liveliest):
             try:
                 activity = _group_activity(group, coordinator)
             except KafkaError:
                 continue  # another node now coordinates it, and reports it
+
             activity.committed_ms = committed_ms
             if group.group_type == "share":
                 activity.shares = await self._slicer.run(self._share_offsets(cast("ShareGroup", group)))
-            size = len(activity.members) + sum(len(each.indexes) for each in activity.committed)
-            size += sum(len(each.indexes) for each in activity.shares)
+
+            size = len(activity.members) + sum(len(offsets.indexes) for offsets in activity.committed)
+            size += sum(len(offsets.indexes) for offsets in activity.shares)
             size += self._count_uncommitted(activity)
             if size <= room:
                 room -= size
                 described.groups.append(activity)
             else:
                 described.groups_left_out += 1
-                described.running_groups_left_out += bool(activity.members)
+                if activity.members:
+                    described.running_groups_left_out += 1
+
         described.groups_left_out += len(groups) - len(liveliest)
         described.running_groups_left_out += max(0, running - MAX_GROUPS)
 
@@ -240,6 +266,7 @@ class OwnActivity:
         for topic_id, states in list(group.states.by_topic.items()):
             if (topic := self._node.image.topics.get(topic_id)) is None:
                 continue
+
             found.append(offsets := ShareOffsets(topic=topic.name))
             for index, state in list(states.items()):
                 if state.start_offset >= 0 and index < len(topic.partitions):
@@ -251,6 +278,7 @@ class OwnActivity:
                         count_between(start, LAST_OFFSET, gaps) - state.lag(start, LAST_OFFSET, gaps)
                     )
                 yield
+
         return found
 
 
@@ -274,7 +302,7 @@ def _liveliest(groups: list[Group], coordinator: GroupCoordinator) -> Steps[tupl
         shard = coordinator.shards.find(group.group_id)
         committed_ms = 0
         for partitions in [] if shard is None else list(shard.offsets.of(group.group_id).values()):
-            committed_ms = max(committed_ms, max((each.commit_ms for each in partitions.values()), default=0))
+            committed_ms = max(committed_ms, max((commit.commit_ms for commit in partitions.values()), default=0))
             yield
         running += group.has_members
         (heappush if len(chosen) < MAX_GROUPS else heappushpop)(chosen, (group.has_members, committed_ms, -place))
@@ -296,7 +324,7 @@ def _group_activity(group: Group, coordinator: GroupCoordinator) -> GroupActivit
             GroupMember(client_id=member.client_id, client_host=member.client_host) for member in group.members.values()
         ],
         committed=[
-            GroupOffsets(topic=topic, indexes=list(offsets), offsets=[each.offset for each in offsets.values()])
+            GroupOffsets(topic=topic, indexes=list(offsets), offsets=[commit.offset for commit in offsets.values()])
             for topic, offsets in committed.items()
         ],
     )

@@ -82,16 +82,21 @@ class OverviewPages:
         self._image = node.image
         self._own = own
         self._encryption = encryption
+
         self._lag = LagWatch(node)
         self._pictures: dict[object, LivePicture] = {}
         """The live cluster views, by their viewers' identity. Unused ones are dropped when a new one is created."""
+
         self._scraped = ClusterActivity(node, own, include_health=False)
         """Scrapes poll the nodes separately, because a `LivePicture` relies on the changes since its own last poll."""
         self._scrapes = SharedWork()
-        self._reading, self._describing = ViewersThread(), ViewersThread()
+
+        self._reading = ViewersThread()
+        self._describing = ViewersThread()
         self._listing_schemas = ViewersThread()
         """Schemas have their own thread, so that a registry that hangs doesn't hold up the other pages."""
         self._registry: ViewersRegistry | None = None
+
         self._waiting: Counter[str] = Counter()
         """How many clients wait for each page, by path."""
 
@@ -122,6 +127,7 @@ class OverviewPages:
             return await self._scrapes.outcome(access.identity, lambda: self._kafka_metrics(access))
         if request.path == "/live":
             return self._live(Client(request.principal, request.peer), access)
+
         try:
             if request.path in ("/records", "/browse", "/schemas"):
                 return await self._records(request, access)
@@ -133,6 +139,7 @@ class OverviewPages:
                 return await self._settings(request, access)
         except BadQuery as error:
             return _refused(400, f"{error}.")
+
         body, content_type = STATIC[request.path]
         return HttpResponse(200, body, content_type, SECURITY_HEADERS)
 
@@ -145,7 +152,7 @@ class OverviewPages:
         """Viewers with the same rights share a picture."""
         picture = self._pictures.get(access.identity)
         if picture is None:
-            self._pictures = {identity: each for identity, each in self._pictures.items() if each.viewers}
+            self._pictures = {identity: picture for identity, picture in self._pictures.items() if picture.viewers}
             activity = ClusterActivity(self._node, self._own, include_health=True)
             picture = LivePicture(self._node, activity, self._lag, user)
             self._pictures[access.identity] = picture
@@ -166,20 +173,25 @@ class OverviewPages:
     async def _records(self, request: HttpRequest, access: Access) -> HttpResponse:
         if not (self._node.settings.has_logins or request.certificate or may_read(request)):
             return _refused(403, "Records are only shown to a browser on the node's own machine.")
+
         given = parameters(request.query)
         name = given.get("topic", "")
         if error := access.refusal(Operation.READ, ResourceType.TOPIC, name):
             return _refused(403, f"{error}.")
+
         topic = self._image.topics_by_name.get(name)
         if topic is None:
             return _refused(404, f"There is no topic {name}.")
+
         if request.path == "/schemas":
             return await self._schemas(request, name, wanted_versions(given))
+
         is_last = request.path == "/records"
         query = RecordQuery.of({} if is_last else given, len(topic.partitions))
         registry = await self._schema_registry() if query.decodes else None
         browsing = Browsing(self._image, topic, query, None if registry is None else registry.decoder(request, access))
         await self._node.slicer.run(browsing.prepare())
+
         work = browsing.last_records if is_last else browsing.page
         return await self._within_quota(request, lambda: self._as_viewer(request, self._reading, work))
 
@@ -200,7 +212,8 @@ class OverviewPages:
 
     async def _within_quota(self, request: HttpRequest, read: Callable[[], Awaitable[HttpResponse]]) -> HttpResponse:
         """Apply the viewer's fetch quota. The Kafka port doesn't, because it treats the page's client as a gateway."""
-        node, user = self._node, request.principal.removeprefix(USER_PREFIX)
+        node = self._node
+        user = request.principal.removeprefix(USER_PREFIX)
         quota = find_quota(node.image.quotas, CONSUMER_BYTE_RATE, user, CLIENT_ID)
         if quota is None or not node.knows_clients:
             return await read()
@@ -267,7 +280,8 @@ def _refused(status: int, why: str) -> HttpResponse:
 
 async def members_of(admin: Admin, group: str, topics: Container[str]) -> Json:
     """Describe a group. Only partitions of these ``topics`` are named. Raises a ClientError."""
-    described, members = await admin.describe_group(group), []
+    described = await admin.describe_group(group)
+    members = []
     for member in sorted(described.members, key=lambda each: (each.client_id, each.member_id))[:MAX_MEMBERS]:
         partitions: dict[str, list[int]] = {}
         for topic, index in sorted(member.partitions):
@@ -276,9 +290,9 @@ async def members_of(admin: Admin, group: str, topics: Container[str]) -> Json:
         names = {"id": member.member_id, "instance": member.instance_id, "client": member.client_id}
         members.append(names | {"host": member.host.removeprefix("/"), "partitions": partitions})
     rebalances = [
-        {"timeMs": each.time_ms, "reason": each.reason, "host": each.host, "members": each.members}
-        | {"client": None if each.member_id is None else each.client_id}
-        for each in await admin.list_rebalances(group)
+        {"timeMs": rebalance.time_ms, "reason": rebalance.reason, "host": rebalance.host, "members": rebalance.members}
+        | {"client": None if rebalance.member_id is None else rebalance.client_id}
+        for rebalance in await admin.list_rebalances(group)
     ]
     counts = {"coordinator": described.coordinator, "memberCount": len(described.members)}
     return {**counts, "members": members, "rebalances": rebalances}
@@ -287,20 +301,21 @@ async def members_of(admin: Admin, group: str, topics: Container[str]) -> Json:
 async def producers_of(admin: Admin, topic: str) -> Json:
     """List who writes to a topic. A producer's connections to several nodes make one entry. Raises a ClientError."""
     found: dict[tuple[object, ...], Json] = {}
-    for each in sorted(await admin.list_clients(topic=topic), key=lambda each: each.idle_ms):
-        for _, acks, is_idempotent, is_transactional in (it for it in each.writes if it.topic == topic):
+    for client in sorted(await admin.list_clients(topic=topic), key=lambda client: client.idle_ms):
+        for _, acks, is_idempotent, is_transactional in (it for it in client.writes if it.topic == topic):
             producer: Json = {
-                "client": each.client_id,
-                "host": each.address.rpartition(":")[0].strip("[]"),
-                "user": each.user,
-                "library": each.library and f"{each.library} {each.version}",
+                "client": client.client_id,
+                "host": client.address.rpartition(":")[0].strip("[]"),
+                "user": client.user,
+                "library": client.library and f"{client.library} {client.version}",
                 "acks": acks,
                 "isIdempotent": is_idempotent,
                 "isTransactional": is_transactional,
             }
-            entry = found.setdefault(tuple(producer.values()), producer | {"idleMs": each.idle_ms, "connections": 0})
+            entry = found.setdefault(tuple(producer.values()), producer | {"idleMs": client.idle_ms, "connections": 0})
             entry["connections"] += 1
-    listed = sorted(list(found.values())[:MAX_PRODUCERS], key=lambda each: (each["client"], each["host"]))
+
+    listed = sorted(list(found.values())[:MAX_PRODUCERS], key=lambda entry: (entry["client"], entry["host"]))
     return {"producers": listed, "producerCount": len(found), "problem": None}
 
 

@@ -60,7 +60,8 @@ def _data(data: bytes | None, max_bytes: int) -> Json | None:
     """Describe a key, value or header by its size, and by its first bytes as ``text`` or as ``hex``."""
     if data is None:
         return None
-    start, text = data[:max_bytes], _decoded(data, max_bytes)
+    start = data[:max_bytes]
+    text = _decoded(data, max_bytes)
     is_text = text is not None and len(start.translate(None, CONTROLS)) == len(start)
     return {"size": len(data), "isCut": len(data) > max_bytes} | ({"text": text} if is_text else {"hex": start.hex()})
 

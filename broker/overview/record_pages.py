@@ -70,15 +70,18 @@ class Browsing:
         query = self._query
         show = partial(shown, room=WHOLE if query.is_whole else IN_LIST, decoder=self._decoder)
         records = await self._read(admin._cluster, show)
+
         walks = self._walks
-        older, newer = ({each.where.partition: pick(each.first, each.place) for each in walks} for pick in (min, max))
+        older = {walk.where.partition: min(walk.first, walk.place) for walk in walks}
+        newer = {walk.where.partition: max(walk.first, walk.place) for walk in walks}
+
         return {
             "records": records[::-1] if query.is_backward else records,
             "before": self._cursor(older),
             "after": self._cursor(newer),
-            "older": sum(each.count(each.start, older[each.where.partition]) for each in walks),
-            "newer": sum(each.count(newer[each.where.partition], each.end) for each in walks),
-            "searched": sum(each.count(each.first, each.place) for each in walks),
+            "older": sum(walk.count(walk.start, older[walk.where.partition]) for walk in walks),
+            "newer": sum(walk.count(newer[walk.where.partition], walk.end) for walk in walks),
+            "searched": sum(walk.count(walk.first, walk.place) for walk in walks),
             "reached": self._reached_ms,
             "problems": self._all_problems(),
         }
@@ -99,37 +102,57 @@ class Browsing:
         found = [f"Partition {index} can't be read: {why}." for index, why in sorted(self._problems.items())]
         if self._decoder is not None and self._decoder.problem is not None:
             found.append(self._decoder.problem)
+
         for walk in self._walks:
+            if walk.problem:
+                found.append(f"Partition {walk.where.partition} can't be read further: {walk.problem}.")
+
             low, high = sorted((walk.first, walk.place))
-            found += [f"Partition {walk.where.partition} can't be read further: {walk.problem}."] * bool(walk.problem)
             found += [
                 f"Offsets {first:,} to {end - 1:,} of partition {walk.where.partition} are left out: they are only on"
                 " nodes that are down."
                 for first, end in walk.lost
                 if first < high and low < end
             ]
+
         rest = len(found) - MAX_PROBLEMS
         return [*found[:MAX_PROBLEMS], f"And {rest} more like this."] if rest > 1 else found
 
     async def _read(self, cluster: Cluster, show: Callable[[Record], Json]) -> list[Json]:
-        query, clock, pace = self._query, asyncio.get_running_loop().time, Pace()
-        await self._begin(Reading(cluster, query.is_backward, query.search, show, query.limit, pace, self._decoder))
-        walks, records = self._walks, list[Json]()
-        width = min(query.limit, 2 * query.limit // max(1, sum(each.needs_reading for each in walks)) + 1)
-        pick, ends_s = max if query.is_backward else min, clock() + READING_S
+        query = self._query
+        clock = asyncio.get_running_loop().time
+        pace = Pace()
+        reading = Reading(
+            cluster=cluster,
+            is_backward=query.is_backward,
+            search=query.search,
+            show=show,
+            limit=query.limit,
+            pace=pace,
+            decoder=self._decoder,
+        )
+        await self._begin(reading)
+
+        walks = self._walks
+        records = list[Json]()
+        width = min(query.limit, 2 * query.limit // max(1, sum(walk.needs_reading for walk in walks)) + 1)
+        pick = max if query.is_backward else min
+        ends_s = clock() + READING_S
+
         while len(records) < query.limit:
             pace.step()
-            if unread := [each for each in walks if each.needs_reading]:
-                if clock() >= ends_s and any(each.place != each.first for each in walks):
+            if unread := [walk for walk in walks if walk.needs_reading]:
+                if clock() >= ends_s and any(walk.place != walk.first for walk in walks):
                     break
                 await _read_all(unread, width)
-            elif ready := [each for each in walks if each.steps]:
-                walk = pick(ready, key=lambda each: each.steps[0][:3])
+            elif ready := [walk for walk in walks if walk.steps]:
+                walk = pick(ready, key=lambda walk: walk.steps[0][:3])
                 self._reached_ms, _, _, walk.place, record = walk.steps.popleft()
                 if record is not None:
                     records.append(record)
             else:
                 break
+
         return records
 
     async def _begin(self, reading: Reading) -> None:
@@ -138,15 +161,15 @@ class Browsing:
         for where, image in self._images.items():
             if self._live.isdisjoint(image.open.members):
                 self._problems[where.partition] = "it has no leader"
+
         ends = await self._offsets(reading.cluster, LATEST)
         if query.time_ms is not None:
             places = await self._offsets(reading.cluster, query.time_ms)
         else:
             given = dict(zip(self._images, query.offsets or (), strict=False))
-            places = {
-                where: at if (at := given.get(where, UNKNOWN)) != UNKNOWN else end if query.is_backward else 0
-                for where, end in ends.items()
-            }
+            places = {where: end if query.is_backward else 0 for where, end in ends.items()}
+            places |= {where: offset for where, offset in given.items() if where in ends and offset != UNKNOWN}
+
         for where in sorted(places):
             reading.pace.step()
             self._walks.append(Walk(reading, where, self._images[where], self._live, places[where], ends[where]))

@@ -60,11 +60,14 @@ class RecordQuery:
             raise BadQuery(f"There is no parameter {min(unknown)!r}")
         if len(starts := [name for name in STARTS if name in given]) > 1:
             raise BadQuery(f"Give only one of {' and '.join(starts)}")
-        partitions, offsets = _partitions(given.get("partition"), partition_count), None
+
+        partitions = _partitions(given.get("partition"), partition_count)
+        offsets = None
         if "offset" in given:
             offsets = (_number("offset", given["offset"]),) * len(partitions)
         elif cursor := given.get("before") or given.get("after"):
             offsets = _offsets(starts[0], cursor, len(partitions))
+
         is_oldest = _choice(given, "from", ("newest", "oldest")) == "oldest"
         is_whole = _choice(given, "whole", ("0", "1")) == "1"
         return cls(
@@ -110,7 +113,7 @@ def _partitions(text: str | None, count: int) -> range:
 
 def _offsets(name: str, cursor: str, count: int) -> tuple[int, ...]:
     """Parse a cursor into one offset per partition. A partition that is newer than the cursor begins at 0."""
-    offsets = [UNKNOWN if each == str(UNKNOWN) else _number(f"offset in {name!r}", each) for each in cursor.split(".")]
+    offsets = [UNKNOWN if text == str(UNKNOWN) else _number(f"offset in {name!r}", text) for text in cursor.split(".")]
     if len(offsets) > count:
         raise BadQuery(f"The parameter {name!r} has more offsets than there are partitions")
     return (*offsets, *[0] * (count - len(offsets)))

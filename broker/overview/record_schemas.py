@@ -62,7 +62,8 @@ class Memory:
 
     def __init__(self) -> None:
         self._kept: dict[tuple[object, SchemaText], Kept] = {}
-        self._failure, self._failing_until_s = "", 0.0
+        self._failure = ""
+        self._failing_until_s = 0.0
 
     async def find(self, registry: SchemaRegistry, rights: object, named: int | UUID) -> tuple[str, Schema]:
         """A schema's type, and the schema. Raises RegistryError, InvalidSchema and MissingExtra."""
@@ -74,7 +75,9 @@ class Memory:
             if kept is None or kept.until_s <= time.monotonic():
                 kept = Kept(await parsed(registry, text), time.monotonic() + KEPT_S)
         except RegistryUnavailable as error:
-            self._failure, self._failing_until_s = str(error), time.monotonic() + KEPT_S
+            self._failure = str(error)
+            self._failing_until_s = time.monotonic() + KEPT_S
+
             raise
         self._kept[rights, text] = kept
         if len(self._kept) > MAX_KEPT:
@@ -89,12 +92,15 @@ class Decoder:
     """
 
     def __init__(self, registry: SchemaRegistry, memory: Memory, rights: object) -> None:
-        self._registry, self._memory, self._rights = registry, memory, rights
+        self._registry = registry
+        self._memory = memory
+        self._rights = rights
         self._schemas: dict[int | UUID, tuple[str, Schema] | None] = {}
         self._lookups: Counter[bool] = Counter()
         self._misses: Counter[bool] = Counter()
         """Both counters have True as the index for keys, and False for values."""
-        self._lookups_s, self._decoding_s = LOOKUPS_S, DECODING_S
+        self._lookups_s = LOOKUPS_S
+        self._decoding_s = DECODING_S
         self._pace = Pace()
         self._learning = asyncio.Lock()
         """Partitions are read concurrently. The lock makes each wait for a lookup that another has begun."""
@@ -114,8 +120,10 @@ class Decoder:
         if self._lookups[is_key] >= MAX_LOOKUPS or self._lookups_s <= 0:
             self._report_problem("there are too many schemas for one page")
             return
+
         self._lookups[is_key] += 1
-        self._schemas[named], began_s = None, time.monotonic()
+        self._schemas[named] = None
+        began_s = time.monotonic()
         try:
             async with asyncio.timeout(self._lookups_s):
                 self._schemas[named] = await self._memory.find(self._registry, self._rights, named)
@@ -127,6 +135,7 @@ class Decoder:
             self._report_problem(f"schema {named} can't be used: {error}")
         except TimeoutError:
             self._report_problem(f"it took too long to get schema {named}")
+
         self._lookups_s -= time.monotonic() - began_s
 
     def decode(self, record: Record, *, is_key: bool) -> Decoded | None:
@@ -134,19 +143,23 @@ class Decoder:
         framed = _framed(record, is_key=is_key)
         if framed is None or (found := self._schemas.get(framed.schema)) is None:
             return None
+
         if len(framed.payload) > MAX_DECODED_BYTES:
             self._report_problem(f"they are larger than {MAX_DECODED_BYTES >> 20} MiB")
             return None
         if self._decoding_s <= 0:
             self._report_problem("they take too long")
             return None
-        (schema_type, schema), began_s = found, time.monotonic()
+
+        schema_type, schema = found
+        began_s = time.monotonic()
         try:
             text = self._as_json(schema.decode(framed.payload, as_json=True))
         except DoesNotFit:
             return None  # the data only happens to begin like a schema id
         finally:
             self._decoding_s -= time.monotonic() - began_s
+
         return Decoded(framed.schema if isinstance(framed.schema, int) else str(framed.schema), schema_type, text)
 
     def _as_json(self, value: object) -> bytes:

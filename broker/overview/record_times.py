@@ -32,6 +32,7 @@ async def describe_record_times(request: DescribeRecordTimesRequest, node: Servi
     """The largest timestamp of the batch at each offset."""
     response = DescribeRecordTimesResponse()
     held_reads = 0
+
     places = zip(request.topic_ids, request.indexes, request.offsets, strict=False)
     async for topic_id, index, offset in node.slicer.each(places):
         timestamp = UNKNOWN_TIME
@@ -45,7 +46,9 @@ async def describe_record_times(request: DescribeRecordTimesRequest, node: Servi
             elif is_here and details is not None and held_reads < MAX_HELD_READS:
                 held_reads += 1
                 timestamp = await _time_in_held(LocalSegment(topic.name, topic_id, index, details), offset, node.store)
+
         response.timestamps.append(timestamp)
+
     return response
 
 

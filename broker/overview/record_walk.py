@@ -77,13 +77,17 @@ class Walk:
     def __init__(
         self, reading: Reading, where: TopicPartition, image: PartitionImage, live: Container[int], place: int, end: int
     ) -> None:
-        self.where, self.start, self.end = where, min(image.log_start_offset, end), end
+        self.where = where
+        self.start = min(image.log_start_offset, end)
+        self.end = end
         self.first = self.place = max(self.start, min(place, end))
         """Where the walk began, and where it is after the steps that the page has consumed."""
         self.steps: deque[Step] = deque()
         self.problem: str | None = None
         """The error that has ended the walk, if any."""
-        self.lost = joined([(each.first_offset, each.end_offset) for each in image.sealed if is_lost(each, live)])
+        self.lost = joined(
+            [(segment.first_offset, segment.end_offset) for segment in image.sealed if is_lost(segment, live)]
+        )
         """The offsets that are only on nodes that are down. The walk steps over them."""
         self._gaps = joined(gaps_of(image), self.lost)
         self._reading = reading
@@ -115,7 +119,8 @@ class Walk:
         if position is None:
             self._reach(min(self.end, max(start, self.start)), None)
             return
-        last, found = None, 0
+        last = None
+        found = 0
         async for last in self._records(position, self.end):
             if self._reading.finds(last):
                 self._add(last, last.offset + 1)
@@ -129,27 +134,37 @@ class Walk:
         end = self._read
         at = start = max(self.start, start_of_last(self._width, end, self._gaps))
         found: deque[Record] = deque(maxlen=self._reading.limit)
-        oldest, size_bytes = None, 0
+        oldest = None
+        size_bytes = 0
+
         while (at := next((after for first, after in self._gaps if first <= at < after), at)) < end:
             if size_bytes > STRETCH_BYTES:
                 self._width = max(1, min(self._width // GROWTH, self.count(start, at)))
                 return
+
             if (position := await self._fetch(at)) is None:
                 return
-            fetched, fetched_bytes, unpacked_bytes = position.fetched, position.buffered_bytes, 0
+
+            fetched = position.fetched
+            fetched_bytes = position.buffered_bytes
+            unpacked_bytes = 0
             async for record in self._records(position, end):
                 oldest = oldest or record
                 unpacked_bytes += len(record.value or b"")
                 if self._reading.finds(record):
                     found.append(record)
+
             if position.fetched != fetched:  # the fetch hit UNPACKED_BYTES, perhaps with large keys or headers
                 unpacked_bytes = max(unpacked_bytes, UNPACKED_BYTES)
-            at, size_bytes = position.fetched or end, size_bytes + max(fetched_bytes, unpacked_bytes)
+            at = position.fetched or end
+            size_bytes = size_bytes + max(fetched_bytes, unpacked_bytes)
+
         for record in reversed(found):
             self._add(record, record.offset)
         if len(found) == found.maxlen:  # the deque may have dropped older matches
             self._read = found[0].offset
             return
+
         self._reach(start, oldest)
         if size_bytes * GROWTH <= STRETCH_BYTES or oldest is None:
             self._width = min(self._width * GROWTH, MAX_STRETCH_OFFSETS) if oldest else self._width * GROWTH
@@ -178,7 +193,7 @@ class Walk:
                 return
             position.at += len(records)
             if records[-1].offset >= end:
-                records = [each for each in records if each.offset < end]
+                records = [record for record in records if record.offset < end]
             if self._reading.decoder is not None:
                 await self._reading.decoder.learn(records)
             for record in records:
@@ -186,8 +201,11 @@ class Walk:
 
     async def _fetch(self, offset: int) -> Position | None:
         """At least one batch, or None if retention has just deleted the offset. Raises a ClientError."""
-        cluster, backoff = self._reading.cluster, RequestBackoff(self._reading.cluster.request_timeout_s)
-        max_bytes, self._fetch_bytes = self._fetch_bytes, min(self._fetch_bytes * GROWTH, FETCH_BYTES)
+        cluster = self._reading.cluster
+        backoff = RequestBackoff(self._reading.cluster.request_timeout_s)
+        max_bytes = self._fetch_bytes
+        self._fetch_bytes = min(self._fetch_bytes * GROWTH, FETCH_BYTES)
+
         while True:
             problem = None
             try:
@@ -204,4 +222,5 @@ class Walk:
                     raise
                 problem = error
                 cluster.metadata.lose_leader(*self.where)
+
             await backoff.wait(f"reading {self.where} at offset {offset}", problem)

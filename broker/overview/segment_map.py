@@ -39,7 +39,8 @@ class SegmentMap:
 
     def topic(self, topic: TopicImage) -> Steps[str]:
         """A topic with its chains, as JSON. ``full`` has the entries and bytes at which a segment is sealed."""
-        config, chains = self._config_of(topic), []
+        config = self._config_of(topic)
+        chains = []
         for index in range(min(len(topic.partitions), MAX_PARTITIONS_OF_TOPIC)):
             chains.append(compact_json(self.chain(topic, index)))
             yield
@@ -62,14 +63,24 @@ class SegmentMap:
         - ``gaps`` are the offset ranges that lie in no segment.
         - ``hidden`` are the offset ranges of transaction markers and aborted records near the end.
         """
-        partition, end = topic.partitions[index], self._activity.end_of(topic, index)
-        opened, health = partition.open, self._replicas.of_open(partition, self._config_of(topic))
+        partition = topic.partitions[index]
+        end = self._activity.end_of(topic, index)
+        opened = partition.open
+        health = self._replicas.of_open(partition, self._config_of(topic))
         shown = partition.sealed[-MAX_SEALED_SHOWN:]
+
         chain = {
             "start": partition.log_start_offset,
             "sealed": [
-                [each.id, _chief_holder(each), each.first_offset, each.end_offset, each.size_bytes, holders_of(each)]
-                for each in shown
+                [
+                    segment.id,
+                    _chief_holder(segment),
+                    segment.first_offset,
+                    segment.end_offset,
+                    segment.size_bytes,
+                    holders_of(segment),
+                ]
+                for segment in shown
             ],
             "open": [opened.id, opened.leader, opened.first_offset, end.high_watermark, end.size_bytes, opened.members],
             "copies": possible_replicas(self._image, partition.copies),
@@ -78,12 +89,14 @@ class SegmentMap:
             "gaps": nlargest(MAX_GAPS, gaps_of(partition), key=lambda gap: gap[1] - gap[0]),
             "hidden": self._activity.hidden(topic, index),
         }
+
         older: Sums = {}
         sum_by_holders(partition, older)
-        for each in shown:
-            if each.size_bytes:
-                older[holders_of(each)][0] -= 1
-                older[holders_of(each)][1] -= each.size_bytes
+        for segment in shown:
+            if segment.size_bytes:
+                older[holders_of(segment)][0] -= 1
+                older[holders_of(segment)][1] -= segment.size_bytes
+
         return chain | {"older": [[holders, *sums] for holders, sums in older.items() if sums[0]]}
 
 
@@ -99,4 +112,4 @@ def compact_json(value: object) -> str:
 
 def is_lost(segment: SealedSegment, live: Container[int]) -> bool:
     """Whether a segment has records that neither these nodes nor the object store can serve."""
-    return bool(segment.size_bytes) and not segment.stored_key and not any(each in live for each in segment.holders)
+    return bool(segment.size_bytes) and not segment.stored_key and not any(holder in live for holder in segment.holders)

@@ -48,13 +48,16 @@ class Tail:
 
     def advance(self, partition: Partition, files: Files) -> Steps[bool]:
         """Look at the new batches. False if some can't be read yet. Raises KafkaError and OSError."""
-        stable, start = partition.last_stable_offset, partition.log_start_offset
+        stable = partition.last_stable_offset
+        start = partition.log_start_offset
+
         if not self._has_transactions and stable > max(self.scanned, start):
             with contextlib.closing(_batches(partition, files, stable - 1, 1)) as batches:
                 if (last := next(batches, None)) is None:
                     return False
             self._has_transactions = last[0].is_transactional
             self.scanned = start if self._has_transactions else stable
+
         self.scanned = max(self.scanned, start, stable - self._max_offsets)
         while (before := self.scanned) < stable and not partition.is_gone:
             with contextlib.closing(_batches(partition, files, before, READ_BYTES)) as batches:
@@ -63,6 +66,7 @@ class Tail:
                     yield
             if self.scanned == before:
                 return False
+
         return True
 
     def _mark_scanned(self, first: int, end: int, is_hidden: bool) -> None:
@@ -84,14 +88,21 @@ class Tails:
     async def of(self, partitions: Iterable[Partition]) -> dict[Partition, Tail]:
         """Bring these tails up to date, as far as the time allows, and forget all others."""
         async with self._reading:
-            known, led = self._tails, dict.fromkeys(partitions)
-            self._tails = {each: Tail() async for each in self._node.slicer.each(led) if each not in known}
-            self._tails |= {each: tail for each, tail in known.items() if each in led}
+            known = self._tails
+            led = dict.fromkeys(partitions)
+            self._tails = {
+                partition: Tail() async for partition in self._node.slicer.each(led) if partition not in known
+            }
+            self._tails |= {partition: tail for partition, tail in known.items() if partition in led}
             clock = asyncio.get_running_loop().time
-            waiting, ends_s = list(self._tails), clock() + READING_S
+
+            waiting = list(self._tails)
+            ends_s = clock() + READING_S
             while waiting:
                 each_in_turn = self._node.slicer.each(waiting)
-                waiting = [each async for each in each_in_turn if clock() < ends_s and await self._waits(each)]
+                waiting = [
+                    partition async for partition in each_in_turn if clock() < ends_s and await self._waits(partition)
+                ]
                 if waiting:
                     await asyncio.sleep(RETRY_S)
             return self._tails.copy()
@@ -114,11 +125,14 @@ def _batches(
     records, aborts, _ = read_committed(partition, offset, max_bytes, True)
     if records is None:
         return
+
     by_producer: dict[int, list[Abort]] = {}
     for abort in aborts:
         by_producer.setdefault(abort.producer_id, []).append(abort)
+
     try:
-        at, size = 0, records.size if isinstance(records, FileRegion) else len(records)
+        at = 0
+        size = records.size if isinstance(records, FileRegion) else len(records)
         while at + HEADER_BYTES <= size:
             if isinstance(records, FileRegion):
                 header = parse_header(files.pread(records.handle.fd, HEADER_BYTES, records.position + at))
@@ -134,6 +148,6 @@ def _batches(
 def is_aborted(header: BatchHeader, aborts: Sequence[Abort]) -> bool:
     """Whether a batch belongs to one of these transactions."""
     return header.is_transactional and any(
-        each.producer_id == header.producer_id and each.first_offset <= header.last_offset < each.marker_offset
-        for each in aborts
+        abort.producer_id == header.producer_id and abort.first_offset <= header.last_offset < abort.marker_offset
+        for abort in aborts
     )

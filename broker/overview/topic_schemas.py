@@ -48,5 +48,5 @@ def _version(registered: Registered) -> Json:
         "id": registered.id,
         "type": schema_type,
         "text": text[:MAX_SCHEMA_BYTES],
-        "references": [each._asdict() for each in references],
+        "references": [reference._asdict() for reference in references],
     }

@@ -56,7 +56,9 @@ class Viewer:
             return await work(admin)
 
     async def _connect(self, host: str, port: int) -> Connection:
-        tls, node, client = self._tls, self._node, self._client
+        tls = self._tls
+        node = self._node
+        client = self._client
 
         class Vouched(Connection):
             async def _connect(self, host: str, port: int, ssl_context: ssl.SSLContext | None) -> None:
@@ -67,7 +69,8 @@ class Viewer:
                 if node.knows_clients and self._transport is not None:
                     token = node.gateway_tokens.issue(ANY_NODE, channel_binding(self._transport), client)
                     request = ApiVersionsRequest(client_software_name=CLIENT_ID, client_software_version="1")
-                    request.gateway_id, request.gateway_token = node.me.node_id, token
+                    request.gateway_id = node.me.node_id
+                    request.gateway_token = token
                     try:
                         response = await self.send(request, timeout_s, version=FIRST_VERSION_WITH_EXPECTATIONS)
                     finally:

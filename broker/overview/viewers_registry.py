@@ -28,7 +28,9 @@ class InNode(RegistryHttp):
     """
 
     def __init__(self, node: Services, loop: asyncio.AbstractEventLoop, viewer: HttpRequest) -> None:
-        self._node, self._loop, self._viewer = node, loop, viewer
+        self._node = node
+        self._loop = loop
+        self._viewer = viewer
 
     def __str__(self) -> str:
         return "this cluster"
@@ -67,9 +69,11 @@ class ViewersRegistry:
     """
 
     def __init__(self, node: Services) -> None:
-        settings, password = node.settings, node.settings.schema_registry_password
+        settings = node.settings
+        password = node.settings.schema_registry_password
         has_login = settings.schema_registry_username is not None or password is not None
-        self._node, self._loop = node, asyncio.get_running_loop()
+        self._node = node
+        self._loop = asyncio.get_running_loop()
         self._memory = Memory()
         self._outside = None
         if settings.schema_registry_url is not None:

@@ -103,7 +103,7 @@ async def list_acls(
     resources = named_resources(topic, group, transactional_id, cluster)
     filters = [AclFilter(*resource, PatternType.MATCH) for resource in resources] or [AclFilter()]
     async with _admin(bootstrap) as admin:
-        rules = [rule for each in filters for rule in await admin.list_acls(each)]
+        rules = [rule for wanted in filters for rule in await admin.list_acls(wanted)]
     if principal is not None:
         rules = [rule for rule in rules if rule.principal in (full_principal(principal), full_principal(WILDCARD))]
     if rules or as_json:
@@ -152,7 +152,7 @@ async def remove(yes: bool, as_json: bool, bootstrap: str, **given: Any) -> None
     is_exact = given["operations"] or given["producer"] or given["consumer"]
     filters = [AclFilter(*rule) for rule in _rules(**given)] if is_exact else _filters(**given)
     async with _admin(bootstrap) as admin:
-        found = [rule for each in filters for rule in await admin.list_acls(each)]
+        found = [rule for wanted in filters for rule in await admin.list_acls(wanted)]
         if not found:
             raise Failed("there is no such rule: see `walrusmq acls list`")
         if not (is_exact or yes):
@@ -178,7 +178,9 @@ def _rules(
     host: str | None,
 ) -> list[Acl]:
     """The rules that the options describe. Raises UsageError."""
-    resources, host = named_resources(topic, group, transactional_id, cluster), host or WILDCARD
+    resources = named_resources(topic, group, transactional_id, cluster)
+    host = host or WILDCARD
+
     if principal is None or not resources:
         raise click.UsageError(
             "a rule needs --principal, and one of --topic, --group, --transactional-id and --cluster"
@@ -191,17 +193,22 @@ def _rules(
         raise click.UsageError("--deny takes --operation: --producer and --consumer only allow")
     if ((producer or consumer) and topic is None) or (consumer and group is None):
         raise click.UsageError("--producer needs --topic, and --consumer needs --topic and --group")
+
     rules = []
     if producer and topic:
         rules += Acl.producer(principal, topic=topic, transactional_id=transactional_id, prefixed=prefixed, host=host)
     if consumer and topic and group:
         rules += Acl.consumer(principal, topic=topic, group=group, prefixed=prefixed, host=host)
+
     permission = Permission.DENY if deny else Permission.ALLOW
     for kind, name in resources:
         pattern = _pattern_type(kind, prefixed)
-        rules += [Acl(kind, name, pattern, full_principal(principal), host, each, permission) for each in operations]
+        rules += [
+            Acl(kind, name, pattern, full_principal(principal), host, operation, permission) for operation in operations
+        ]
         if not any(rule.resource_type is kind for rule in rules):
             raise click.UsageError(f"nothing here is about --{_word(kind)}: add --operation, or leave it out")
+
     return sorted(set(rules))
 
 
@@ -287,9 +294,11 @@ def _show(rules: Sequence[Acl], as_json: bool, heading: str = "") -> None:
         }
         for rule in sorted(rules, key=lambda rule: (rule.principal, rule))
     ]
+
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
+
     if heading:
         tell(heading)
     if rows:

@@ -89,7 +89,8 @@ def _progress(records: int, label: str) -> Any:
 
 async def _produce(producer: Producer, topic: str, records: int, size: int) -> float:
     """Produce the records, and return how many seconds it took."""
-    value, began = os.urandom(size), time.perf_counter()
+    value = os.urandom(size)
+    began = time.perf_counter()
     with _progress(records, "produce") as progress:
         for start in range(0, records, AT_ONCE):
             several = min(AT_ONCE, records - start)
@@ -102,7 +103,8 @@ async def _produce(producer: Producer, topic: str, records: int, size: int) -> f
 
 async def _round_trips(producer: Producer, topic: str, size: int) -> list[float]:
     """Send records one at a time, and return their sorted latencies in ms."""
-    value, trips_ms = os.urandom(size), []
+    value = os.urandom(size)
+    trips_ms = []
     for _ in range(ROUND_TRIPS):
         began = time.perf_counter()
         await producer.send(topic, value)
@@ -112,7 +114,8 @@ async def _round_trips(producer: Producer, topic: str, size: int) -> list[float]
 
 async def _consume(consumer: Consumer, records: int) -> float:
     """Consume the records, and return how many seconds it took."""
-    began, left = time.perf_counter(), records
+    began = time.perf_counter()
+    left = records
     with _progress(records, "consume") as progress:
         async for batch in consumer.batches():
             progress.update(len(batch))

@@ -34,11 +34,15 @@ def _watch(disk: DiskHealth, hang_up: Callable[[], None], loop_thread: int) -> N
 
     It counts its own sleeps instead of reading a clock, so a suspended process raises no false alarm.
     """
-    seen, blocked_s, is_reported = 0, 0.0, False
+    seen = 0
+    blocked_s = 0.0
+    is_reported = False
     while True:
         time.sleep(PAUSE_S)
         if disk.check_count != seen or not disk.is_watching:
-            seen, blocked_s, is_reported = disk.check_count, 0.0, False
+            seen = disk.check_count
+            blocked_s = 0.0
+            is_reported = False
         elif (blocked_s := blocked_s + PAUSE_S) >= disk.timeout_s():
             hang_up()  # before logging, which may block on the same disk
             if not is_reported:
@@ -53,7 +57,7 @@ def what_blocks(disk: DiskHealth, loop_thread: int, blocked_s: float) -> str:
     text = f"its event loop has been blocked for {blocked_s:g} s"
     if calls := list(disk.files.under_way.copy().values()):
         return f"{text}, and the disk of {disk.folder} hangs in {calls[-1].name} of {calls[-1].path}"
-    if frame and any("importlib._bootstrap" in each.f_code.co_filename for each, _ in traceback.walk_stack(frame)):
+    if frame and any("importlib._bootstrap" in caller.f_code.co_filename for caller, _ in traceback.walk_stack(frame)):
         return f"{text} while Python imports a module: the machine is overloaded, or the installation's disk is slow"
     where = f" in {place.name} (`{place.line}`)" if place else ""
     return f"{text}{where}. If that reads or writes a file, the disk of {disk.folder} hangs"

@@ -92,6 +92,7 @@ def _add_options(
             callback=_store_in_context,
             **details,
         )(function)
+
     return click.option(
         "-b",
         "--bootstrap",
@@ -213,9 +214,9 @@ def _servers(text: str | None, properties: dict[str, str], options: dict[str, st
         addresses = parse_addresses(text)
     except ValueError as error:
         raise click.BadParameter(str(error)) from None
-    servers = ",".join(str(each._replace(scheme="")) for each in addresses)
-    needs_tls = any(each.needs_tls for each in addresses) or any(name.startswith("tls") for name in options)
-    needs_login = any(each.needs_login for each in addresses) or not LOGIN_OPTIONS.isdisjoint(options)
+    servers = ",".join(str(address._replace(scheme="")) for address in addresses)
+    needs_tls = any(address.needs_tls for address in addresses) or any(name.startswith("tls") for name in options)
+    needs_login = any(address.needs_login for address in addresses) or not LOGIN_OPTIONS.isdisjoint(options)
     if not (properties or needs_tls or needs_login):
         return servers
     return _secured(servers, properties, options, needs_tls=needs_tls, needs_login=needs_login)

@@ -62,15 +62,17 @@ async def _stuck_offsets(admin: Admin, report: ClientReport) -> dict[str, dict[T
                 return {}  # it has just been deleted
         return {where: end for where, end in then.items() if end < now.get(where, end)}
 
-    found = await asyncio.gather(*map(ends_back_then, {each.topic for each in report.unmoved}))
+    found = await asyncio.gather(*map(ends_back_then, {unmoved.topic for unmoved in report.unmoved}))
     ends = {where: end for of_topic in found for where, end in of_topic.items()}
     stuck: dict[str, dict[TopicPartition, int]] = {}
-    for each in report.unmoved:
-        offsets = {TopicPartition(each.topic, index): at for index, at in zip(each.indexes, each.offsets, strict=True)}
+    for unmoved in report.unmoved:
+        offsets = {
+            TopicPartition(unmoved.topic, index): at for index, at in zip(unmoved.indexes, unmoved.offsets, strict=True)
+        }
         if spans := {where: (at, ends[where]) for where, at in offsets.items() if at < ends.get(where, at)}:
             for where, records in (await admin.count_records(spans)).items():  # markers alone are no lag
                 if records:
-                    stuck.setdefault(each.group_id, {})[where] = offsets[where]
+                    stuck.setdefault(unmoved.group_id, {})[where] = offsets[where]
     return stuck
 
 

@@ -68,18 +68,22 @@ def read_client_properties(path: str) -> dict[str, str]:
             for meant in difflib.get_close_matches(name, KNOWN, n=1, cutoff=TYPO_LIKENESS):
                 raise UnreadableText(f"line {number} has an unknown property: did you mean {meant}?")
             continue
+
         if name not in SECRETS and (advice := backslash_advice(given_name, text)):
             print(f"warning: {advice}", file=sys.stderr)
         value = text if given_name in VERBATIM else unescaped(text)
         if _PLACEHOLDER.search(value):
             raise UnreadableText(f"{given_name} on line {number} has a placeholder: put the value itself there")
         found[name] = value.strip() if name in SECRETS else unquoted(re.split(r"\s#", value)[0])
+
     if not found:
         raise UnreadableText("it has no property that says how to connect, such as security.protocol")
+
     user = found.get("sasl.username", "")
     # If the user name is quoted, quotes around a password aren't part of the password either.
     if user != unquoted(user):
         found |= {name: unquoted(value) for name, value in found.items() if name in SECRETS}
+
     jaas = found.pop(JAAS, "")
     return {**_jaas(unquoted(jaas)), **found} if jaas else found
 
@@ -91,16 +95,19 @@ def _jaas(text: str) -> dict[str, str]:
     start = _JAAS_START.match(text)
     if start is None:
         raise malformed
+
     module = start[1].rpartition(".")[2]
     if module not in JAAS_MECHANISMS:
         raise UnreadableText(f"the module in {JAAS} must be one of {', '.join(JAAS_MECHANISMS)}")
     mechanism = JAAS_MECHANISMS[module]
     found = {} if mechanism is None else {"sasl.mechanism": mechanism}
+
     position = start.end()
     while option := _JAAS_OPTION.match(text, position):
         position = option.end()
         if option[1].lower() in JAAS_OPTIONS:
             found[JAAS_OPTIONS[option[1].lower()]] = unescaped(option[2] or option[3] or option[4] or "")
+
     is_complete = position == len(text) and "sasl.password" in found
     if not is_complete and not re.fullmatch(r"\s*+;\s*+(?:#.*)?", text[position:]):
         raise malformed

@@ -168,19 +168,19 @@ def _rate_cells(reported: ClientConnection) -> tuple[str, ...]:
 def _as_json(client: ClientDescription) -> dict[str, Any]:
     writes = [
         {
-            "topic": each.topic,
-            "acks": each.acks,
-            "idempotent": each.is_idempotent,
-            "transactional": each.is_transactional,
+            "topic": write.topic,
+            "acks": write.acks,
+            "idempotent": write.is_idempotent,
+            "transactional": write.is_transactional,
         }
-        for each in client.writes
+        for write in client.writes
     ]
     return client._asdict() | {"writes": writes}
 
 
 def _row(client: ClientDescription, topic: str | None) -> tuple[str, ...]:
-    writes = [each for each in client.writes if topic in (None, each.topic)]
-    kinds = ("transactional" if each.is_transactional else "yes" if each.is_idempotent else "no" for each in writes)
+    writes = [write for write in client.writes if topic in (None, write.topic)]
+    kinds = ("transactional" if write.is_transactional else "yes" if write.is_idempotent else "no" for write in writes)
     return (
         client.address,
         str(client.node),
@@ -188,8 +188,8 @@ def _row(client: ClientDescription, topic: str | None) -> tuple[str, ...]:
         client.client_id or "-",
         f"{client.library} {client.version}" if client.library else "-",
         duration_text(client.idle_ms / 1000),
-        _some([each.topic for each in writes]),
-        _some([*dict.fromkeys("all" if each.acks < 0 else str(each.acks) for each in writes)]),
+        _some([write.topic for write in writes]),
+        _some([*dict.fromkeys("all" if write.acks < 0 else str(write.acks) for write in writes)]),
         _some([*dict.fromkeys(kinds)]),
         _some([name for name in client.reads if topic in (None, name)]),
         _some(client.groups),

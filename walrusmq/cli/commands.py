@@ -84,7 +84,7 @@ class Command(click.Command):
     def __init__(self, *arguments: Any, examples: str = "", **more: Any) -> None:
         super().__init__(*arguments, **more)
         self.examples = examples
-        self.has_rare_options = any(getattr(each, "is_rare", False) for each in self.params)
+        self.has_rare_options = any(getattr(parameter, "is_rare", False) for parameter in self.params)
         if self.has_rare_options:
             self.params.append(_help_all())
 
@@ -223,7 +223,8 @@ def _run(work: Coroutine[Any, Any, int | None]) -> int | None:
                     click.echo(logging.Formatter().formatException(record.exc_info), err=True)
 
     path = click.get_current_context().command_path
-    last_resort, logging.lastResort = logging.lastResort, Warnings(logging.WARNING)
+    last_resort = logging.lastResort
+    logging.lastResort = Warnings(logging.WARNING)
     try:
         return asyncio.run(_until_stopped(work))
     except asyncio.CancelledError:
@@ -246,10 +247,12 @@ async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
     """
     import asyncio
 
-    loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    loop = asyncio.get_running_loop()
+    task = asyncio.current_task()
     assert task is not None
     received: list[int] = []
-    received_at, is_interrupted = 0.0, False
+    received_at = 0.0
+    is_interrupted = False
 
     def cancel(number: int) -> None:
         nonlocal received_at, is_interrupted

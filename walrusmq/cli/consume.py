@@ -42,7 +42,8 @@ UNREACHABLE_TIMEOUT_MS = 30_000
 MAX_EXAMPLE_BYTES = 40
 """How much of a key a message shows."""
 MAX_OFFSET = 2**63 - 1
-BEGIN, OUTPUT = "Where to begin", "What to print"
+BEGIN = "Where to begin"
+OUTPUT = "What to print"
 EXAMPLES = """
     walrusmq consume orders                          # all records, then stop
     walrusmq consume orders --follow --since 10m     # the last ten minutes, then new records
@@ -210,7 +211,7 @@ async def consume(
     elif decode is None and line is not json_line:
         line = DecodingLine(line, bootstrap, None)
     if share_group is not None:
-        if uncommitted or any(each is not None for each in (group, partition, last, start, since)):
+        if uncommitted or any(option is not None for option in (group, partition, last, start, since)):
             raise click.UsageError(
                 "--share-group goes only with --from-beginning, --follow, --max, --json and --format"
             )
@@ -295,8 +296,12 @@ class Partitions:
         isolation: IsolationLevel,
         until: datetime | None = None,
     ) -> None:
-        self._isolation, self._until = isolation, until
-        self._admin, self._topics, self._number, self._start = admin, topics, number, start
+        self._isolation = isolation
+        self._until = until
+        self._admin = admin
+        self._topics = topics
+        self._number = number
+        self._start = start
         self._ids: dict[str, bytes] = {}
         self._online: set[TopicPartition] = set()
         self._original: set[TopicPartition] = set()
@@ -322,17 +327,18 @@ class Partitions:
         topics = [await existing(self._admin, name) for name in self._topics]
         self._ids = {topic.name: topic.topic_id for topic in topics}
         leaders = {
-            TopicPartition(topic.name, each.partition): each.leader
+            TopicPartition(topic.name, partition.partition): partition.leader
             for topic in topics
-            for each in topic.partitions
-            if self._number in (None, each.partition)
+            for partition in topic.partitions
+            if self._number in (None, partition.partition)
         }
         if not leaders:
             raise Failed(f"there is no partition {self._number}: `walrusmq topics describe` shows them")
         offline = {where for where, leader in leaders.items() if leader < 0}
         if names := ", ".join(map(str, sorted(offline - self.offline))):
             report(Failed(f"can't read {names}: the leader is down (see `walrusmq nodes`)"))
-        self._online, self.offline = leaders.keys() - offline, offline
+        self._online = leaders.keys() - offline
+        self.offline = offline
         self._original = self._original or set(leaders)
 
     async def assign_added(self, consumer: Consumer) -> None:
@@ -365,18 +371,23 @@ class Partitions:
         old = consumer.assignment()
         if offset is not None and not old and offset > (end := max(ends.values())):
             raise Failed(f"there is no offset {offset}: the end is at offset {end}")
-        for topic in {where.topic for where in new} if self._until is not None else ():
-            numbers = [where.partition for where in new if where.topic == topic]
-            found = await self._admin.find_offsets(topic, self._until or "latest", partitions=numbers)
-            self.counted_from |= {where: min(at, ends[where]) for where, at in found.items()}
-            ends |= {where: self.counted_from[where] for where in found}
+
+        if self._until is not None:
+            for topic in {where.topic for where in new}:
+                numbers = [where.partition for where in new if where.topic == topic]
+                found = await self._admin.find_offsets(topic, self._until or "latest", partitions=numbers)
+                self.counted_from |= {where: min(at, ends[where]) for where, at in found.items()}
+                ends |= {where: self.counted_from[where] for where in found}
+
         await consumer.assign(old | new)
         if self._start == Start():
             return
+
         spans = {where: (consumer.position(where) or 0, end) for where, end in ends.items() if where in self._original}
         latest = {} if last is None else await self._admin.find_last(spans, last, isolation_level=self._isolation)
         if last is not None:
             self.counted_from |= ends
+
         for where, (first, end) in spans.items():
             if offset is not None and offset < first:
                 click.echo(f"{where} begins at offset {first}, not {offset}.", err=True)
@@ -411,7 +422,8 @@ class Partitions:
         ends = {}
         for topic in {where.topic for where in positions}:
             for segment in await self._admin.describe_segments(topic):
-                where, end = TopicPartition(topic, segment.partition), segment.end_offset
+                where = TopicPartition(topic, segment.partition)
+                end = segment.end_offset
                 is_next = end is not None and segment.first_offset <= positions.get(where, -1) < end
                 if end is not None and is_next and alive.isdisjoint(segment.nodes):
                     self._report(where, positions[where], end, segment)
@@ -433,8 +445,11 @@ class Reading:
     def __init__(
         self, consumer: Consumer, printer: Printer, partitions: Partitions, *, follows: bool, is_in_group: bool
     ) -> None:
-        self._consumer, self._printer, self._partitions = consumer, printer, partitions
-        self._follows, self._is_in_group = follows, is_in_group
+        self._consumer = consumer
+        self._printer = printer
+        self._partitions = partitions
+        self._follows = follows
+        self._is_in_group = is_in_group
         self._ends: dict[TopicPartition, int] = {}
         """Without --follow: the offset at which reading stops in each partition."""
         self._positions: dict[TopicPartition, int] = {}
@@ -453,6 +468,7 @@ class Reading:
             if not self._follows:
                 ends = await self._consumer.end_offsets(self._consumer.assignment())
                 self._ends = ends | self._partitions.counted_from
+
             async with _running(self._print(maximum, wanted)) as printing, _running(self._monitor()) as monitoring:
                 done, _ = await asyncio.wait([printing, monitoring], return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
@@ -463,6 +479,7 @@ class Reading:
             if (current := asyncio.current_task()) is not None:  # a signal is the normal way to stop following
                 current.uncancel()
             return
+
         if self._is_in_group and maximum is None and self._printer.output.written_bytes:
             await self._printer.output.wait_for_reader()
             self._printer.output.check_reader(LEAVING_READER_S)
@@ -543,13 +560,16 @@ class Reading:
 
     async def _check_stuck(self) -> None:
         """Report unreadable records. Without --follow they are skipped, but never in a consumer group."""
-        consumer, before = self._consumer, self._positions
+        consumer = self._consumer
+        before = self._positions
         self._positions = {where: at for where in consumer.assignment() if (at := consumer.position(where)) is not None}
+
         stuck = {where: at for where, at in self._positions.items() if before.get(where, at) == at}
         if not self._follows:
             stuck = {where: at for where, at in stuck.items() if at < self._ends.get(where, 0)}
         if not stuck or self._printer.output.is_writing:
             return
+
         for where, end in (await self._partitions.unreadable(stuck)).items():
             if self._follows or where not in consumer.assignment() or consumer.position(where) != stuck[where]:
                 continue

@@ -55,15 +55,18 @@ def login_of(
     mechanism = named or (OAUTHBEARER if has_token else USUAL_MECHANISM)
     if mechanism not in MECHANISMS:
         raise Failed(f"sasl.mechanism must be one of {', '.join(MECHANISMS)}")
+
     if mechanism == OAUTHBEARER:
         return Login(mechanism, "", "", _tokens(properties, token_file))
+
     user = properties.get("sasl.username")
     if not user:
         raise click.UsageError("a login needs a name: add --user, or --command-config with a file that has one")
     if password_file is not None:
         return Login(mechanism, user, secret_in(password_file, "--password-file"))
+
     password = properties.get("sasl.password") or (variable and os.environ.get(variable, "").rstrip("\r\n"))
-    if not password and not any(each is not None and each.isatty() for each in (sys.stdin, sys.stderr)):
+    if not password and not any(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr)):
         alternative = f", or set {variable}" if variable else ""
         raise Failed(f"there is no password for {user}: add --password-file{alternative}")
     return Login(mechanism, user, password or ask_password(f"Password of {user}"))
@@ -127,7 +130,8 @@ def tls_context_of(properties: Properties) -> ssl.SSLContext:
     if properties.get("ssl.endpoint.identification.algorithm", "https").lower() in ("", "none"):
         context.check_hostname = False
     if properties.get("enable.ssl.certificate.verification", "true").lower() == "false":
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
     return context
 
 
@@ -136,7 +140,8 @@ def _pem_file(properties: Properties, part: str, temporary: ExitStack) -> str | 
 
     OpenSSL only reads keys from files, so inline PEM text is written to a private temporary folder.
     """
-    text, path = properties.get(f"ssl.{part}.pem"), properties.get(f"ssl.{part}.location")
+    text = properties.get(f"ssl.{part}.pem")
+    path = properties.get(f"ssl.{part}.location")
     if not text:
         return expand_path(path) if path and (part, path) != ("ca", "probe") else None
     folder = temporary.enter_context(tempfile.TemporaryDirectory())  # Windows can't reopen a NamedTemporaryFile

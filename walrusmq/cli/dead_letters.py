@@ -140,7 +140,7 @@ class Origins:
 
     async def _find(self, where: TopicPartition, offset: int) -> Record | None:
         if (*where, offset) not in self._read:
-            self._read = {(*where, each.offset): each for each in await self._read_from(where, offset)}
+            self._read = {(*where, record.offset): record for record in await self._read_from(where, offset)}
         return self._read.get((*where, offset))
 
     async def _read_from(self, where: TopicPartition, offset: int) -> list[Record]:

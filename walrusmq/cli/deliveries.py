@@ -62,11 +62,14 @@ class Deliveries:
         """How many records are known to be stored."""
         self.problem: BaseException | None = None
         """The error of the first record that failed."""
-        self._producer, self._topic, self._unit = producer, topic, unit
+        self._producer = producer
+        self._topic = topic
+        self._unit = unit
         self._pending: deque[tuple[int, Delivery]] = deque()
         self._settled = 0
         """The number of the last record that has left the queue of pending ones."""
-        self._lost, self._unconfirmed = Ranges(), Ranges()
+        self._lost = Ranges()
+        self._unconfirmed = Ranges()
 
     @property
     def has_gaps(self) -> bool:
@@ -151,7 +154,8 @@ async def sending(producer: Producer, topic: str, unit: str) -> AsyncIterator[De
     """
     from walrusmq.client.errors import ClientError
 
-    deliveries, has_more = Deliveries(producer, topic, unit), True
+    deliveries = Deliveries(producer, topic, unit)
+    has_more = True
     log = logging.getLogger("walrusmq.client")
     await producer.start()
     log.addFilter(_is_no_failure)
@@ -171,7 +175,7 @@ async def sending(producer: Producer, topic: str, unit: str) -> AsyncIterator[De
     except Exception as error:
         if not isinstance(error, (BadInput, ClientError, Failed, OSError)) and error is not deliveries.problem:
             raise
-        causes = dict.fromkeys(str(each).rstrip(".") for each in (error, deliveries.problem) if each is not None)
+        causes = dict.fromkeys(str(cause).rstrip(".") for cause in (error, deliveries.problem) if cause is not None)
         raise Failed(f"{'. '.join(causes)}. {deliveries.account(has_more=has_more)}") from None
     finally:
         # Closing would wait for the abandoned records, and raise the errors that were just reported.

@@ -91,8 +91,9 @@ def dev(
         with _held(folder):
             addresses = DevAddresses(folder)
             nodes = _nodes(folder, count, addresses, port)
-            for node in nodes if is_demo else ():
-                node.defaults |= demo.NODE_SETTINGS
+            if is_demo:
+                for node in nodes:
+                    node.defaults |= demo.NODE_SETTINGS
             _add_registry(nodes, is_asked=has_registry)
             notices = contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout)
             with notices:
@@ -165,19 +166,23 @@ def _watch(
         for node in list(running):
             if (end := node.end()) is None:
                 continue
+
             running.remove(node)
             if not running:
                 raise NodeEnded(end)
+
             if node.was_removed:
                 addresses.forget(node.node_id)
-                details = [each for each in details if each["node_id"] != node.node_id]
+                details = [other for other in details if other["node_id"] != node.node_id]
                 say(f"{end}; the others keep running")  # print first: a script may stop us when the file changes
                 _rewrite(ready_file, details)
                 continue
+
             if ready_file is not None:
                 ready_file.remove()
                 ready_file = None
             say(f"{end}; the others keep running. Start it again: {node.command}")
+
         time.sleep(POLL_S * 10)
 
 
@@ -211,7 +216,7 @@ def _add_registry(nodes: Sequence[DevNode], *, is_asked: bool) -> None:
 
 
 def _ports_in(addresses: Iterable[dict[str, str]]) -> set[int]:
-    return {int(address.rpartition(":")[2]) for each in addresses for address in each.values()}
+    return {int(address.rpartition(":")[2]) for of_node in addresses for address in of_node.values()}
 
 
 def _start_new(node: DevNode, join: str | None, spare: Iterator[dict[str, str]]) -> dict[str, Any]:
@@ -237,8 +242,10 @@ def _start(nodes: list[DevNode], addresses: DevAddresses, port: int | None) -> l
     """
     known = [node for node in nodes if node.node_id in addresses.present]
     new = [node for node in nodes if node not in known]
+
     for node in known:
         node.launch(None)
+
     details = []
     for node in known:
         try:
@@ -247,22 +254,24 @@ def _start(nodes: list[DevNode], addresses: DevAddresses, port: int | None) -> l
             say(f"{removed}; the others keep running")
             addresses.forget(node.node_id)
             nodes.remove(node)
+
     for node in new:
-        others = choose_ports(None, _ports_in(each.addresses for each in nodes))
+        others = choose_ports(None, _ports_in(other.addresses for other in nodes))
         spare = itertools.islice(others, 0 if port else MAX_PORT_CHANGES)
         details.append(_start_new(node, details[0]["internal_listen"] if details else None, spare))
         addresses.keep(node.node_id, node.addresses)
+
     if not details:
         raise NodeEnded("all nodes were removed from the cluster")
     return details
 
 
 def _announce(info: Sequence[dict[str, Any]], how_to_stop: str) -> None:
-    for each in info:
-        details = f"pid {each['pid']}, overview http://{each['http_listen']}"
-        say(f"node {each['node_id']} ready on {each['listen']} ({details})")
-    bootstrap = ",".join(each["listen"] for each in info)
+    for node in info:
+        details = f"pid {node['pid']}, overview http://{node['http_listen']}"
+        say(f"node {node['node_id']} ready on {node['listen']} ({details})")
+    bootstrap = ",".join(node["listen"] for node in info)
     say(how_to_stop)
-    if urls := [each["schema_registry_url"] for each in info if "schema_registry_url" in each]:
+    if urls := [node["schema_registry_url"] for node in info if "schema_registry_url" in node]:
         say(f"schema.registry.url={','.join(urls)}")
     say(f"bootstrap.servers={bootstrap}")

@@ -31,7 +31,9 @@ class DevAddresses:
         self._by_id: dict[int, dict[str, str] | None] = {}
         path = folder / ADDRESSES_NAME
         try:
-            self._by_id = {int(node_id): _checked(each) for node_id, each in json.loads(read_text(path)).items()}
+            self._by_id = {
+                int(node_id): _checked(addresses) for node_id, addresses in json.loads(read_text(path)).items()
+            }
         except FileNotFoundError:
             pass
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
@@ -73,7 +75,7 @@ def choose_ports(first_port: int | None, taken: set[int]) -> Iterator[dict[str, 
     for port in range(first_port or FIRST_PORT, MAX_PORT - len(NODE_FIELDS), STEP):
         ports = range(port, port + len(NODE_FIELDS))
         if taken.isdisjoint(ports) and (first_port is not None or all(map(_is_free, ports))):
-            yield {name: f"{LOOPBACK}:{each}" for name, each in zip(NODE_FIELDS, ports, strict=True)}
+            yield {name: f"{LOOPBACK}:{number}" for name, number in zip(NODE_FIELDS, ports, strict=True)}
 
 
 def registry_ports() -> Iterator[int]:

@@ -111,7 +111,7 @@ class DevNode:
         if self.was_removed:
             return f"node {self.node_id} was removed from the cluster"
         if status < 0:
-            names = {each.value: each.name for each in signal.Signals}  # real-time signals have none
+            names = {known.value: known.name for known in signal.Signals}  # real-time signals have none
             return f"node {self.node_id} was killed by {names.get(-status, f'signal {-status}')}"
         lines = self.log.read_text(errors="replace").splitlines()
         return f"node {self.node_id} has exited: {lines[-1] if lines else f'see {self.log}'}"

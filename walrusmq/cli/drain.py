@@ -34,7 +34,8 @@ if TYPE_CHECKING:
 
 VERSION = 0
 BROKER = 4
-SET, DELETE = 0, 1
+SET = 0
+DELETE = 1
 SETTING = "node.draining"
 COORDINATORS_TOPICS = ("__consumer_offsets", "__transaction_state")
 RETRY_S = 1.0
@@ -52,6 +53,7 @@ async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, timeout_s: in
     if is_cancelled:
         show_result(as_json, result, f"node {node_id} leads new partitions again")
         return
+
     waits_for = "the cluster hasn't answered"
     try:
         async with asyncio.timeout(timeout_s) as limit:
@@ -63,6 +65,7 @@ async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, timeout_s: in
         if not limit.expired():
             raise
         raise Failed(f"node {node_id} didn't drain in time: {waits_for}. Drain it again, or use --cancel") from None
+
     show_result(
         as_json, result, f"node {node_id} leads nothing: it can stop. It leads partitions again after a restart."
     )
@@ -73,7 +76,10 @@ async def _move_partitions(node_id: int, admin: Admin, *, as_json: bool) -> Asyn
 
     Each attempt seals a segment. So while none moves its partition, only one is tried, at growing pauses.
     """
-    shown, attempts, backoff = 0, 0, Backoff(RETRY_S, LONGEST_RETRY_S)
+    shown = 0
+    attempts = 0
+    backoff = Backoff(RETRY_S, LONGEST_RETRY_S)
+
     while leaving := await _led_by(node_id, admin):
         if len(leaving) != shown:
             shown = len(leaving)
@@ -83,11 +89,13 @@ async def _move_partitions(node_id: int, admin: Admin, *, as_json: bool) -> Asyn
         else:
             attempts += 1
             leaving = {sorted(leaving)[attempts % len(leaving)]}
+
         was_refused = False
         for topic, partitions in groupby(sorted(leaving), key=itemgetter(0)):
             async for refused in refused_rollovers(admin, topic, [index for _, index in partitions]):
                 was_refused = True
                 yield f"{topic}/{refused.partition_index} is still there ({refused.error_message})"
+
         if was_refused:
             await backoff.sleep()
             try:
@@ -101,9 +109,12 @@ async def _wait_for_offsets(node_id: int, admin: Admin) -> None:
     while True:
         topics = [TopicRequest(name=name) for name in COORDINATORS_TOPICS]
         request = DescribeTopicPartitionsRequest(topics=topics, include_segments=True, include_copies=True)
-        partitions = [each async for topic in pages(request, admin.ask) for each in topic.partitions]
+        partitions = [partition async for topic in pages(request, admin.ask) for partition in topic.partitions]
         held = [
-            (each.leader_id, segment.members) for each in partitions for segment in each.segments if segment.size_bytes
+            (partition.leader_id, segment.members)
+            for partition in partitions
+            for segment in partition.segments
+            if segment.size_bytes
         ]
         if all(leader in members for leader, members in held if node_id in members):
             return
@@ -148,8 +159,8 @@ async def _led_by(node_id: int, admin: Admin) -> set[Partition]:
     """
     request = DescribeTopicPartitionsRequest(topics=[], include_segments=True, sealed_segment_limit=0)
     return {
-        (topic.name or "", each.partition_index)
+        (topic.name or "", partition.partition_index)
         async for topic in pages(request, admin.ask)
-        for each in topic.partitions
-        if each.leader_id == node_id
+        for partition in topic.partitions
+        if partition.leader_id == node_id
     }

@@ -48,12 +48,15 @@ def dump(paths: tuple[Path, ...], with_records: bool, exports: bool, as_json: bo
     is_brief = all(path.is_dir() for path in paths) and not with_records
     for path in paths:
         _warn_about_journal(path)
+
     logs = [log for path in paths for log in _logs(path)]
     if exports:
         return _export(logs)
+
     for log in logs:
         if len(logs) > 1 and not is_brief and not as_json:
             click.secho(f"\n==> {printable(str(log))} <==", bold=True)
+
         try:
             with shared_files.open_to_read(log) as file:
                 segment = Inspection(log, file.fileno())
@@ -71,19 +74,22 @@ def dump(paths: tuple[Path, ...], with_records: bool, exports: bool, as_json: bo
         else:
             _show_checks(segment, as_json)
             is_intact &= not segment.problems
+
     return 0 if is_intact else FAILED
 
 
 def _export(logs: list[Path]) -> int:
     """Print the intact records, including those of aborted transactions. Problems go to standard error."""
-    problems, topics = [], {log.absolute().parent.name.partition("-")[0] for log in logs}
+    problems = []
+    topics = {log.absolute().parent.name.partition("-")[0] for log in logs}
     if len(topics) > 1:
         raise Failed("these segments belong to several topics: export the folder of one partition at a time")
+
     for log in logs:
         try:
             with shared_files.open_to_read(log) as file:
                 segment = Inspection(log, file.fileno())
-                batches = (each for each in segment.scan() if isinstance(each, Batch) and each.marker is None)
+                batches = (found for found in segment.scan() if isinstance(found, Batch) and found.marker is None)
                 for record in (record for batch in batches for record in _records(segment, batch)):
                     click.echo(json_line(record))
         except BrokenPipeError:
@@ -92,6 +98,7 @@ def _export(logs: list[Path]) -> int:
             problems.append(f"{log}: {error.strerror}")
         else:
             problems += [f"{log}: {problem}" for problem in segment.problems]
+
     for problem in problems:
         click.echo(printable(problem), err=True)
     return FAILED if problems else 0
@@ -170,7 +177,7 @@ def _records(segment: Inspection, batch: Batch) -> list[Record]:
     except KafkaError as error:
         segment.problems.append(f"the records at position {batch.position} can't be read: {error}")
         return []
-    return [Record(segment.topic or "", segment.partition or 0, *each) for each in records]
+    return [Record(segment.topic or "", segment.partition or 0, *fields) for fields in records]
 
 
 def _show_records(segment: Inspection, batch: Batch, as_json: bool) -> None:

@@ -65,20 +65,20 @@ def behind_text(seconds: int | None) -> str:
 
 def rebalances_as_json(rebalances: Sequence[Rebalance]) -> list[dict[str, Any]]:
     """The rebalances, for --json."""
-    return [each._asdict() for each in rebalances]
+    return [rebalance._asdict() for rebalance in rebalances]
 
 
 def show_rebalances(rebalances: Sequence[Rebalance]) -> None:
     """Print a table of rebalances, if there are any. It goes to stderr, since scripts read the partitions' table."""
     rows = [
         (
-            time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(each.time_ms / 1000)),
-            each.client_id or "-",
-            each.host or "-",
-            str(each.members),
-            each.reason,
+            time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(rebalance.time_ms / 1000)),
+            rebalance.client_id or "-",
+            rebalance.host or "-",
+            str(rebalance.members),
+            rebalance.reason,
         )
-        for each in rebalances
+        for rebalance in rebalances
     ]
     if rows:
         with redirect_stdout(sys.stderr):

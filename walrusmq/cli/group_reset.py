@@ -235,14 +235,15 @@ async def _described(admin: Admin, name: str) -> GroupDescription | None:
 
 async def _places(admin: Admin, topics: Chosen, at: Moment) -> dict[TopicPartition, int]:
     found = [await admin.find_offsets(topic, at, partitions=numbers) for topic, numbers in topics.items()]
-    return {where: offset for each in found for where, offset in each.items()}
+    return {where: offset for offsets in found for where, offset in offsets.items()}
 
 
 async def _shifted(
     admin: Admin, topics: Chosen, before: Mapping[TopicPartition, int | None], by: int
 ) -> dict[TopicPartition, int]:
     """Shift the committed offsets, within each partition's offsets. A partition that has none is left out."""
-    first, end = await _places(admin, topics, "earliest"), await _places(admin, topics, "latest")
+    first = await _places(admin, topics, "earliest")
+    end = await _places(admin, topics, "latest")
     starts = {where: old for where in end if (old := before.get(where)) is not None}
     if by > 0:
         starts |= await _next_records(admin, {where: (old, end[where]) for where, old in starts.items()}, by)
@@ -279,7 +280,8 @@ async def _near(admin: Admin, topics: Chosen, number: int) -> dict[TopicPartitio
 
     If the number exceeds every end offset and looks like a timestamp, return the offsets at that time instead.
     """
-    first, end = await _places(admin, topics, "earliest"), await _places(admin, topics, "latest")
+    first = await _places(admin, topics, "earliest")
+    end = await _places(admin, topics, "latest")
     if number > max(end.values(), default=0) and (timestamp_ms := _as_timestamp_ms(number)) is not None:
         moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(timestamp_ms / 1000))
         tell(f"No partition has offset {number}, so it is taken as a timestamp: {moment}.", err=True)

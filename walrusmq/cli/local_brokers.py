@@ -63,7 +63,10 @@ def find() -> str:
 
 def _running() -> Iterator[dict[str, str]]:
     """The address files of running brokers. Removes those of brokers that were killed."""
-    for file in sorted(user_folder().glob("*.json")) if is_ours(user_folder()) else ():
+    if not is_ours(user_folder()):
+        return
+
+    for file in sorted(user_folder().glob("*.json")):
         with contextlib.suppress(FileNotFoundError):  # its broker has just stopped
             note = json.loads(shared_files.read_bytes(file))
             if _listens(note["listen"]):

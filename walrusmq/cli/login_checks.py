@@ -22,7 +22,7 @@ def described_login(login: Login) -> str:
 def is_exposed(bootstrap: str) -> bool:
     """Whether the login crosses a network without TLS."""
     is_plain = isinstance(bootstrap, SecuredServers) and bootstrap.ssl_context is None
-    return is_plain and not all(is_loopback(each.host) for each in parse_addresses(bootstrap))
+    return is_plain and not all(is_loopback(address.host) for address in parse_addresses(bootstrap))
 
 
 async def advice_for(error: ConnectError, bootstrap: str) -> str:

@@ -170,7 +170,8 @@ def recover(
 
 async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json: bool) -> None:
     """Ask until the node is removed, and show the progress. Raises Failed."""
-    node_id, nodes = request.broker_id, await walrusmq_nodes(admin)
+    node_id = request.broker_id
+    nodes = await walrusmq_nodes(admin)
     if node_id not in nodes:
         raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
     staying = [node.node_id for node in nodes.values() if node.node_id != node_id and node.state in UP and node.host]

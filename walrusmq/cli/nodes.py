@@ -81,10 +81,11 @@ async def described(admin: Admin) -> DescribeClusterResponse:
     cluster = await _ask_for_details(admin, DescribeClusterRequest(include_details=True, include_copies=True))
     if cluster.details:
         return cluster
-    brokers = [(each.broker_id, each.host, each.port) for each in cluster.brokers]
+    brokers = [(broker.broker_id, broker.host, broker.port) for broker in cluster.brokers]
     if not brokers:
         plain = await admin.describe_cluster()
-        cluster.cluster_id, brokers = plain.cluster_id or "", [each[:3] for each in plain.nodes]
+        cluster.cluster_id = plain.cluster_id or ""
+        brokers = [node[:3] for node in plain.nodes]
     cluster.details = [
         NodeDetails(node_id=number, host=host, port=port, state="live") for number, host, port in brokers
     ]

@@ -152,7 +152,8 @@ def _from_argument(text: str, separator: str) -> Sent:
 
 
 async def _whole(file: BinaryIO) -> bytes:
-    source, content = Input(file.fileno()), bytearray()
+    source = Input(file.fileno())
+    content = bytearray()
     while chunk := await source.read():
         content += chunk
         if len(content) > MAX_RECORD_BYTES:
@@ -165,14 +166,19 @@ async def _send_input(syntax: Syntax, target: Target, deliveries: Deliveries) ->
         raise Failed("there is no value to send, and standard input is closed")
     if sys.stdin.isatty():
         click.echo("Each line becomes a record. Press Ctrl-D to finish.", err=True)
-    source, lines, records = Input(sys.stdin.fileno()), LineReader(syntax), 0
+
+    source = Input(sys.stdin.fileno())
+    lines = LineReader(syntax)
+    records = 0
     needed = await source.check(syntax) if syntax.as_json or syntax.separator or syntax.encode else 0
+
     with contextlib.closing(InputProgress()) as progress:
         while True:
             chunk = await source.read(PAUSE_S)
             deliveries.check()
             if chunk is None:
                 continue
+
             for number, sent in lines.feed(chunk):
                 its_need = 0 if sent.partition is None else sent.partition + 1
                 if not records or its_need > needed:
@@ -180,6 +186,7 @@ async def _send_input(syntax: Syntax, target: Target, deliveries: Deliveries) ->
                     await target.prepare(needed)
                 await deliveries.send(number, target.placed(sent))
                 records += 1
+
             if not chunk:
                 return
             progress.advance(len(chunk), records)
@@ -189,7 +196,9 @@ class Target:
     """The topic that gets the records. ``defaults`` has the key, headers and partition that the options gave."""
 
     def __init__(self, admin: Admin, topic: str, defaults: Sent, *, keeps_partitions: bool) -> None:
-        self._admin, self._topic, self._defaults = admin, topic, defaults
+        self._admin = admin
+        self._topic = topic
+        self._defaults = defaults
         self._keeps_partitions = keeps_partitions and defaults.partition is None
         self._partitions = 0
         self._is_new = False
@@ -201,23 +210,31 @@ class Target:
 
         Call this before the first record, and again when a record names a higher partition.
         """
-        topic, is_first = self._topic, not self._partitions
+        topic = self._topic
+        is_first = not self._partitions
         needed = needed if self._keeps_partitions else 0
+
         if is_first:
             self._partitions = await self._count_partitions()
         if not self._partitions:
-            self._partitions, self._is_new = await self._create(), True
+            self._partitions = await self._create()
+            self._is_new = True
+
         is_growing = self._is_new and self._partitions < needed <= MAX_NEW_PARTITIONS
         if is_growing:
             await self._admin.add_partitions(topic, needed)
             self._partitions = needed
+
         size = count(self._partitions, "partition")
         if self._is_new and (is_first or is_growing):
             click.echo(f"created topic {topic} with {size}" if is_first else f"{topic} now has {size}", err=True)
+
         if (self._defaults.partition or 0) >= self._partitions:
             raise Failed(f"there is no partition {self._defaults.partition}: {topic} has {size}, numbered from 0")
+
         if needed > self._partitions and not self._is_too_small:
-            self._is_too_small, self._places_all_by_key = True, is_first
+            self._is_too_small = True
+            self._places_all_by_key = is_first
             click.echo(
                 f"{topic} has {size}, but the dump has at least {needed:,}, so "
                 f"{'all records' if is_first else 'the records of the others'} are placed by key. "
@@ -255,7 +272,8 @@ class Target:
         from walrusmq.client.cluster import CREATION_TIMEOUT_S
         from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
-        topics, loop = [MetadataRequestTopic(name=self._topic)], asyncio.get_running_loop()
+        topics = [MetadataRequestTopic(name=self._topic)]
+        loop = asyncio.get_running_loop()
         deadline = loop.time() + CREATION_TIMEOUT_S
         while loop.time() < deadline:
             response = await self._admin.ask(MetadataRequest(topics=topics, allow_auto_topic_creation=True))

@@ -101,6 +101,7 @@ class DumpReader:
         if not self._begun and not bare.startswith(b"{"):
             hint = " (`jq -c '.[]'` takes a list apart)" if bare.startswith(b"[") else ""
             raise OtherJson(f"isn't a JSON object{hint}")
+
         if not self._begun and bare.endswith(b"}"):
             try:
                 return self._record(line)
@@ -108,6 +109,7 @@ class DumpReader:
                 pass  # the object may continue on the next line; if not, the error is raised again below
         if self._begun and line.startswith(b"{") and self._begun[-MAX_SHOWN_CHARACTERS:].rstrip()[-1:] not in b"[,:":
             self.finish()  # the next record begins, so this one was cut off
+
         # Strings can't span lines, so every second piece between quotes is outside of them.
         pieces = bare.replace(b"\\\\", b"").replace(b'\\"', b"").split(b'"')
         outside = b"".join(pieces[::2])
@@ -115,8 +117,10 @@ class DumpReader:
         self._begun += line + b"\n"
         if len(self._begun) > MAX_RECORD_BYTES:
             raise BadRecord(f"begins an object of more than {MAX_RECORD_BYTES >> 20} MiB")
+
         if self._depth > 0 and len(pieces) % 2:
             return None
+
         whole = bytes(self._begun)
         self._begun.clear()
         self._depth = 0
@@ -146,24 +150,29 @@ class DumpReader:
         is_rpks = list(fields)[-len(RPK_LAST_FIELDS) :] == RPK_LAST_FIELDS and "topic" in fields
         known = KCAT_FIELDS if is_kcats else OUR_FIELDS
         if self._content_only and INCOMPLETE.keys().isdisjoint(fields):
-            fields = {name: each for name, each in fields.items() if name in known and name not in NUMBERS}
+            fields = {name: content for name, content in fields.items() if name in known and name not in NUMBERS}
+
         if not known.issuperset(fields):
             unknown = next(name for name in fields if name not in known)
             if unknown in INCOMPLETE and fields.keys() >= PLACE:
                 raise BadRecord(INCOMPLETE[unknown])
             raise OtherJson(f"has the field {_quoted(unknown)}, which records don't have")
+
         # rpk's JSON encoder writes this escape only in place of bytes that aren't UTF-8. It writes a real U+FFFD
         # unescaped.
         if is_rpks and "\\ufffd" in text.replace("\\\\", ""):
             raise BadRecord("held binary data, which rpk replaced with \\ufffd: dump with `walrusmq consume --json`")
+
         errors = "surrogateescape" if is_kcats else "strict"
         value_name = "payload" if is_kcats else "value"
         value = _bytes(fields, value_name, errors)
         if value_name not in fields and value_name + BASE64 not in fields:
             value = self._for_missing_value(is_rpks)
+
         timestamp_ms = _number(fields, "ts" if is_kcats else "timestamp", MAX_TIMESTAMP_MS)
         if timestamp_ms is not None and timestamp_ms in SECONDS and "offset" not in fields:
             raise OtherJson('has a "timestamp" in seconds, but a record\'s is in ms')
+
         headers = () if fields.get("headers") is None else tuple(_headers(fields["headers"], errors))
         partition = _number(fields, "partition", MAX_PARTITION)
         return Sent(_bytes(fields, "key", errors), value, headers, partition, timestamp_ms)
@@ -200,15 +209,15 @@ def _quickly(text: str) -> Fields:
 def _as_written(text: str) -> Fields:
     """A record's fields. A key or value that isn't a string or null is returned as its original JSON text."""
     fields: Fields = _object(text)
-    for name, each in fields.items():
+    for name, content in fields.items():
         if name in NUMBERS:
-            fields[name] = int(each) if _NUMBER.fullmatch(each) else _leaf(each)
-        elif name == "headers" and each.startswith("{"):
-            fields[name] = {key: _header_as_written(values, "[") for key, values in _object(each).items()}
-        elif name == "headers" and each.startswith("["):
-            fields[name] = [_header_as_written(item, "{") for _, item in _members(each)]
+            fields[name] = int(content) if _NUMBER.fullmatch(content) else _leaf(content)
+        elif name == "headers" and content.startswith("{"):
+            fields[name] = {key: _header_as_written(values, "[") for key, values in _object(content).items()}
+        elif name == "headers" and content.startswith("["):
+            fields[name] = [_header_as_written(item, "{") for _, item in _members(content)]
         else:
-            fields[name] = _leaf(each)
+            fields[name] = _leaf(content)
     return fields
 
 
@@ -216,8 +225,8 @@ def _header_as_written(text: str, opener: str) -> object:
     if not text.startswith(opener):
         return _leaf(text)
     if opener == "[":
-        return [_leaf(each) for _, each in _members(text)]
-    return {name: _leaf(each) for name, each in _object(text).items()}
+        return [_leaf(content) for _, content in _members(text)]
+    return {name: _leaf(content) for name, content in _object(text).items()}
 
 
 def _leaf(text: str) -> object:
@@ -257,10 +266,10 @@ def _members(text: str) -> Iterator[tuple[str, str]]:
 
 def _object(text: str) -> dict[str, str]:
     fields: dict[str, str] = {}
-    for name, each in _members(text):
+    for name, content in _members(text):
         if name in fields:
             raise BadRecord(f"has the field {_quoted(name)} twice")
-        fields[name] = each
+        fields[name] = content
     return fields
 
 
@@ -316,10 +325,10 @@ def _header_pairs(headers: object, errors: str) -> Iterator[tuple[bytes | None, 
         for name, values in headers.items():
             for value in values if isinstance(values, list) else [values]:
                 yield _encoded(name, errors), _encoded(value, errors)
-    elif all(isinstance(each, dict) and each.keys() <= HEADER_FIELDS for each in items):
+    elif all(isinstance(item, dict) and item.keys() <= HEADER_FIELDS for item in items):
         for fields in items:
             yield _bytes(fields, "key" if "key" in fields else "name", errors), _bytes(fields, "value", errors)
-    elif len(items) % 2 == 0 and all(isinstance(each, str) or each is None for each in items):
+    elif len(items) % 2 == 0 and all(isinstance(item, str) or item is None for item in items):
         for name, value in zip(items[::2], items[1::2], strict=True):
             yield _encoded(name, errors), _encoded(value, errors)
     else:

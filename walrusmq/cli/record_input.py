@@ -51,7 +51,9 @@ class LineReader:
 
     def feed(self, chunk: bytes) -> Iterator[tuple[int, Sent]]:
         """Yield each complete record with the number of its last line. An empty chunk is the end. Raises BadInput."""
-        lines, dump = self._lines, self._dump
+        lines = self._lines
+        dump = self._dump
+
         try:
             for line in lines.feed(chunk) if chunk else lines.finish():
                 if not chunk and lines.count == 1 and _has_lines_ending_in_cr(line):
@@ -60,6 +62,7 @@ class LineReader:
                     self._first_line = lines.count
                 if (sent := self._from_text(line) if dump is None else dump.parse(line)) is not None:
                     yield lines.count, sent
+
             if dump is not None and not chunk:
                 dump.finish()
         except UnreadableText as error:
@@ -69,7 +72,8 @@ class LineReader:
             raise BadInput(f"line {self._first_line} {error}{advice}") from None
 
     def _from_text(self, line: bytes) -> Sent | None:
-        sent, encode = self._split(line), self._syntax.encode
+        sent = self._split(line)
+        encode = self._syntax.encode
         if sent is None or encode is None:
             return sent
         try:
@@ -121,7 +125,8 @@ class Input:
 
         Returns the number of partitions that the checked records need.
         """
-        reader, partitions = LineReader(syntax), 0
+        reader = LineReader(syntax)
+        partitions = 0
 
         def partitions_in(chunk: bytes) -> int:
             return max((sent.partition + 1 for _, sent in reader.feed(chunk) if sent.partition is not None), default=0)
@@ -140,7 +145,8 @@ class Input:
         return partitions
 
     async def _read_ahead(self) -> None:
-        loop, size_bytes = asyncio.get_running_loop(), 0
+        loop = asyncio.get_running_loop()
+        size_bytes = 0
         chunk = await self._read(None)
         deadline = loop.time() + MAX_AHEAD_S
         while chunk is not None:
@@ -156,7 +162,8 @@ class Input:
         # Files and /dev/null are always ready, so they never reach the event loop: epoll refuses both, and kqueue
         # refuses /dev/null and never reports the end of a file.
         if not self._is_ready():
-            loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+            loop = asyncio.get_running_loop()
+            is_readable = asyncio.Event()
             loop.add_reader(self._descriptor, is_readable.set)
             try:
                 await asyncio.wait_for(is_readable.wait(), timeout_s)

@@ -77,7 +77,8 @@ class Output:
             sys.stdout.buffer.flush()
             self.written_bytes += len(data)
             return
-        at, view = 0, memoryview(data)
+        at = 0
+        view = memoryview(data)
         while at < len(data):
             if self._can_block:
                 size_bytes = await streams.write_piece(self._descriptor, data, at)
@@ -137,7 +138,8 @@ class Printer:
 
     def __init__(self, line: Line, group: str | None) -> None:
         self.output = Output()
-        self._format_line, self._group = line, group
+        self._format_line = line
+        self._group = group
         self._consumer: Consumer | None = None
         self._printed: deque[Printed] = deque()
         """Batches whose lines are being written, or may still be in the pipe."""
@@ -213,7 +215,7 @@ class Printer:
         self._forget(partitions)
 
     def _forget(self, partitions: Collection[TopicPartition]) -> None:
-        self._printed = deque(each for each in self._printed if each.where not in partitions)
+        self._printed = deque(printed for printed in self._printed if printed.where not in partitions)
         self._committed.clear()
 
     async def _try_to_commit(self, size_bytes: int) -> None:
@@ -234,9 +236,9 @@ class Printer:
                 return
             self._drop_delivered(size_bytes)
             offsets = {where: at for where in consumer.assignment() if (at := consumer.position(where)) is not None}
-            for each in self._printed:
-                if each.where in offsets and (first := each.first_after(self._delivered_bytes)) is not None:
-                    offsets[each.where] = min(offsets[each.where], first)
+            for printed in self._printed:
+                if printed.where in offsets and (first := printed.first_after(self._delivered_bytes)) is not None:
+                    offsets[printed.where] = min(offsets[printed.where], first)
             if changed := dict(offsets.items() - self._committed.items()):
                 await consumer.commit(changed)
                 self._committed |= changed

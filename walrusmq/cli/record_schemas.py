@@ -28,8 +28,11 @@ class DecodingLine:
     """
 
     def __init__(self, line: Line, bootstrap: str, registry: SchemaRegistry | None) -> None:
-        self._format_line, self._bootstrap, self._registry = line, bootstrap, registry
-        self._is_asked_for, self._is_off = registry is not None, False
+        self._format_line = line
+        self._bootstrap = bootstrap
+        self._registry = registry
+        self._is_asked_for = registry is not None
+        self._is_off = False
         self._deserializer: SchemaDeserializer | None = None
         self._loaded: set[object] = set()
         self._told: set[object] = set()

@@ -35,6 +35,7 @@ def recover(
         raise click.UsageError("--json can't ask you to confirm: add --yes")
     if is_moved and lost is not None:
         raise click.UsageError("give either --lost or --moved")
+
     try:
         given = {} if data_dir is None else {"data.dir": data_dir}
         member = StoppedMember(Settings.load(given, os.environ, config).data_dir)
@@ -58,6 +59,7 @@ def _recover(member: StoppedMember, lost: Sequence[int] | None, is_sure: bool, a
         f"entry {member.last_index}.",
         err=as_json,
     )
+
     result = {
         "node_id": member.node_id,
         "cluster_id": member.cluster_id,
@@ -70,11 +72,13 @@ def _recover(member: StoppedMember, lost: Sequence[int] | None, is_sure: bool, a
     if lost is None:
         show_result(as_json, result, "To continue without nodes that are permanently lost, name them: --lost 2,3")
         return 0
+
     loss = member.without(lost)
     click.echo(_warnings(member, loss), err=as_json)
     if not is_sure and not _agrees(f"Recover node {member.node_id} without {_listed(loss.lost)}? [y/N] "):
         click.echo("Nothing was changed.")
         return FAILED
+
     member.recover(loss)
     show_result(as_json, result, f"Node {member.node_id} is now the only voter. Start it with `walrusmq serve`.")
     return 0
@@ -91,8 +95,10 @@ def _warnings(member: StoppedMember, loss: Loss) -> str:
         "  Run this command on each node that is left, without --lost. Recover the one with the highest term; if terms",
         "  are the same, the one with the highest entry.",
     ]
+
     if loss.kept:
         lines.append(f"- The other remaining nodes ({_listed(loss.kept)}) rejoin by themselves. Don't recover them.")
+
     if loss.stranded:
         topics = [f"{name} ({partitions})" for name, partitions in sorted(loss.stranded.items())]
         total = loss.stranded.total()
@@ -101,6 +107,7 @@ def _warnings(member: StoppedMember, loss: Loss) -> str:
             f"- {count(total, 'partition')} will lose records that only the lost nodes had. Consumers skip the gap:",
             f"  {', '.join(topics[:MAX_TOPICS_SHOWN])}{more}.",
         ]
+
     return "\n".join([*lines, ""])
 
 

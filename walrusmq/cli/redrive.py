@@ -91,7 +91,8 @@ async def redrive(
 
         done = await admin.group_offsets(CURSOR)  # first, since another run may move it past our ends
         ends = await admin.find_offsets(topic, isolation_level="read_committed")
-        firsts, lasts = await admin.find_offsets(topic, "earliest"), await admin.find_offsets(topic)
+        firsts = await admin.find_offsets(topic, "earliest")
+        lasts = await admin.find_offsets(topic)
         for where, end in sorted(ends.items()):
             start = done.get(where, 0)
             await run.send_partition(where, start if firsts[where] <= start <= lasts[where] else firsts[where], end)
@@ -148,7 +149,7 @@ class Redrive:
         while self._left != 0 and where not in self.stopped_at and (self._letters.position(where) or 0) < end:
             most = min(at_once, self._left or at_once)
             found = await self._letters.getmany(timeout_ms=WAIT_MS, max_records=most)
-            if letters := [each for each in found.get(where, ()) if each.offset < end]:
+            if letters := [letter for letter in found.get(where, ()) if letter.offset < end]:
                 await self._send(where, letters)
                 at_once = LETTERS_PER_COMMIT
                 self._left = None if self._left is None else self._left - len(letters)
@@ -172,6 +173,7 @@ class Redrive:
                 self._give_up(where, letter, error)
                 if where in self.stopped_at:
                     break
+
         for letter, topic, delivery in under_way:
             try:
                 if delivery is not None:
@@ -211,6 +213,7 @@ class Redrive:
 
 
 async def _commit(cluster: Cluster, where: TopicPartition, offset: int) -> None:
-    request, commits = OffsetCommitRequest(group_id=CURSOR), [(where, NO_TOPIC_ID, offset)]
+    request = OffsetCommitRequest(group_id=CURSOR)
+    commits = [(where, NO_TOPIC_ID, offset)]
     (code,) = await send_commit(cluster, request, commits, None, CURSOR_METADATA)
     check(code, f"committing for group {CURSOR} in {where}")

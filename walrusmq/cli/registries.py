@@ -15,7 +15,8 @@ from walrusmq.runtime.saved_text import unquoted
 if TYPE_CHECKING:
     from walrusmq.client.registry import SchemaRegistry
 
-URL_VARIABLE, PASSWORD_VARIABLE = "SCHEMA_REGISTRY_URL", "SCHEMA_REGISTRY_PASSWORD"
+URL_VARIABLE = "SCHEMA_REGISTRY_URL"
+PASSWORD_VARIABLE = "SCHEMA_REGISTRY_PASSWORD"
 URL_CONFIG = "schema.registry.listener"
 """A node has this config while its registry listens."""
 FINDING_TIMEOUT_MS = 3_000

@@ -76,20 +76,27 @@ async def find_replication(admin: Admin, topics: Sequence[TopicDescription]) -> 
     from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
 
     found = {
-        topic.name: Replication(min((len(each.replicas) for each in topic.partitions), default=0)) for topic in topics
+        topic.name: Replication(min((len(partition.replicas) for partition in topic.partitions), default=0))
+        for topic in topics
     }
     request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in found], include_copies=True)
     try:
         async for topic in pages(request, admin.ask):
-            for each in topic.partitions if topic.name in found else ():
-                if each.copies < 0:
+            if topic.name not in found:
+                continue
+
+            replication = found[topic.name or ""]
+            for partition in topic.partitions:
+                if partition.copies < 0:
                     return found
-                replication = found[topic.name or ""]
-                if replication.requested < 0 or len(each.replica_nodes) < replication.count:
-                    replication.count, replication.requested = len(each.replica_nodes), each.copies
-                replication.lacking_segments += each.segments_lacking_copies + (
-                    len(each.isr_nodes) < len(each.replica_nodes)
-                )
+
+                if replication.requested < 0 or len(partition.replica_nodes) < replication.count:
+                    replication.count = len(partition.replica_nodes)
+                    replication.requested = partition.copies
+
+                replication.lacking_segments += partition.segments_lacking_copies
+                if len(partition.isr_nodes) < len(partition.replica_nodes):
+                    replication.lacking_segments += 1
     except ConnectError as error:
         if error.reason != ConnectError.VERSION:
             raise

@@ -52,26 +52,26 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
 
     async with Admin(bootstrap, request_timeout_ms=TIMEOUT_MS + 10_000) as admin:
         await walrusmq_nodes(admin)
-        present = [each.partition_index for each in await partitions_of(topic, admin, sealed_segment_limit=0)]
+        present = [described.partition_index for described in await partitions_of(topic, admin, sealed_segment_limit=0)]
         requested = present if partition is None else [partition]
         problems = [
             f"{topic}/{each.partition_index}: {refusal(each.error_code, 'refused', each.error_message)}"
             async for each in refused_rollovers(admin, topic, requested, to)
         ]
         after = await partitions_of(topic, admin, sealed_segment_limit=0)
-    for each in after:
-        if each.partition_index in requested:
-            last = each.segments[-1]
+    for described in after:
+        if described.partition_index in requested:
+            last = described.segments[-1]
             result = {
                 "topic": topic,
-                "partition": each.partition_index,
+                "partition": described.partition_index,
                 "segment": last.segment_id,
                 "leader": last.leader_id,
             }
             show_result(
                 as_json,
                 result,
-                f"{topic}/{each.partition_index}: node {last.leader_id} leads segment {last.segment_id}",
+                f"{topic}/{described.partition_index}: node {last.leader_id} leads segment {last.segment_id}",
             )
     for problem in problems:
         tell(f"walrusmq rollover: {problem}", err=True)
@@ -99,8 +99,8 @@ async def refused_changes(
     request.timeout_ms = TIMEOUT_MS
     for start in range(0, len(partitions), PARTITIONS_AT_ONCE):
         named = [
-            ReassignablePartition(partition_index=each, replicas=replicas)
-            for each in partitions[start : start + PARTITIONS_AT_ONCE]
+            ReassignablePartition(partition_index=index, replicas=replicas)
+            for index in partitions[start : start + PARTITIONS_AT_ONCE]
         ]
         request.topics = [ReassignableTopic(name=topic, partitions=named)]
 

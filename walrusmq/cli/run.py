@@ -92,24 +92,30 @@ def run(
     """
     if not words:
         raise click.UsageError("name a command after --. To run only a broker, use `walrusmq serve`")
+
     ports = [port + STEP * index if port else 0 for index in range(nodes)]
     if ports[-1] > MAX_PORT:
         raise click.UsageError(f"the last node would get port {ports[-1]}: choose a lower --port")
+
     gc.enable()
     settings = _settings(given)
     if has_registry and port:
         settings.setdefault("schema_registry_listen", f"{LOOPBACK}:{REGISTRY_PORT}")
     has_registry |= "schema_registry_listen" in settings or settings.get("schema_registry", "").lower() == "true"
+
     with ExitStack() as cleanup:
         with _failing_to("start the broker"):
             broker = _new_broker(ports, settings)
             cleanup.enter_context(broker)
             addresses = {URL_VARIABLE: broker.schema_registry_url} if has_registry else {}
+
         for name, partitions in dict(topics).items():
             with _failing_to(f"create the topic {name}"):
                 broker.create_topic(name, partitions=int(partitions) if partitions else None)
+
         addresses |= dict.fromkeys([*BOOTSTRAP_VARIABLES, *(name for (name,) in variables)], broker.bootstrap_servers)
         code = _run_command(words, {**os.environ, **addresses})
+
         try:
             cleanup.close()
         except RuntimeError as error:  # a service manager, for example, sends SIGTERM to the broker's process too

@@ -32,7 +32,7 @@ class Check:
         for name, imported in file.imports.items():
             if (name, imported) not in self._checked:
                 self._checked.add((name, imported))
-                found += [f"{name}: {each}" for each in await self._of_import(name, imported)]
+                found += [f"{name}: {problem}" for problem in await self._of_import(name, imported)]
         return found + await self._compare(subject, file)
 
     async def _of_import(self, name: str, file: SchemaFile) -> list[str]:
@@ -46,12 +46,15 @@ class Check:
         new = self._parse(file)
         if not await self._registry.has(subject) or (level := await self._registry.level(subject)) == "NONE":
             return []
-        versions, found = sorted(await self._registry.versions(subject)), []
+
+        versions = sorted(await self._registry.versions(subject))
+        found = []
         for version in versions if level.endswith("_TRANSITIVE") else versions[-1:]:
             text = (await self._registry.version(subject, version)).schema
             if text.schema_type != file.schema_type:
                 found.append(f"version {version} is {text.schema_type}, and this is {file.schema_type}")
                 continue
+
             old = await parsed(self._registry, text)
             problems = [] if level.startswith("FORWARD") else new.problems(old)
             problems += [] if level.startswith("BACKWARD") else old.problems(new)
@@ -59,11 +62,12 @@ class Check:
                 f"version {version}, {it.field}: {it.reason.removesuffix('.')} ({it.rule}). {it.way_out}"
                 for it in problems
             ]
+
         return found
 
     def _parse(self, file: SchemaFile) -> Schema:
         if file not in self._parsed:
-            references = {name: self._parse(each) for name, each in file.imports.items()}
+            references = {name: self._parse(imported) for name, imported in file.imports.items()}
             try:
                 self._parsed[file] = schema_class(file.schema_type).parse(file.text, references)
             except InvalidSchema as error:

@@ -81,7 +81,7 @@ async def show(subject: str, version: int | None, as_json: bool) -> None:
     found = await _registry().version(subject, version or "latest")
     text, kind, references = found.schema
     if as_json:
-        details = {"type": kind, "schema": text, "references": [each._asdict() for each in references]}
+        details = {"type": kind, "schema": text, "references": [reference._asdict() for reference in references]}
         show_result(True, {"subject": subject, "version": found.version, "id": found.id, **details}, "")
         return
     tell(f"{subject}, version {found.version}, id {found.id}, {kind}", err=True)
@@ -96,7 +96,8 @@ async def register(file: Path, subject: str | None, kind: str | None, as_json: b
     from walrusmq.client.registry_imports import Imports
     from walrusmq.client.schema_files import read_schema
 
-    registry, subject = _registry(), subject or _subject_of(file)
+    registry = _registry()
+    subject = subject or _subject_of(file)
     with schema_errors():
         read = read_schema(file, kind)
     schema_id = await registry.register(subject, await Imports(registry, may_register=True).of(read))
@@ -113,7 +114,8 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
     from walrusmq.cli.schema_check import Check
     from walrusmq.client.schema_files import read_schema
 
-    registry, name = _registry(), subject or _subject_of(file)
+    registry = _registry()
+    name = subject or _subject_of(file)
     with schema_errors():
         read = read_schema(file, kind)
     is_new = not await registry.has(name)

@@ -140,6 +140,7 @@ async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool)
                     ready_file.write(_readiness(node))
             except OSError as error:
                 return _fail_to_write(node.settings, error)
+
             _announce(node, as_json)
             collect_garbage_quickly()
             skip_slow_imports()
@@ -153,6 +154,7 @@ async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool)
         allocator.cancel()
         if ready_file:
             ready_file.remove()
+
     return 0
 
 

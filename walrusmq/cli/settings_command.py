@@ -109,7 +109,7 @@ class SettingsCommand(Command):
         params = [*super().get_params(ctx), *ctx.meta.get(KAFKAS_OTHERS, ())]
         if (typed := ctx.meta.get(TYPED_WORDS)) is None:
             return params
-        return [each for each in params if not isinstance(each, SettingOption) or each.opts[0] in typed]
+        return [param for param in params if not isinstance(param, SettingOption) or param.opts[0] in typed]
 
     def get_help(self, ctx: click.Context) -> str:
         ctx.meta.pop(TYPED_WORDS, None)

@@ -78,7 +78,8 @@ class Worker:
     def __init__(self, consumer: ShareConsumer, line: Line) -> None:
         self.output = Output()
         self.has_failed = False
-        self._consumer, self._format_line = consumer, line
+        self._consumer = consumer
+        self._format_line = line
         self._accepting: deque[asyncio.Task[None]] = deque()
         """One task for each printed batch. The group's limit on record locks bounds their number."""
         self._unanswered: dict[int, list[ShareRecord]] = {}
@@ -89,12 +90,13 @@ class Worker:
         try:
             while left != 0:
                 size = min(left or MAX_RECORDS, MAX_RECORDS)
-                if (
-                    records := await anext(self._consumer.batches(size, idle_timeout_ms=idle_timeout_ms), None)
-                ) is None:
+                records = await anext(self._consumer.batches(size, idle_timeout_ms=idle_timeout_ms), None)
+                if records is None:
                     return
+
                 self._unanswered[id(records)] = records
                 await self._print(records)
+
                 self._accepting.append(asyncio.create_task(self._accept(records, needs_reader=most is None)))
                 while self._accepting and self._accepting[0].done():
                     self._accepting.popleft().result()
@@ -104,6 +106,7 @@ class Worker:
             for record in chain.from_iterable(self._unanswered.values()):
                 if record.is_held:
                     self._consumer.put_back(record)
+
             for outcome in outcomes:
                 if outcome is not None:
                     raise outcome

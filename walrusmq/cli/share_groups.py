@@ -32,9 +32,10 @@ async def describe_share_group(admin: Admin, group: GroupDescription, as_json: b
         dict(zip(COLUMNS, (*where, *positions.get(where, SharePosition(None, None)), readers[where]), strict=True))
         for where in sorted({*positions, *readers})
     ]
-    backlog, in_flight = (total_lag(each[column] for each in partitions) for column in ("backlog", "in_flight"))
-    starts = {where: each.start_offset for where, each in positions.items()}
-    lags = {where: each.backlog for where, each in positions.items()}
+    backlog = total_lag(row["backlog"] for row in partitions)
+    in_flight = total_lag(row["in_flight"] for row in partitions)
+    starts = {where: position.start_offset for where, position in positions.items()}
+    lags = {where: position.backlog for where, position in positions.items()}
     seconds = oldest(await lag_seconds(admin, starts, lags, len(lags)), lags)
     rebalances = await admin.list_rebalances(group.group)
     if as_json:
@@ -57,6 +58,6 @@ async def describe_share_group(admin: Admin, group: GroupDescription, as_json: b
     tell(f"{group.group}: {group.state}, {count(len(group.members), 'member')}, {left}{held}{behind_text(seconds)}")
     tell(f"protocol: {group.protocol}")
     if partitions:
-        rows = [tuple("-" if value is None else str(value) for value in each.values()) for each in partitions]
+        rows = [tuple("-" if value is None else str(value) for value in row.values()) for row in partitions]
         show_table([column.upper().replace("_", " ") for column in COLUMNS], rows, key_columns=2)
     show_rebalances(rebalances)

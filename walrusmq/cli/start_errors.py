@@ -25,20 +25,27 @@ def explain(error: Exception, settings: Settings) -> str:
 def _explain_address(settings: Settings) -> str | None:
     """Explain the first address that can't be listened on. None if the error had another reason."""
     named: dict[int, str] = {}
-    addresses: list[tuple[str, Address | None]] = [(each.setting, each.address) for each in settings.client_listeners]
-    addresses += [("schema.registry.listen", settings.schema_registry_listen)] * settings.schema_registry
-    for name, address in addresses + [(name, settings.value(name)) for name in LISTENERS[1:]]:
+    addresses: list[tuple[str, Address | None]] = [
+        (listener.setting, listener.address) for listener in settings.client_listeners
+    ]
+    if settings.schema_registry:
+        addresses.append(("schema.registry.listen", settings.schema_registry_listen))
+    addresses += [(name, settings.value(name)) for name in LISTENERS[1:]]
+
+    for name, address in addresses:
         if address is None:
             continue
         if address.port in named:
             return f"can't listen on {address}: the settings {named[address.port]} and {name} name the same port"
         if address.port:
             named[address.port] = name
+
         try:
             bound_socket(*address).close()
         except OSError as error:
             advice = f"choose another with {SETTINGS[name].flag} (port 0 takes a free one)"
             return f"can't listen on {address} (setting {name}): {_reason(error, address)}; {advice}"
+
     return None
 
 

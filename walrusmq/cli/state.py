@@ -47,7 +47,7 @@ async def state(topic: str, partition: int, all_partitions: bool, bootstrap: str
     async with Admin(bootstrap) as admin:
         live = {node_id for node_id, node in (await walrusmq_nodes(admin)).items() if node.state != "dead"}
         only = None if all_partitions else partition
-        states = {each.partition_index: _state(each, live) for each in await partitions_of(topic, admin, only)}
+        states = {found.partition_index: _state(found, live) for found in await partitions_of(topic, admin, only)}
         if not all_partitions and partition not in states:
             present = len(await partitions_of(topic, admin, sealed_segment_limit=0))
             raise Failed(f"topic {topic} has {count(present, 'partition')}, numbered from 0")
@@ -63,43 +63,50 @@ async def partitions_of(
     With a ``sealed_segment_limit`` of 0, only each partition's last segment is sure to be listed.
     """
     request = DescribeTopicPartitionsRequest(
-        topics=[TopicRequest(name=topic)], include_segments=True, include_copies=True,
+        topics=[TopicRequest(name=topic)],
+        include_segments=True,
+        include_copies=True,
         sealed_segment_limit=sealed_segment_limit,
-    )  # fmt: skip
+    )
     if only is not None:
         request.cursor = Cursor(topic_name=topic, partition_index=min(max(only, 0), MAX_INDEX))
         request.response_partition_limit = 1
+
     found: list[DescribeTopicPartitionsResponsePartition] = []
     async with aclosing(pages(request, partial(admin.ask, version=VERSION))) as answers:
         async for described in answers:
             if described.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise Failed(f"there is no topic {topic}")
             check(described.error_code, f"topic {topic}")
-            if not all(each.segments for each in described.partitions):
+            if not all(partition.segments for partition in described.partitions):
                 raise Failed("the broker doesn't report segments: upgrade it")
+
             found += described.partitions
             if found and only is not None:
                 break
+
     return found
 
 
 def _state(partition: DescribeTopicPartitionsResponsePartition, live: set[int]) -> dict[str, Any]:
     *sealed, last = partition.segments
     replicas = len(partition.replica_nodes)
-    in_sync = [each for each in partition.isr_nodes if each not in partition.offline_replicas]
-    unstored = [each for each in sealed if each.size_bytes and not each.is_stored]
-    stored = [each.segment_id for each in sealed if each.is_stored]
-    live_replicas = {each.segment_id: len(live.intersection(each.members)) for each in unstored}
+    in_sync = [node_id for node_id in partition.isr_nodes if node_id not in partition.offline_replicas]
+
+    unstored = [segment for segment in sealed if segment.size_bytes and not segment.is_stored]
+    stored = [segment.segment_id for segment in sealed if segment.is_stored]
+    live_replicas = {segment.segment_id: len(live.intersection(segment.members)) for segment in unstored}
     live_replicas[last.segment_id] = len(in_sync) if partition.leader_id >= 0 else 0
+
     return {
         "current_segment": last.segment_id,
         "leader_node": last.leader_id,
-        "sealed_segments": {str(each.segment_id): each.end_offset - each.first_offset for each in sealed},
-        "segment_leaders": {str(each.segment_id): each.leader_id for each in partition.segments},
+        "sealed_segments": {str(segment.segment_id): segment.end_offset - segment.first_offset for segment in sealed},
+        "segment_leaders": {str(segment.segment_id): segment.leader_id for segment in partition.segments},
         "last_sealed_entry_offset": last.first_offset,
         "copies": replicas,
         "in_sync_nodes": in_sync,
-        "segment_holders": {str(each.segment_id): each.members for each in partition.segments},
+        "segment_holders": {str(segment.segment_id): segment.members for segment in partition.segments},
         "under_replicated_segments": [segment_id for segment_id, have in live_replicas.items() if 0 < have < replicas],
         "unreadable_segments": [segment_id for segment_id, have in live_replicas.items() if not have],
         **({"stored_segments": stored} if stored else {}),

@@ -66,10 +66,11 @@ for _option in check.params:
 
 
 def _print(checked: Checked, snapshot_url: str) -> None:
-    survey, now_ms = checked.survey, int(time.time() * 1000)
+    survey = checked.survey
+    now_ms = int(time.time() * 1000)
     tell(f"snapshot: {snapshot_url}")
     tell(f"a restore gives cluster {survey.source.name.cluster_id}, from {survey.summary(now_ms)}")
-    for line in (*survey.recency_lines(now_ms), *(f"missing: {each}" for each in survey.missing)):
+    for line in (*survey.recency_lines(now_ms), *(f"missing: {missing}" for missing in survey.missing)):
         tell(line)
     if checked.old_folder and checked.why_needed is None:
         tell(f"this cluster no longer needs the folder that it was restored from: {checked.old_folder}")
@@ -84,14 +85,16 @@ def _print(checked: Checked, snapshot_url: str) -> None:
 
 
 def _print_json(checked: Checked, snapshot_url: str) -> None:
-    survey, name = checked.survey, checked.survey.source.name
+    survey = checked.survey
+    name = checked.survey.source.name
     old = {"name": checked.old_folder, "needed": checked.why_needed is not None, "why": checked.why_needed}
+
     result = {
         "snapshot": snapshot_url,
         "cluster_id": name.cluster_id,
         "taken_ms": name.taken_ms,
         **{what.lower(): number for what, number in survey.counts().items()},
-        "missing": [{"what": each.what, "why": each.why} for each in survey.missing],
+        "missing": [{"what": missing.what, "why": missing.why} for missing in survey.missing],
         "stale_partitions": [
             {"topic": stale.topic, "partition": stale.partition, "as_of_ms": stale.as_of_ms}
             for stale in survey.stale.values()

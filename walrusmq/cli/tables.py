@@ -49,7 +49,7 @@ def _fitted(widths: Sequence[int], key_columns: int, room: int) -> list[list[int
     """The columns of each table. A table has at least one column besides the keys, even if its text must wrap."""
     tables = [list(range(key_columns))]
     for column in range(key_columns, len(widths)):
-        needed = sum(widths[each] + GAP for each in tables[-1]) + widths[column]
+        needed = sum(widths[index] + GAP for index in tables[-1]) + widths[column]
         if needed > room and len(tables[-1]) > key_columns:
             tables.append(list(range(key_columns)))
         tables[-1].append(column)

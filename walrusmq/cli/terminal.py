@@ -34,14 +34,14 @@ def at_stop_signals(react: Callable[[int], None]) -> Iterator[None]:
     """Call ``react`` with the number of each stop signal. Signals that were ignored stay ignored."""
     previous = {}
     if threading.current_thread() is threading.main_thread():  # no other thread can handle signals
-        for each in system.stop_signals():
-            if signal.getsignal(each) not in (signal.SIG_IGN, None):
-                previous[each] = signal.signal(each, lambda number, _: react(number))
+        for stop_signal in system.stop_signals():
+            if signal.getsignal(stop_signal) not in (signal.SIG_IGN, None):
+                previous[stop_signal] = signal.signal(stop_signal, lambda number, _: react(number))
     try:
         yield
     finally:
-        for each, handler in previous.items():
-            signal.signal(each, handler)
+        for stop_signal, handler in previous.items():
+            signal.signal(stop_signal, handler)
 
 
 def say(line: str) -> None:

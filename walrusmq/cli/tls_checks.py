@@ -40,7 +40,9 @@ async def tls_advice(address: str, bootstrap: str) -> str:
     """Diagnose a port that the command couldn't connect to. Only a TLS handshake is sent to it."""
     host, _, port = address.rpartition(":")
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
+    trusting.check_hostname = False
+    trusting.verify_mode = ssl.CERT_NONE
+
     served = await _probe(host.strip("[]"), int(port), trusting) if port.isdecimal() else None
     if served is None and _context_of(bootstrap) is None:
         return "the port doesn't answer a TLS handshake either: check that it is one of the node's listeners"
@@ -48,12 +50,14 @@ async def tls_advice(address: str, bootstrap: str) -> str:
         return (
             "the port is plaintext, or requires a client's certificate (--tls-certificate). The node's log says which"
         )
+
     certificate = served.certificate
     hosts = ", ".join(served.hosts[:MAX_SHOWN_HOSTS]) or "no host name"
     seen = (
         f"the port speaks {served.version}. Its certificate is for {hosts}, is signed by {certificate.issuer}, and is "
         f"valid from {day_of(certificate.not_before_s)} until {served.until}"
     )
+
     if certificate.not_after_s < time.time():
         return f"{seen}. Replace it, for example with `walrusmq certificates --renew`"
     if _context_of(bootstrap) is None:

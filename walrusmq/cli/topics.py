@@ -74,15 +74,15 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
         replication = await find_replication(admin, found) if as_json else {}
     if as_json:
         rows = [
-            {"topic": each.name, "partitions": len(each.partitions), "replicas": replication[each.name].count}
-            for each in found
+            {"topic": topic.name, "partitions": len(topic.partitions), "replicas": replication[topic.name].count}
+            for topic in found
         ]
         click.echo(json.dumps(rows, indent=2))
     elif quiet:
-        for each in found:
-            tell(each.name)
+        for topic in found:
+            tell(topic.name)
     elif found:
-        show_table(("TOPIC", "PARTITIONS"), [(each.name, str(len(each.partitions))) for each in found])
+        show_table(("TOPIC", "PARTITIONS"), [(topic.name, str(len(topic.partitions))) for topic in found])
     else:
         click.echo("There are no topics. Create one: walrusmq topics create NAME", err=True)
 
@@ -190,23 +190,24 @@ async def delete_scratch(admin: Admin, name: str) -> None:
 
 
 async def _topic_details(admin: Admin, topic: TopicDescription) -> dict[str, Any]:
-    led = [each.partition for each in topic.partitions if each.leader >= 0]  # only a leader can report offsets
+    led = [part.partition for part in topic.partitions if part.leader >= 0]  # only a leader can report offsets
     first = await admin.find_offsets(topic.name, "earliest", partitions=led)
     end = await admin.find_offsets(topic.name, "latest", partitions=led)
     offsets = {where.partition: (offset, end[where]) for where, offset in first.items()}
+
     return {
         "topic": topic.name,
         "partitions": [
             {
-                "partition": each.partition,
-                "leader": each.leader,
-                "replicas": each.replicas,
-                "in_sync": each.in_sync,
+                "partition": partition.partition,
+                "leader": partition.leader,
+                "replicas": partition.replicas,
+                "in_sync": partition.in_sync,
                 "first_offset": first_offset,
                 "end_offset": end_offset,
             }
-            for each in topic.partitions
-            for first_offset, end_offset in [offsets.get(each.partition, (None, None))]
+            for partition in topic.partitions
+            for first_offset, end_offset in [offsets.get(partition.partition, (None, None))]
         ],
         "configs": await _own_configs(admin, topic.name),
     }
@@ -221,36 +222,38 @@ async def _own_configs(admin: Admin, topic: str) -> dict[str, str | None] | None
             raise
         tell(f"the settings of {topic} aren't shown: they need the right DESCRIBE_CONFIGS", err=True)
         return None
-    return {each.name: each.value for each in configs.values() if not each.is_default}
+    return {config.name: config.value for config in configs.values() if not config.is_default}
 
 
 async def _records(admin: Admin, details: dict[str, Any]) -> int:
     spans = {
-        TopicPartition(details["topic"], each["partition"]): (each["first_offset"], each["end_offset"])
-        for each in details["partitions"]
-        if each["end_offset"] is not None
+        TopicPartition(details["topic"], partition["partition"]): (partition["first_offset"], partition["end_offset"])
+        for partition in details["partitions"]
+        if partition["end_offset"] is not None
     }
     return sum((await admin.count_records(spans)).values())
 
 
 def _show(details: dict[str, Any], record_count: int, replication: Replication) -> None:
     partitions = details["partitions"]
-    led = [each for each in partitions if each["end_offset"] is not None]
+    led = [partition for partition in partitions if partition["end_offset"] is not None]
     records = count(record_count, "record")
     where = "" if len(led) == len(partitions) else " in those that have a leader"
     tell(f"{details['topic']}: {count(len(partitions), 'partition')}, {records}{where}")
+
     rows = [
         (
-            str(each["partition"]),
-            f"node {each['leader']}" if each["leader"] >= 0 else "none",
-            ",".join(map(str, each["replicas"])),
-            ",".join(map(str, each["in_sync"])),
-            "-" if each["first_offset"] is None else str(each["first_offset"]),
-            "-" if each["end_offset"] is None else str(each["end_offset"]),
+            str(partition["partition"]),
+            f"node {partition['leader']}" if partition["leader"] >= 0 else "none",
+            ",".join(map(str, partition["replicas"])),
+            ",".join(map(str, partition["in_sync"])),
+            "-" if partition["first_offset"] is None else str(partition["first_offset"]),
+            "-" if partition["end_offset"] is None else str(partition["end_offset"]),
         )
-        for each in partitions
+        for partition in partitions
     ]
     show_table(("PARTITION", "LEADER", "REPLICAS", "IN SYNC", "FIRST", "END"), rows)
+
     if replication.is_worth_telling:
         tell(str(replication))
     for name, value in (details["configs"] or {}).items():
@@ -294,7 +297,7 @@ async def alter(
         )
     async with Admin(bootstrap) as admin:
         found = (
-            await admin.describe_topics() if is_all else [await existing(admin, each) for each in dict.fromkeys(names)]
+            await admin.describe_topics() if is_all else [await existing(admin, name) for name in dict.fromkeys(names)]
         )
         for topic in found:
             result = {"topic": topic.name, "partitions": partitions or len(topic.partitions), "configs": changes}

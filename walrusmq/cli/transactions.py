@@ -43,17 +43,21 @@ async def list_transactions(shows_all: bool, as_json: bool, bootstrap: str) -> N
         states = await admin.list_transactions()
         found = await oldest_first(admin, states, shows_all=shows_all)
     if as_json:
-        click.echo(json.dumps([_details(each) | {"topics": _topics(each.partitions)} for each in found], indent=2))
+        click.echo(
+            json.dumps(
+                [_details(transaction) | {"topics": _topics(transaction.partitions)} for transaction in found], indent=2
+            )
+        )
     elif found:
         rows = [
             (
-                each.transactional_id,
-                each.state,
-                _seconds(_open_ms(each)),
-                _seconds(each.timeout_ms),
-                ", ".join(_topics(each.partitions)),
+                transaction.transactional_id,
+                transaction.state,
+                _seconds(_open_ms(transaction)),
+                _seconds(transaction.timeout_ms),
+                ", ".join(_topics(transaction.partitions)),
             )
-            for each in found
+            for transaction in found
         ]
         show_table(("TRANSACTIONAL ID", "STATE", "OPEN FOR", "TIMEOUT", "TOPICS"), rows)
     elif states and not shows_all:
@@ -72,7 +76,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
 
     async with Admin(bootstrap) as admin:
         found = await admin.describe_transaction(name)
-        partitions = [each for topic in _topics(found.partitions) for each in await _partitions(admin, found, topic)]
+        partitions = [row for topic in _topics(found.partitions) for row in await _partitions(admin, found, topic)]
     if as_json:
         click.echo(json.dumps(_details(found) | {"partitions": partitions}, indent=2))
         return
@@ -82,7 +86,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         f"epoch {found.producer_epoch}, coordinator node {found.coordinator}"
     )
     if partitions:
-        rows = [tuple("-" if value is None else str(value) for value in each.values()) for each in partitions]
+        rows = [tuple("-" if value is None else str(value) for value in row.values()) for row in partitions]
         show_table(("TOPIC", "PARTITION", "READABLE UP TO", "END", "HELD BACK"), rows, key_columns=2)
 
 
@@ -120,7 +124,7 @@ async def oldest_first(
     for start in range(0, len(names), DESCRIBED_AT_ONCE):
         some = names[start : start + DESCRIBED_AT_ONCE]
         found += filter(None, await asyncio.gather(*(_unless_expired(admin, name) for name in some)))
-    found = [each for each in found if shows_all or each.state in OPEN_STATES]
+    found = [transaction for transaction in found if shows_all or transaction.state in OPEN_STATES]
     return sorted(found, key=lambda each: (each.started_ms is None, each.started_ms, each.transactional_id))
 
 
@@ -138,16 +142,18 @@ async def _partitions(admin: Admin, found: TransactionDescription, topic: str) -
 
     Consumers with read_committed stop there. An older transaction may be what holds that offset back.
     """
-    own = [each for each in found.partitions if each.topic == topic]
+    own = [where for where in found.partitions if where.topic == topic]
     stable: dict[TopicPartition, int] = {}
     ends: dict[TopicPartition, int] = {}
+
     try:
         (described,) = await admin.describe_topics(topic)
-        led = {each.partition for each in described.partitions if each.leader >= 0} & {each.partition for each in own}
+        led = {part.partition for part in described.partitions if part.leader >= 0} & {part.partition for part in own}
         stable = await admin.find_offsets(topic, partitions=led, isolation_level="read_committed")
         ends = await admin.find_offsets(topic, partitions=led)
     except BrokerError as error:
         tell(f"The offsets of {topic} are unknown: {explained(error)}", err=True)
+
     return [
         {
             **where._asdict(),

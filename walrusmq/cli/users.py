@@ -49,12 +49,14 @@ async def list_users(quiet: bool, as_json: bool, bootstrap: str) -> None:
     async with Admin(bootstrap) as admin:
         found = await admin.list_users()
     if as_json:
-        click.echo(json.dumps([{"user": name, "iterations": each} for name, each in found.items()], indent=2))
+        click.echo(
+            json.dumps([{"user": name, "iterations": iterations} for name, iterations in found.items()], indent=2)
+        )
     elif quiet:
         for name in found:
             tell(name)
     elif found:
-        show_table(("USER", "CREDENTIALS"), [(name, ", ".join(each)) for name, each in found.items()])
+        show_table(("USER", "CREDENTIALS"), [(name, ", ".join(mechanisms)) for name, mechanisms in found.items()])
     else:
         click.echo("There are no users. Add one: walrusmq users add NAME", err=True)
 
@@ -147,5 +149,6 @@ async def _set_password(
         await admin.set_user(name, password, iterations=iterations)
     result = {"user": name, "changed": True}
     if generate:
-        result, done = {**result, "password": password}, f"{done}: the password is {password}"
+        result = {**result, "password": password}
+        done = f"{done}: the password is {password}"
     show_result(as_json, result, done)

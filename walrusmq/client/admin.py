@@ -195,7 +195,7 @@ class Admin(AsyncioOnly):
     async def describe_topics(self, *names: str) -> list[TopicDescription]:
         """Describe the named topics in the order given, or all topics except internal ones."""
         found = await self._find_topics(names)
-        names = names or tuple(sorted(name for name, each in found.items() if not each.is_internal))
+        names = names or tuple(sorted(name for name, topic in found.items() if not topic.is_internal))
         for name in names:
             check(found[name].error_code if name in found else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name}")
         return [described_topic(found[name]) for name in names]
@@ -207,7 +207,7 @@ class Admin(AsyncioOnly):
         requested = [MetadataRequestTopic(name=name) for name in names] or None
         request = MetadataRequest(topics=requested, allow_auto_topic_creation=False)
         response = await self._cluster.retry("describing topics", lambda: self._cluster.describe(request))
-        return {each.name: each for each in response.topics if each.name is not None}
+        return {topic.name: topic for topic in response.topics if topic.name is not None}
 
     @bounded
     async def create_topic(
@@ -299,7 +299,8 @@ class Admin(AsyncioOnly):
         Pass ``partitions`` to query only some of them, such as when the leaders of the others are down. With
         ``isolation_level="read_committed"``, a partition ends where its first open transaction begins.
         """
-        timestamp, isolation = timestamp_of(at), isolation_of(isolation_level)
+        timestamp = timestamp_of(at)
+        isolation = isolation_of(isolation_level)
         present = range(len((await self.describe_topics(topic))[0].partitions))
         requested = [TopicPartition(topic, number) for number in (present if partitions is None else partitions)]
         for where in requested:
@@ -326,13 +327,15 @@ class Admin(AsyncioOnly):
     async def list_groups(self) -> dict[str, str]:
         """All groups, with the state of each."""
         responses = await self._ask_all("listing groups", ListGroupsRequest())
-        return {each.group_id: each.group_state for response in responses for each in response.groups}
+        return {group.group_id: group.group_state for response in responses for group in response.groups}
 
     @bounded
     async def list_group_protocols(self) -> dict[str, str]:
         """All groups, with the protocol of each, such as ``"classic"``, ``"consumer"`` or ``"share"``."""
         responses = await self._ask_all("listing groups", ListGroupsRequest())
-        return {each.group_id: each.group_type.lower() or "classic" for answer in responses for each in answer.groups}
+        return {
+            group.group_id: group.group_type.lower() or "classic" for answer in responses for group in answer.groups
+        }
 
     async def _ask_all(self, what: str, request: Any) -> list[Any]:
         async def attempt() -> list[Any]:
@@ -351,7 +354,7 @@ class Admin(AsyncioOnly):
 
         async def ask(request: Any) -> Any:
             response = await self._cluster.ask_coordinator(
-                group, request, lambda answer: [each.error_code for each in answer.groups]
+                group, request, lambda answer: [result.error_code for result in answer.groups]
             )
             return response.groups
 
@@ -391,7 +394,8 @@ class Admin(AsyncioOnly):
         ...     print(await admin.group_offsets("billing"))
         {TopicPartition(topic='payments', partition=0): 0}
         """
-        what, requested = f"resetting group {group}", await self._offsets_at(offsets, topics)
+        what = f"resetting group {group}"
+        requested = await self._offsets_at(offsets, topics)
         if live:
             await reset_live(self._cluster, group, requested)
             return
@@ -412,7 +416,7 @@ class Admin(AsyncioOnly):
         if not topics:
             raise ValueError("name the topics to reset")
         found = await asyncio.gather(*(self.find_offsets(topic, offsets) for topic in topics))
-        return {each: offset for part in found for each, offset in part.items()}
+        return {where: offset for part in found for where, offset in part.items()}
 
     @bounded
     async def delete_group(self, group: str) -> None:
@@ -420,7 +424,7 @@ class Admin(AsyncioOnly):
         response = await self._cluster.ask_coordinator(
             group,
             DeleteGroupsRequest(groups_names=[group]),
-            lambda answer: [each.error_code for each in answer.results],
+            lambda answer: [result.error_code for result in answer.results],
         )
         result = the_one(response.results, f"deleting group {group}")
         check(result.error_code, f"deleting group {group}", result.error_message)

@@ -32,14 +32,21 @@ async def list_rebalances(self: Any, group: str) -> list[Rebalance]:
     response = await self._cluster.ask_coordinator(
         group,
         DescribeGroupsRequest(groups=[group], only_rebalances=True),
-        lambda answer: [each.error_code for each in answer.groups],
+        lambda answer: [result.error_code for result in answer.groups],
     )
     found = the_one(response.groups, f"group {group}")
     if found.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
         check(found.error_code, f"group {group}", found.error_message)
     return [
-        Rebalance(each.time_ms, each.reason, each.member_id or None, each.client_id, each.client_host, each.members)
-        for each in found.rebalances
+        Rebalance(
+            rebalance.time_ms,
+            rebalance.reason,
+            rebalance.member_id or None,
+            rebalance.client_id,
+            rebalance.client_host,
+            rebalance.members,
+        )
+        for rebalance in found.rebalances
     ]
 
 
@@ -78,7 +85,7 @@ async def find_connections(
             query.after = report.next_after
 
     nodes = await serving_nodes(admin) if node is None else [node]
-    return [each for found in await asyncio.gather(*map(of_node, nodes)) for each in found]
+    return [client for found in await asyncio.gather(*map(of_node, nodes)) for client in found]
 
 
 async def serving_nodes(admin: Any) -> list[int]:
@@ -89,12 +96,13 @@ async def serving_nodes(admin: Any) -> list[int]:
     check(response.error_code, what, response.error_message)
     if not response.details:
         raise _unsupported(what)
-    return [each.node_id for each in response.details if each.state in SERVING]
+    return [node.node_id for node in response.details if node.state in SERVING]
 
 
 async def ask_about_clients(admin: Any, query: ClientQuery) -> ClientReport:
     """Ask a node itself, or through another if it isn't in the metadata. Raises a ClientError."""
-    cluster, what = admin._cluster, f"listing the clients of node {query.node_id}"
+    cluster = admin._cluster
+    what = f"listing the clients of node {query.node_id}"
     request = DescribeClusterRequest(clients=query)
     is_listed = query.node_id in cluster.metadata.nodes
     response: DescribeClusterResponse = await (
@@ -120,7 +128,9 @@ def _described(node_id: int, found: ClientConnection) -> ClientDescription:
         version=found.software_version or None,
         age_ms=found.age_ms,
         idle_ms=found.idle_ms,
-        writes=tuple(Writing(each.name, each.acks, each.is_idempotent, each.is_transactional) for each in found.writes),
+        writes=tuple(
+            Writing(topic.name, topic.acks, topic.is_idempotent, topic.is_transactional) for topic in found.writes
+        ),
         reads=tuple(found.reads),
         groups=tuple(found.groups),
         has_more=found.has_more,

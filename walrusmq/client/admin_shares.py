@@ -40,16 +40,21 @@ async def find_positions(cluster: Cluster, group: str) -> dict[TopicPartition, S
         DescribeShareGroupOffsetsRequest(
             groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None, include_in_flight=True)]
         ),
-        lambda answer: [each.error_code for each in answer.groups],
+        lambda answer: [result.error_code for result in answer.groups],
     )
+
     found = the_one(response.groups, what)
     check(found.error_code, what, found.error_message)
+
     positions = {}
     for topic in found.topics:
-        for each in topic.partitions:
-            where = TopicPartition(topic.topic_name, each.partition_index)
-            check(each.error_code, f"{what} in {where}", each.error_message)
-            positions[where] = SharePosition(_known(each.start_offset), _known(each.lag), _known(each.in_flight))
+        for partition in topic.partitions:
+            where = TopicPartition(topic.topic_name, partition.partition_index)
+            check(partition.error_code, f"{what} in {where}", partition.error_message)
+            positions[where] = SharePosition(
+                _known(partition.start_offset), _known(partition.lag), _known(partition.in_flight)
+            )
+
     return dict(sorted(positions.items()))
 
 
@@ -70,7 +75,8 @@ async def reset_share_group(
     ...     print([each.start_offset for each in (await admin.share_group_offsets("resizers")).values()])
     [0]
     """
-    what, requested = f"resetting share group {group}", await self._offsets_at(offsets, topics)
+    what = f"resetting share group {group}"
+    requested = await self._offsets_at(offsets, topics)
     for offset in requested.values():
         check_offset(offset)
     request = AlterShareGroupOffsetsRequest(group_id=group)
@@ -81,8 +87,12 @@ async def reset_share_group(
         ]
         request.topics.append(AlterShareGroupOffsetsRequestTopic(topic_name=name, partitions=partitions))
     for topic in await _change(self, group, request, what):
-        for each in topic.partitions:
-            check(each.error_code, f"{what} in {topic.topic_name}-{each.partition_index}", each.error_message)
+        for partition in topic.partitions:
+            check(
+                partition.error_code,
+                f"{what} in {topic.topic_name}-{partition.partition_index}",
+                partition.error_message,
+            )
 
 
 async def delete_share_group_offsets(self: Any, group: str, *topics: str) -> None:
@@ -91,8 +101,8 @@ async def delete_share_group_offsets(self: Any, group: str, *topics: str) -> Non
         raise ValueError("name the topics to forget")
     what = f"deleting offsets of share group {group}"
     named = [DeleteShareGroupOffsetsRequestTopic(topic_name=name) for name in dict.fromkeys(topics)]
-    for each in await _change(self, group, DeleteShareGroupOffsetsRequest(group_id=group, topics=named), what):
-        check(each.error_code, f"{what} in {each.topic_name}", each.error_message)
+    for result in await _change(self, group, DeleteShareGroupOffsetsRequest(group_id=group, topics=named), what):
+        check(result.error_code, f"{what} in {result.topic_name}", result.error_message)
 
 
 async def _change(self: Any, group: str, request: Any, what: str) -> Any:
@@ -103,7 +113,8 @@ async def _change(self: Any, group: str, request: Any, what: str) -> Any:
 
 async def describe_group_configs(self: Any, group: str) -> dict[str, Config]:
     """A group's configs, by name. The group needn't exist."""
-    what, request = f"the configs of group {group}", config_requests.describe_request(config_requests.GROUP, group)
+    what = f"the configs of group {group}"
+    request = config_requests.describe_request(config_requests.GROUP, group)
     response = await self._cluster.retry(f"asking for {what}", lambda: self._cluster.ask(request))
     return config_requests.configs_in(response, what)
 

@@ -19,7 +19,7 @@ from walrusmq.protocol.messages.list_transactions import ListTransactionsRequest
 async def list_transactions(self: Any) -> dict[str, str]:
     """All transactional ids, with the state of the latest transaction of each."""
     responses = await self._ask_all("listing transactions", ListTransactionsRequest())
-    return {each.transactional_id: each.transaction_state for it in responses for each in it.transaction_states}
+    return {state.transactional_id: state.transaction_state for it in responses for state in it.transaction_states}
 
 
 async def describe_transaction(self: Any, transactional_id: str) -> TransactionDescription:
@@ -28,7 +28,7 @@ async def describe_transaction(self: Any, transactional_id: str) -> TransactionD
     response = await self._cluster.ask_coordinator(
         transactional_id,
         DescribeTransactionsRequest(transactional_ids=[transactional_id]),
-        lambda answer: [each.error_code for each in answer.transaction_states],
+        lambda answer: [state.error_code for state in answer.transaction_states],
         kind=TRANSACTION,
     )
     found = the_one(response.transaction_states, what)

@@ -69,7 +69,7 @@ async def fetch_committed(
     while True:
         committed, pending = await fetch_some_committed(cluster, group, partitions, require_stable=require_stable)
         if not pending:
-            return {where: each.offset for where, each in committed.items()}
+            return {where: found.offset for where, found in committed.items()}
         await backoff.wait("fetching offsets", pending[min(pending)])
 
 
@@ -92,21 +92,24 @@ async def fetch_some_committed(
     )
 
     def codes(response: OffsetFetchResponse) -> list[int]:
-        return [each.error_code for each in response.groups]
+        return [result.error_code for result in response.groups]
 
     response = await cluster.ask_coordinator(group, request, codes)
     result = the_one(response.groups, f"the offsets of group {group}")
     check(result.error_code, f"the offsets of group {group}")
-    committed, pending = {}, {}
+
+    committed = {}
+    pending = {}
     for topic in result.topics:
-        for each in topic.partitions:
-            where = TopicPartition(topic.name, each.partition_index)
-            if each.error_code not in (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
-                pending[where] = BrokerError(each.error_code, f"the offset of group {group} in {where}")
+        for partition in topic.partitions:
+            where = TopicPartition(topic.name, partition.partition_index)
+            if partition.error_code not in (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
+                pending[where] = BrokerError(partition.error_code, f"the offset of group {group} in {where}")
                 if not pending[where].is_retriable:
                     raise pending[where]
-            elif each.committed_offset >= 0:
-                committed[where] = Commit(each.committed_offset, each.metadata or "")
+            elif partition.committed_offset >= 0:
+                committed[where] = Commit(partition.committed_offset, partition.metadata or "")
+
     return committed, pending
 
 
@@ -143,7 +146,7 @@ async def reset_live(cluster: Cluster, group: str, offsets: Mapping[TopicPartiti
     what = f"resetting group {group}"
 
     def codes(response: OffsetCommitResponse) -> list[int]:
-        parts = (each.error_code for topic in response.topics for each in topic.partitions)
+        parts = (partition.error_code for topic in response.topics for partition in topic.partitions)
         return [code for code in (response.live_error_code, *parts) if code not in (NOT_LIVE, ErrorCode.NONE)]
 
     async def ask(topics: list[OffsetCommitRequestTopic]) -> OffsetCommitResponse:
@@ -157,9 +160,10 @@ async def reset_live(cluster: Cluster, group: str, offsets: Mapping[TopicPartiti
     if (await ask([])).live_error_code == NOT_LIVE:
         advice = "this broker can't reset a group while it runs: that needs WalrusMQ 0.6 or later"
         raise BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, advice)
+
     topics = [
         OffsetCommitRequestTopic(
-            name=name, partitions=[_part(each, offsets[TopicPartition(name, each)]) for each in own]
+            name=name, partitions=[_part(number, offsets[TopicPartition(name, number)]) for number in own]
         )
         for name, own in by_topic(offsets).items()
     ]
@@ -183,18 +187,22 @@ async def send_commit(
     keys = []
     for (name, number), topic_id, offset in commits:
         topic_key = topic_id if version == FIRST_VERSION_WITH_IDS else name
-        each = OffsetCommitRequestPartition(
+        if topic_key not in topics:
+            topics[topic_key] = OffsetCommitRequestTopic(name=name, topic_id=topic_id)
+
+        partition = OffsetCommitRequestPartition(
             partition_index=number, committed_offset=offset, committed_metadata=metadata
         )
-        topics.setdefault(topic_key, OffsetCommitRequestTopic(name=name, topic_id=topic_id)).partitions.append(each)
+        topics[topic_key].partitions.append(partition)
         keys.append((topic_key, number))
+
     request.topics = [*topics.values()]
 
     def codes(response: OffsetCommitResponse) -> dict[tuple[bytes | str, int], int]:
         return {
-            (topic.name or topic.topic_id, each.partition_index): each.error_code
+            (topic.name or topic.topic_id, partition.partition_index): partition.error_code
             for topic in response.topics
-            for each in topic.partitions
+            for partition in topic.partitions
         }
 
     response = await cluster.ask_coordinator(request.group_id, request, lambda it: codes(it).values(), version=version)
@@ -206,8 +214,11 @@ def decode_assignment(data: bytes) -> tuple[TopicPartition, ...]:
     """A member's partitions. Empty if the group uses another protocol, or the member has no assignment yet."""
     if len(data) < _VERSION.size:
         return ()
+
     version = min(_VERSION.unpack_from(data)[0], LATEST_ASSIGNMENT)
     assignment, _ = codec(ConsumerProtocolAssignment, version).decode(data, _VERSION.size)
     return tuple(
-        TopicPartition(each.topic, number) for each in assignment.assigned_partitions for number in each.partitions
+        TopicPartition(assigned.topic, number)
+        for assigned in assignment.assigned_partitions
+        for number in assigned.partitions
     )

@@ -62,11 +62,11 @@ class Show:
         stops: list[int],
     ) -> None:
         self._nodes = {node.node_id: node for node in nodes}
-        self._details = {each["node_id"]: each for each in details}
+        self._details = {node["node_id"]: node for node in details}
         self._ready_file = ready_file
         self._keys = keys
         self._stops = stops
-        self._servers = ",".join(each["listen"] for each in details)
+        self._servers = ",".join(node["listen"] for node in details)
         self._admin = Admin(self._servers, request_timeout_ms=REQUEST_TIMEOUT_MS)
         self._traffic = traffic.Traffic(self._servers)
         self._began_s = time.monotonic()
@@ -93,9 +93,10 @@ class Show:
             for task in self._tasks:
                 task.cancel()
             await asyncio.gather(*self._tasks, return_exceptions=True)
+
             client_log.setLevel(logging.CRITICAL)  # nobody needs the records that are still on their way
             clients = self._traffic.consumer, self._traffic.producer, self._admin
-            closing = (asyncio.wait_for(each.close(), CLOSE_TIMEOUT_S) for each in clients)
+            closing = (asyncio.wait_for(client.close(), CLOSE_TIMEOUT_S) for client in clients)
             await asyncio.gather(*closing, return_exceptions=True)  # the nodes may be down, and their data goes anyway
 
     async def _play(self) -> None:
@@ -110,13 +111,15 @@ class Show:
     async def _set_up(self) -> None:
         async with Admin(self._servers, request_timeout_ms=int(START_TIMEOUT_S * 1000)) as admin:
             request = DescribeClusterRequest(include_details=True)
-            while sum(each.is_voter for each in (await admin.ask(request)).details) < MIN_NODES:
+            while sum(node.is_voter for node in (await admin.ask(request)).details) < MIN_NODES:
                 if time.monotonic() - self._began_s > START_TIMEOUT_S:
                     raise Failed(f"the nodes haven't formed a cluster after {START_TIMEOUT_S:.0f} s")
                 await asyncio.sleep(POLL_S)
             await admin.create_topic(traffic.TOPIC, partitions=len(traffic.RECORDS_PER_TICK), configs=traffic.SETTINGS)
+
         await self._traffic.producer.start()
         await self._admin.start()
+
         *first, last = self._nodes
         numbers = f"{', '.join(map(str, first))} or {last}"
         say(f"\nWatch it at http://{self._details[first[0]]['http_listen']}")
@@ -141,6 +144,7 @@ class Show:
                 else:
                     node.kill()
                     self._record_exit(node, f"killed node {key}. Press {key} to bring it back", None)
+
         for node_id, node in list(self._nodes.items()):
             if node_id in self._down:
                 if (at_s := self._down[node_id]) is not None and time.monotonic() > at_s:
@@ -155,6 +159,7 @@ class Show:
                     )
             elif node_id in self._starting and (details := node.readiness()) is not None:
                 self._record_restart(node_id, details)
+
             if node.log.stat().st_size > MAX_LOG_BYTES:
                 node.log.write_bytes(b"")
 
@@ -165,7 +170,7 @@ class Show:
         self._down[node.node_id] = back_at_s
         self._starting.discard(node.node_id)
         self._tell(event)
-        others = [each for node_id, each in self._details.items() if node_id not in self._down]
+        others = [node for node_id, node in self._details.items() if node_id not in self._down]
         if 2 * len(others) <= len(self._nodes):
             self._tell("no majority is left, so writes wait until a node is back")
         elif node.node_id < others[0]["node_id"]:
@@ -190,12 +195,14 @@ class Show:
         for now in await self._admin.describe_segments(traffic.TOPIC):
             if now.end_offset is not None or now.number <= (before := self._open.setdefault(now.partition, now)).number:
                 continue
+
             self._open[now.partition] = now
             opens = f"{traffic.TOPIC}-{now.partition}: segment {now.number} opens on node {now.leader}"
             if before.leader in self._down:
                 self._tell(f"{opens}, which takes over from node {before.leader}")
             elif now.leader != before.leader:
                 self._tell(f"{opens}, after node {before.leader}")
+
         topics = await self._admin.describe_topics(traffic.TOPIC)
         replication = (await find_replication(self._admin, topics))[traffic.TOPIC]
         if replication.lacking_segments:

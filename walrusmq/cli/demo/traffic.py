@@ -57,8 +57,8 @@ class Traffic:
                     await self.producer.enqueue(TOPIC, json.dumps(order), key, partition, headers={"source": "demo"})
                 )
             self._sent += len(deliveries)
-            for each in deliveries:
-                await each
+            for delivery in deliveries:
+                await delivery
             await asyncio.sleep(TICK_S)
 
     async def consume(self) -> None:

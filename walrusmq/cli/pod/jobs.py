@@ -42,12 +42,12 @@ async def scale_down(stateful_set: str, wanted: int, pods: int, bootstrap: str) 
         # A surplus pod that was down or still starting may join meanwhile, so list the nodes again after each removal.
         while True:
             listed = (await walrusmq_nodes(admin, asked)).values()
-            nodes = [each for each in listed if each.host and each.node_id not in removed]
-            surplus = [each for each in nodes if _ordinal(stateful_set, each.host) >= wanted]
+            nodes = [node for node in listed if node.host and node.node_id not in removed]
+            surplus = [node for node in nodes if _ordinal(stateful_set, node.host) >= wanted]
             if not surplus:
                 return
-            staying = [each for each in nodes if each not in surplus]
-            if not removed and (down := [each.host for each in staying if each.state not in UP]):
+            staying = [node for node in nodes if node not in surplus]
+            if not removed and (down := [node.host for node in staying if node.state not in UP]):
                 raise Failed(f"the pods that stay must be up before others are removed. Start {', '.join(down)}")
             node = min(surplus, key=lambda each: each.state in UP)  # dead voters go first
             await remove_node(UnregisterBrokerRequest(broker_id=node.node_id), admin, as_json=False)
@@ -84,7 +84,9 @@ async def _provision(topic: dict[str, Any], admin: Admin) -> None:
     from walrusmq.cli.topics import plain_value
     from walrusmq.client.admin import CLUSTER_DEFAULT
 
-    name, partitions, replicas = topic["name"], topic.get("partitions", CLUSTER_DEFAULT), topic.get("replicationFactor")
+    name = topic["name"]
+    partitions = topic.get("partitions", CLUSTER_DEFAULT)
+    replicas = topic.get("replicationFactor")
     configs = {
         key: plain_value(key, value if isinstance(value, str) else json.dumps(value))
         for key, value in topic.get("config", {}).items()
@@ -111,7 +113,7 @@ async def _wait_for_nodes(bootstrap: str, count: int) -> None:
     while True:
         try:
             async with Admin(bootstrap) as admin:
-                registered = sum(bool(each.host) for each in (await walrusmq_nodes(admin)).values())
+                registered = sum(bool(node.host) for node in (await walrusmq_nodes(admin)).values())
             if registered >= count:
                 return
             tell(f"waiting for the cluster: {registered} of {count} nodes have joined")
@@ -128,7 +130,8 @@ async def round_trip(bootstrap: str) -> None:
     from walrusmq.client.consumer import Consumer
     from walrusmq.client.producer import Producer
 
-    topic, value = f"helm-test-{secrets.token_hex(4)}", secrets.token_bytes(16)
+    topic = f"helm-test-{secrets.token_hex(4)}"
+    value = secrets.token_bytes(16)
     await _wait_for_nodes(bootstrap, 1)
     async with Admin(bootstrap) as admin:
         await admin.create_topic(topic, partitions=1)

@@ -19,7 +19,8 @@ from walrusmq.runtime import shared_files
 from walrusmq.runtime.signals import capture_stop_signals
 from walrusmq.runtime.tls.certificate import host_names
 
-CLIENT_PORT, INTERNAL_PORT = 9092, 9093
+CLIENT_PORT = 9092
+INTERNAL_PORT = 9093
 SEED_PODS = 3
 """A new node tries to join the cluster through the first pods of the StatefulSet, up to this many."""
 IDLE_MESSAGE = (

@@ -87,7 +87,8 @@ async def copy(
     if groups and no_groups:
         raise click.UsageError("--group and --no-groups contradict each other")
     source_servers, target_servers = _servers()
-    source, target = Side("source", "from", source_servers), Side("target", "to", target_servers)
+    source = Side("source", "from", source_servers)
+    target = Side("target", "to", target_servers)
     names = () if no_groups else set(groups) or None
     transfer = Transfer(source, target, topics, names, replicas or CLUSTER_DEFAULT, progress)
     try:

@@ -38,7 +38,8 @@ class Groups:
 
     async def read(self, partitions: Collection[TopicPartition]) -> dict[str, Offsets]:
         """The groups' offsets in these partitions of the source."""
-        names, found = self._names, {}
+        names = self._names
+        found = {}
         self.left_out.clear()  # retry the groups that were left out before
 
         async def read_share_group(name: str) -> None:
@@ -131,7 +132,8 @@ class Groups:
     async def _commit(self, name: str, offsets: Offsets) -> str | None:
         """Commit offsets on the target, or return the reason why not. A group that is ahead there isn't rewound."""
         try:
-            present, own = await self._target.call(self._target.group_offsets(name)), self.copied.get(name, {})
+            present = await self._target.call(self._target.group_offsets(name))
+            own = self.copied.get(name, {})
             for where, offset in offsets.items():
                 if present.get(where, -1) > offset and present[where] != own.get(where):
                     return f"it is further ahead in {where} on the target. To move it back, delete it there"

@@ -49,11 +49,13 @@ class Chain:
 
     def add(self, mark: Mark, offset: int) -> None:
         """Add the next mark, which is at ``offset`` in the journal."""
-        self.last, self.last_offset = mark, offset
+        self.last = mark
+        self.last_offset = offset
         if mark.number % self._spacing == 0:
             self._bookmarks.append((mark.source_offset, offset))
         if len(self._bookmarks) > MAX_BOOKMARKS:
-            self._bookmarks, self._spacing = self._bookmarks[::2], 2 * self._spacing
+            self._bookmarks = self._bookmarks[::2]
+            self._spacing = 2 * self._spacing
 
     def where_to_look(self, source_offset: int) -> tuple[int, int]:
         """The range of journal offsets that holds the mark covering ``source_offset`` and the mark after it.
@@ -80,7 +82,8 @@ class _Search:
         if offset == self.first or (is_next and mark.source_offset <= self.source_offset):
             self.best = mark
         elif is_next:
-            self.end, self.following = offset, mark
+            self.end = offset
+            self.following = mark
 
 
 class Journal:
@@ -199,24 +202,28 @@ class Journal:
 
         A mark applies only up to the next mark. For the last mark, the caller must cap the result at the target's end.
         """
-        found, searches = {}, dict[Key, list[_Search]]()
+        found = {}
+        searches = dict[Key, list[_Search]]()
         for key, source_offset in places:
             chain = self.chains[key]
             if source_offset >= chain.last.source_offset or chain.last.number == 0:
                 found[key, source_offset] = chain.last.target_offset + chain.last.count_before(source_offset)
             else:
                 searches.setdefault(key, []).append(_Search(source_offset, *chain.where_to_look(source_offset)))
-        for start, end in joined([(each.first, each.end) for some in searches.values() for each in some]):
+
+        for start, end in joined([(search.first, search.end) for some in searches.values() for search in some]):
             async for offset, mark in self._marks(start, end):
                 for search in searches.get(mark.key, ()):
                     if search.first <= offset < search.end:
                         search.consider(mark, offset)
+
         for key, some in searches.items():
             for search in some:
                 if search.best is None or search.following is None:
                     raise Failed(f"records of {TOPIC} were deleted on the target, so offsets can't be translated")
                 planned = search.best.target_offset + search.best.count_before(search.source_offset)
                 found[key, search.source_offset] = min(planned, search.following.target_offset)
+
         return found
 
 

@@ -30,20 +30,26 @@ Compaction may remove a key's record before we read it, in favour of a record be
 
 async def deleted_keys(source: Side, target: Side, topic: TopicPair, number: int) -> AsyncIterator[list[bytes]]:
     """Yield the keys that have a value on the target but no record on the source, in lists that fit in memory."""
-    where, pending = TopicPartition(topic.name, number), [(1, 0)]
+    where = TopicPartition(topic.name, number)
+    pending = [(1, 0)]
+
     while pending:
-        (parts, part), live, size_bytes = pending.pop(), set[bytes](), 0
+        parts, part = pending.pop()
+        live: set[bytes] = set()
+        size_bytes = 0
         async for key, has_value in _keys(target, where, topic.target_id):
             if not has_value:
                 live.discard(key)
             elif key not in live and _hash_part(key, parts) == part:
                 live.add(key)
                 size_bytes += len(key) + KEY_OVERHEAD_BYTES
+
             if size_bytes > MAX_KEYS_BYTES and len(live) > 1:
                 pending.append((2 * parts, part + parts))
                 parts *= 2
-                live = {each for each in live if _hash_part(each, parts) == part}
-                size_bytes = sum(len(each) + KEY_OVERHEAD_BYTES for each in live)
+                live = {kept for kept in live if _hash_part(kept, parts) == part}
+                size_bytes = sum(len(kept) + KEY_OVERHEAD_BYTES for kept in live)
+
         if live:
             async for key, _ in _keys(source, where, topic.source_id):
                 live.discard(key)
@@ -56,19 +62,23 @@ def _hash_part(key: bytes, parts: int) -> int:
 
 async def _keys(side: Side, where: TopicPartition, topic_id: bytes) -> AsyncIterator[tuple[bytes, bool]]:
     """Each record's key, and whether it has a value."""
-    position, catch_ups = 0, 0
+    position = 0
+    catch_ups = 0
     while catch_ups <= MAX_CATCH_UPS:
         start = max(position, (await side.offsets([where], EARLIEST, READ_COMMITTED))[where])
         end = (await side.offsets([where], LATEST, READ_COMMITTED))[where]
         if start >= end:
             return
+
         try:
             async for header, batch in side.batches(where, topic_id, start, end, READ_COMMITTED):
-                for record in () if batch is None else side.records_in(where, batch):
-                    if record.key is not None and record.offset >= start:
-                        yield record.key, record.value is not None
+                if batch is not None:
+                    for record in side.records_in(where, batch):
+                        if record.key is not None and record.offset >= start:
+                            yield record.key, record.value is not None
                 position = header.last_offset + 1
-            position, catch_ups = max(position, end), catch_ups + 1
+            position = max(position, end)
+            catch_ups = catch_ups + 1
         except SideFailed as failure:  # retention may have overtaken the reader
             if failure.code != ErrorCode.OFFSET_OUT_OF_RANGE:
                 raise

@@ -69,7 +69,7 @@ class Mark:
         except (TypeError, KeyError, AttributeError, RecursionError) as error:
             raise ValueError("not a mark") from error
         numbers = partition, mark.number, mark.source_offset, mark.target_offset, mark.producer_id, mark.sequence
-        has_numbers = all(type(each) is int and each >= 0 for each in (*numbers, mark.room, *steps, *hole))
+        has_numbers = all(type(number) is int and number >= 0 for number in (*numbers, mark.room, *steps, *hole))
         has_lengths = len(hole) in (0, 3) and len(steps) % 2 == 1
         if not (is_known and has_numbers and has_lengths and type(name) is type(topic_id) is str):
             raise ValueError("not a mark")

@@ -133,7 +133,8 @@ class PartitionCopy:
 
     async def _skip_to(self, source_start: int) -> None:
         """Skip records that the source has deleted. The gap is stored in a mark, so later runs report it too."""
-        first, self._has_missed_offsets = self.position, True
+        first = self.position
+        self._has_missed_offsets = True
         self._progress.fail(self.hole_in_words(first, source_start))
         while self._mark.source_offset < source_start:
             await self._add_mark([], source_offset=source_start, hole=(first, source_start, self.target_end))
@@ -161,7 +162,10 @@ class PartitionCopy:
     async def _copy(self, start: int, end: int) -> None:
         offsets: list[int] = []
         records: Unsent = []
-        size_bytes, codec, expected = 0, Codec.NONE, start
+        size_bytes = 0
+        codec = Codec.NONE
+        expected = start
+
         async for header, batch in self._source.batches(self.where, self._topic.source_id, start, end, READ_COMMITTED):
             self._has_missed_offsets |= header.base_offset > expected or (
                 batch is not None and header.record_count <= header.last_offset - header.base_offset
@@ -169,18 +173,25 @@ class PartitionCopy:
             expected = header.last_offset + 1
             if batch is None:
                 continue
+
             for _, _, offset, timestamp, key, value, headers in self._source.records_in(self.where, batch):
                 if not start <= offset < end:
                     continue
+
                 packed = pack_headers(headers) if headers else NO_HEADERS
                 record_bytes = RECORD_OVERHEAD_BYTES + len(key or b"") + len(value or b"") + len(packed)
                 if size_bytes + record_bytes > self._batch_bytes or len(offsets) == MAX_BATCH_RECORDS:
                     await self._write(offsets, records, codec)
-                    offsets, records, size_bytes, codec = [], [], 0, Codec.NONE
+                    offsets = []
+                    records = []
+                    size_bytes = 0
+                    codec = Codec.NONE
+
                 offsets.append(offset)
                 records += (timestamp, key, value, packed)
                 size_bytes += record_bytes
                 codec = codec or Codec(header.codec)
+
         await self._write(offsets, records, codec)
         self._has_missed_offsets |= expected < end
         self._read_to = end
@@ -219,7 +230,8 @@ class PartitionCopy:
 
     async def _write(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
         """Store records. After an error, the target is asked what it has, and only the rest is sent."""
-        must_compare, first = self._may_get_late_batch and bool(offsets), self.target_end
+        must_compare = self._may_get_late_batch and bool(offsets)
+        first = self.target_end
         await self._write_rest(offsets, records, codec)
         if must_compare:
             self._may_get_late_batch = False
@@ -234,9 +246,9 @@ class PartitionCopy:
         start = max(first, (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where])
         end = min(first + len(records) // FIELDS, self.target_end)
         async for _, batch in self._target.batches(self.where, self._topic.target_id, start, end, READ_UNCOMMITTED):
-            for each in () if batch is None else self._target.records_in(self.where, batch):
-                at = (each.offset - first) * FIELDS
-                if start <= each.offset < end and records[at + 1 : at + 3] != [each.key, each.value]:
+            for record in () if batch is None else self._target.records_in(self.where, batch):
+                at = (record.offset - first) * FIELDS
+                if start <= record.offset < end and records[at + 1 : at + 3] != [record.key, record.value]:
                     await self._add_mark([], origin=SPOILT)
                     raise Failed(spoilt_in_words(self.where))
 
@@ -255,11 +267,14 @@ class PartitionCopy:
                 if not (error.is_retriable or code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER):
                     raise self._refused(error, offsets[0]) from error
                 problem = error
+
             await self._target.call(backoff.wait(f"writing to {self.where}", problem))
             await self.check_target()
+
             position = self.position
             done = sum(offset < position for offset in offsets)
-            offsets, records = offsets[done:], records[done * FIELDS :]
+            offsets = offsets[done:]
+            records = records[done * FIELDS :]
             self._progress.add(self.where, done, position)
 
     def _refused(self, error: ClientError, offset: int) -> Failed:
@@ -284,12 +299,15 @@ class PartitionCopy:
         ):
             await self._add_mark(offsets)
             self._bytes_since_mark = 0
+
         batch = encode_batch(records, codec, self._mark.producer_id, 0, self._mark.sequence_after(self._written))
         self._bytes_since_mark += len(batch)
+
         await self._target.connect(self.where)
         await self._journal.hold_lease()
         if await self._target.produce(self.where, batch) != self.target_end:
             return False
+
         self._reached = self.target_end + len(offsets)
         if not self._is_repairing:
             self._progress.add(self.where, len(offsets), offsets[-1] + 1)
@@ -304,10 +322,12 @@ class PartitionCopy:
         """Find out how many records have arrived. Raises Failed if the target has foreign records, or has lost some."""
         start = (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where]
         end = (await self._target.offsets([self.where], LATEST, READ_UNCOMMITTED))[self.where]
+
         # Read the marks after the offsets: a mark is written before its batches, so none is missed.
         await self._journal.catch_up()
         if end < self.target_end:
             raise self._lost()
+
         unseen = max(start, self.target_end)
         async for header, _ in self._target.batches(self.where, self._topic.target_id, unseen, end, READ_UNCOMMITTED):
             if header.producer_id == self._mark.producer_id:
@@ -317,6 +337,7 @@ class PartitionCopy:
                     f"{self.where} on the target has records that this copy didn't write, from offset "
                     f"{header.base_offset} on: stop its producers, and {START_AGAIN}"
                 )
+
         if end - self._mark.target_offset <= self._mark.room:  # retention or compaction has removed the last batches
             self._reached = end
         else:

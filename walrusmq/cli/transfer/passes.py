@@ -75,8 +75,9 @@ class Transfer:
         self._cluster_id = (await self._source.call(self._source.describe_cluster())).cluster_id
         if self._cluster_id == (await self._target.call(self._target.describe_cluster())).cluster_id:
             # Containers from one image may have the same cluster id, so compare the topic ids too.
-            theirs, ours = await self._source_topics(), await self._target_topics()
-            if all(name in ours and ours[name].topic_id == each.topic_id for name, each in theirs.items()):
+            theirs = await self._source_topics()
+            ours = await self._target_topics()
+            if all(name in ours and ours[name].topic_id == topic.topic_id for name, topic in theirs.items()):
                 raise Failed(f"the source and the target are the same cluster, {self._cluster_id}")
         await self._journal.open()
         await self._prepare_topics()
@@ -89,6 +90,7 @@ class Transfer:
             if time.monotonic() >= recheck_at_s:
                 self.groups.check_again()
                 recheck_at_s = time.monotonic() + RECHECK_GROUPS_S
+
             try:
                 if time.monotonic() >= full_at_s or await self._have_topics_changed():
                     await self._full_pass()
@@ -101,12 +103,13 @@ class Transfer:
                     raise
                 self._progress.say(f"{failure.message}. Trying again")
                 full_at_s = 0.0
+
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), PAUSE_S)
 
     async def _have_topics_changed(self) -> bool:
-        ids = {name: each.topic_id for name, each in (await self._source_topics()).items()}
-        return ids != {name: each.source_id for name, each in self.topics.items()}
+        ids = {name: topic.topic_id for name, topic in (await self._source_topics()).items()}
+        return ids != {name: pair.source_id for name, pair in self.topics.items()}
 
     async def finish(self) -> bool:
         """Make the last pass, and report each difference. Returns whether the target equals the source."""
@@ -116,12 +119,15 @@ class Transfer:
             ends = await self._source.offsets(self._copies, LATEST, READ_UNCOMMITTED)
             if all(ends[where] <= copy.position for where, copy in self._copies.items()):
                 break
+
         await for_each(self._copies.values(), PartitionCopy.finish)
         await self._name_missing()
         await self.groups.name_active(self._copies, offsets)
+
         stable = await self._source.offsets(self._copies, LATEST, READ_COMMITTED)
         ends = await self._source.offsets(self._copies, LATEST, READ_UNCOMMITTED)
         arrived = await self._target.offsets(self._copies, LATEST, READ_UNCOMMITTED)
+
         for where, copy in self._copies.items():
             if arrived[where] != copy.target_end:
                 await copy.check_target()
@@ -129,6 +135,7 @@ class Transfer:
                 self._progress.fail(f"{where.topic} is still being written on the source: run this again for the rest")
             elif ends[where] > copy.position:
                 self._progress.fail(f"an open transaction holds back the rest of {where}, from offset {copy.position}")
+
         return not (self._progress.has_failed or self.groups.left_out)
 
     async def _name_missing(self) -> None:
@@ -141,17 +148,20 @@ class Transfer:
                 self._progress.notify(
                     f"{name} deletes records sooner on the target: check its retention and its policy"
                 )
+
         starts = await self._target.offsets(self._copies, EARLIEST, READ_UNCOMMITTED)
         firsts = {}
         for where, copy in self._copies.items():
             if copy.hole and starts[where] < copy.hole[2]:
                 self._progress.fail(copy.hole_in_words(*copy.hole[:2]))
+
             # Retention removes whole segments, so the target may be first to drop records that have expired on both.
             theirs, ours = keeping[where.topic]
             is_by_size = 0 <= theirs.retention_bytes <= ours.retention_bytes
             if starts[where] and not is_by_size and not (theirs.is_compacted and ours == theirs):
                 at = EARLIEST if theirs.retention_ms < 0 else max(0, int(time.time() * 1000) - theirs.retention_ms)
                 firsts[where] = copy.key, (await self._source.offsets([where], at, READ_COMMITTED))[where]
+
         translated = await self._journal.translate(firsts.values())
         for where, place in firsts.items():
             if min(translated[place], self._copies[where].target_end) < starts[where]:
@@ -162,7 +172,8 @@ class Transfer:
 
     def summary(self) -> str:
         """What this run has copied."""
-        records, groups = self._progress.records.total(), len(self.groups.copied.keys() - self.groups.left_out.keys())
+        records = self._progress.records.total()
+        groups = len(self.groups.copied.keys() - self.groups.left_out.keys())
         topics = next(iter(self.topics)) if len(self.topics) == 1 else count(len(self.topics), "topic")
         return f"copied {count(records, 'record')} of {topics}, and the offsets of {count(groups, 'group')}"
 
@@ -177,25 +188,29 @@ class Transfer:
     async def _copy_records(self) -> None:
         copies = self._copies
         await asyncio.sleep(self._alone_at_s - time.monotonic())
+
         arrived = await self._target.offsets(copies, LATEST, READ_UNCOMMITTED)
         unsure = [copy for where, copy in copies.items() if arrived[where] != copy.target_end]
         await for_each(unsure, PartitionCopy.check_target)
+
         ends = await self._source.offsets(copies, LATEST, READ_COMMITTED)
         ranges = {where: (copy.position, ends[where]) for where, copy in copies.items()}
         for where, (position, end) in ranges.items():
             if end < position:
                 raise Failed(f"{where} on the source has lost the records from offset {end} on: {START_AGAIN}")
+
         far = [where.topic for where, (position, end) in ranges.items() if end - position > FAR_BEHIND]
         gaps = await self._source.call(find_gaps(self._source, far))
-        self._progress.begin({where: (*each, gaps.get(where, ())) for where, each in ranges.items()})
+        self._progress.begin({where: (*span, gaps.get(where, ())) for where, span in ranges.items()})
         try:
             await for_each(ends, lambda where: copies[where].copy_to(ends[where]))
         finally:
             self._progress.end()
+
         unchecked = [copy for copy in copies.values() if copy.has_unchecked_keys]
         keeping = await self._keeping({copy.where.topic for copy in unchecked})
         for copy in unchecked:  # one at a time, since a check holds a partition's keys in memory
-            await copy.check_keys(is_compacted=any(each.is_compacted for each in keeping[copy.where.topic]))
+            await copy.check_keys(is_compacted=any(policy.is_compacted for policy in keeping[copy.where.topic]))
 
     async def _keeping(self, topics: Collection[str]) -> dict[str, tuple[Keeping, Keeping]]:
         """The retention policy of each topic, as a pair for the source and the target."""
@@ -214,21 +229,24 @@ class Transfer:
             if failure.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # waiting wouldn't help
                 raise Failed(failure.message) from failure
             raise
-        for each in topics:
-            if self._names and (each.is_internal or each.name == journal.TOPIC):
-                raise Failed(f"{each.name} belongs to its cluster, and can't be copied")
-        return {each.name: each for each in topics if each.name not in self.left_out}
+        for topic in topics:
+            if self._names and (topic.is_internal or topic.name == journal.TOPIC):
+                raise Failed(f"{topic.name} belongs to its cluster, and can't be copied")
+        return {topic.name: topic for topic in topics if topic.name not in self.left_out}
 
     async def _target_topics(self) -> dict[str, TopicDescription]:
-        return {each.name: each for each in await self._target.call(self._target.describe_topics())}
+        return {topic.name: topic for topic in await self._target.call(self._target.describe_topics())}
 
     async def _prepare_topics(self) -> None:
         """Check all topics before changing any. Then set up those that are new, or have new partitions."""
-        theirs, ours = await self._source_topics(), await self._target_topics()
+        theirs = await self._source_topics()
+        ours = await self._target_topics()
+
         for name in self.topics.keys() - theirs.keys():  # only with --all
             self._progress.notify(f"{name} was deleted on the source, and stays on the target")
             del self.topics[name]
             self._copies = {where: copy for where, copy in self._copies.items() if where.topic != name}
+
         for name, known in self.topics.items():
             for side, topics, topic_id in (("source", theirs, known.source_id), ("target", ours, known.target_id)):
                 if name not in topics or topics[name].topic_id != topic_id:
@@ -236,11 +254,14 @@ class Transfer:
             check_partitions(theirs[name], ours[name])
         if self.topics and journal.TOPIC not in ours:
             raise Failed(journal.LOST)
-        new = [each for name, each in theirs.items() if (name, len(each.partitions) - 1) not in self._copies]
-        await for_each([each for each in new if each.name in ours], lambda each: self._check(each, ours[each.name]))
+
+        new = [topic for name, topic in theirs.items() if (name, len(topic.partitions) - 1) not in self._copies]
+        await for_each(
+            [topic for topic in new if topic.name in ours], lambda topic: self._check(topic, ours[topic.name])
+        )
         if new:
             await self._journal.create(self._replicas)
-        await for_each(new, lambda each: self._set_up(each, ours.get(each.name)))
+        await for_each(new, lambda topic: self._set_up(topic, ours.get(topic.name)))
         await for_each(self._copies.values(), self._take_over)
 
     async def _take_over(self, copy: PartitionCopy) -> None:
@@ -280,22 +301,29 @@ class Transfer:
         return ends
 
     async def _set_up(self, topic: TopicDescription, existing: TopicDescription | None) -> None:
-        name, partitions = topic.name, len(topic.partitions)
+        name = topic.name
+        partitions = len(topic.partitions)
         made = await make_room(self._target, topic, existing, self._replicas, self._progress)
         pair = TopicPair(name, topic.topic_id, made.topic_id)
+
         unmarked = self._unmarked(pair, partitions)
         if len(unmarked) == partitions:
             await copy_settings(self._source, self._target, name, self._progress)
-        starts, ends = await self._source.offsets(unmarked, EARLIEST, READ_COMMITTED), await self._empty_ends(unmarked)
+
+        starts = await self._source.offsets(unmarked, EARLIEST, READ_COMMITTED)
+        ends = await self._empty_ends(unmarked)
         for number in range(partitions):
             self._journal.claim(pair.key(number))
+
         for where in unmarked:
             if self._producer_id is None:
                 self._producer_id = await self._target.new_producer_id()
-            key, origin = pair.key(where.partition), self._origin(topic)
+            key = pair.key(where.partition)
+            origin = self._origin(topic)
             await self._journal.add(
                 Mark(key, 0, "", origin, starts[where], ends[where], self._producer_id, 0, has_unchecked_keys=False)
             )
+
         self.topics[name] = pair
         for number in range(partitions):
             copy = PartitionCopy(pair, number, self._source, self._target, self._journal, self._progress)

@@ -41,7 +41,8 @@ class CopyProgress:
     def begin(self, ranges: Mapping[TopicPartition, tuple[int, int, Gaps]]) -> None:
         """Begin a pass. ``ranges`` has each partition's first source offset, its end, and the gaps in between."""
         self._left = dict(ranges)
-        self._total, self._done = sum(count_between(*each) for each in ranges.values()), 0
+        self._total = sum(count_between(*span) for span in ranges.values())
+        self._done = 0
         self._began_s = time.monotonic()
 
     def add(self, where: TopicPartition, records: int, position: int) -> None:
@@ -50,7 +51,8 @@ class CopyProgress:
         first, end, gaps = self._left[where]
         self._left[where] = position, end, gaps
         self._done += count_between(first, position, gaps)
-        now_s, copied = time.monotonic(), count(self.records.total(), "record")
+        now_s = time.monotonic()
+        copied = count(self.records.total(), "record")
         if sys.stderr.isatty():
             if now_s - self._began_s > BAR_AFTER_S:
                 self._bar = self._bar or _open_bar()
@@ -68,7 +70,8 @@ class CopyProgress:
     def status(self, line: str) -> None:
         """Print the status of --follow if it has changed, at most once every `LINE_EVERY_S`."""
         if line != self._status and (not self._status or time.monotonic() - self._told_s > LINE_EVERY_S):
-            self._status, self._told_s = line, time.monotonic()
+            self._status = line
+            self._told_s = time.monotonic()
             self.say(line)
 
     def notify(self, line: str) -> None:

@@ -87,7 +87,7 @@ class RegistrySide:
 
     async def _all(self, path: str, kind: type, *, may_lack: bool = False) -> set[Any]:
         page = await self.get(path, list, may_lack=may_lack)
-        self._check(all(isinstance(each, kind) for each in page), path)
+        self._check(all(isinstance(item, kind) for item in page), path)
         return set(page)
 
     async def listing(self) -> Listing:
@@ -126,8 +126,10 @@ def _is_a_version(answer: dict[str, Any]) -> bool:
         and isinstance(answer.get("schema"), str)
         and isinstance(references, list)
         and all(
-            isinstance(each, dict) and isinstance(each.get("subject"), str) and isinstance(each.get("version"), int)
-            for each in references
+            isinstance(reference, dict)
+            and isinstance(reference.get("subject"), str)
+            and isinstance(reference.get("version"), int)
+            for reference in references
         )
     )
 
@@ -139,7 +141,9 @@ class SchemaCopy:
     """
 
     def __init__(self, source: RegistrySide, target: RegistrySide, progress: CopyProgress) -> None:
-        self._source, self._target, self._progress = source, target, progress
+        self._source = source
+        self._target = target
+        self._progress = progress
         self._imported: set[Place] = set()
 
     @classmethod
@@ -163,21 +167,26 @@ class SchemaCopy:
 
     async def run(self) -> None:
         """Bring the target up to date, read it back, and name each difference."""
-        theirs, ours = await self._source.listing(), await self._target.listing()
+        theirs = await self._source.listing()
+        ours = await self._target.listing()
         await self._refuse_clashes(theirs, ours)
+
         order = _in_order(theirs)
         subjects = {place.subject for place in theirs}
         # An interrupted run may have left subjects in import mode.
         await for_each(subjects & {place.subject for place in ours}, self._end_import)
+
         for _ in range(MAX_ROUNDS):
             missing = _missing(order, theirs, ours)
             deleted = [at for at in reversed(order) if theirs[at].is_deleted and at in ours and not ours[at].is_deleted]
             if not (missing or deleted):
                 break
+
             for place in deleted:
                 await self._target.ask("DELETE", f"/subjects/{quoted(place.subject)}/versions/{place.version}")
             await self._import(missing, theirs)
             ours = await self._target.listing()
+
         for place in _missing(order, theirs, ours):
             self._progress.fail(f"the target's registry hasn't kept {place}")
         for place in (place for place in order if place in ours):
@@ -186,6 +195,7 @@ class SchemaCopy:
             elif ours[place].is_deleted != theirs[place].is_deleted:
                 side = "target" if ours[place].is_deleted else "source"
                 self._progress.fail(f"{place} is deleted only on the {side}")
+
         await for_each(subjects, lambda subject: self._copy_config(f"/config/{quoted(subject)}"))
         await self._copy_config("/config", is_shared=any(place.subject not in subjects for place in ours))
 
@@ -204,8 +214,9 @@ class SchemaCopy:
         """Whether two schemas are equivalent. Registries format schemas differently, so this asks the target."""
         if theirs == ours:
             return True
-        path, unknown = f"/subjects/{quoted(subject)}?deleted=true", (404, 422)
-        first, second = [await self._target.ask("POST", path, each, unless=unknown) for each in (theirs, ours)]
+        path = f"/subjects/{quoted(subject)}?deleted=true"
+        unknown = (404, 422)
+        first, second = [await self._target.ask("POST", path, content, unless=unknown) for content in (theirs, ours)]
         return isinstance(first, dict) and first == second
 
     async def _import(self, places: list[Place], theirs: Listing) -> None:
@@ -214,6 +225,7 @@ class SchemaCopy:
             mode = await self._target.get(f"/mode/{quoted(subject)}?defaultToGlobal=true", dict, may_lack=True)
             if str(mode.get("mode")).startswith("READONLY"):
                 raise Failed(f"{subject} is READONLY on the target: set its mode to READWRITE")
+
         try:
             for subject in subjects:
                 await self._target.ask("PUT", f"/mode/{quoted(subject)}?force=true", {"mode": "IMPORT"})
@@ -262,9 +274,11 @@ def _in_order(listing: Listing) -> list[Place]:
     for place, entry in sorted(listing.items()):
         sorter.add(place, *([latest[place.subject]] if place.subject in latest else []))
         latest[place.subject] = place
-        for each in entry.content.get("references", ()):
-            subject = each["subject"] if each["subject"].startswith(":.") else place.context + each["subject"]
-            sorter.add(place, Place(subject.removeprefix(":.:"), each["version"]))
+        for reference in entry.content.get("references", ()):
+            subject = (
+                reference["subject"] if reference["subject"].startswith(":.") else place.context + reference["subject"]
+            )
+            sorter.add(place, Place(subject.removeprefix(":.:"), reference["version"]))
     try:
         return [place for place in sorter.static_order() if place in listing]
     except CycleError as error:

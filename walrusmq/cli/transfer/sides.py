@@ -202,6 +202,6 @@ async def for_each(items: Iterable[T], work: Callable[[T], Coroutine[Any, Any, o
     try:
         await asyncio.gather(*workers)
     finally:
-        for each in workers:
-            each.cancel()
+        for running in workers:
+            running.cancel()
         await asyncio.gather(*workers, return_exceptions=True)

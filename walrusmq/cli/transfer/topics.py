@@ -60,10 +60,11 @@ class Keeping(NamedTuple):
     async def of(cls, side: Side, name: str) -> Keeping:
         """Read a topic's retention policy from a cluster."""
         configs = await side.retried(f"asking for the settings of {name}", lambda: side.describe_configs(name))
-        values = {setting: each.value for setting, each in configs.items()}
+        values = {setting: config.value for setting, config in configs.items()}
         policy = values.get("cleanup.policy") or ""
         limits = (
-            int(values.get(each) or -1) if "delete" in policy else -1 for each in ("retention.ms", "retention.bytes")
+            int(values.get(setting) or -1) if "delete" in policy else -1
+            for setting in ("retention.ms", "retention.bytes")
         )
         return cls("compact" in policy, *limits)
 
@@ -86,7 +87,8 @@ async def make_room(
     target: Side, topic: TopicDescription, existing: TopicDescription | None, replicas: int, progress: CopyProgress
 ) -> TopicDescription:
     """Create the topic on the target, or add the partitions that it lacks."""
-    name, partitions = topic.name, len(topic.partitions)
+    name = topic.name
+    partitions = len(topic.partitions)
     if existing is None:
         await target.call(target.create_topic(name, partitions=partitions, replication_factor=replicas))
     elif len(existing.partitions) < partitions:
@@ -96,7 +98,8 @@ async def make_room(
     (made,) = await target.retried(f"describing {name}", lambda: target.describe_topics(name))
     if existing is None:
         progress.say(f"created {name} with {count(partitions, 'partition')}")
-        has, had = len(made.partitions[0].replicas), len(topic.partitions[0].replicas)
+        has = len(made.partitions[0].replicas)
+        had = len(topic.partitions[0].replicas)
         if has < had:
             progress.notify(f"{name} has {count(has, 'replica')} on the target, and {had} on the source")
     return made
@@ -106,6 +109,7 @@ async def copy_settings(source: Side, target: Side, name: str, progress: CopyPro
     """Copy a topic's configs to the target, except for configs that the target topic already overrides."""
     theirs = await source.call(source.describe_configs(name))
     ours = await target.retried(f"asking for the settings of {name}", lambda: target.describe_configs(name))
+
     wanted = {}
     for setting, value in (_to_copy(theirs, ours) | _for_old_records(ours)).items():
         if setting in ABOUT_NODES:
@@ -114,10 +118,12 @@ async def copy_settings(source: Side, target: Side, name: str, progress: CopyPro
             wanted[setting] = value
         elif ours[setting].value != value:
             progress.notify(f"{name} keeps its own {setting}={ours[setting].value} on the target, instead of {value}")
+
     if wanted and await _refusal(target, name, wanted):
         for setting, value in wanted.items():
             if reason := await _refusal(target, name, {setting: value}):
                 progress.notify(f"{name}: the target refuses {setting}={value}: {reason}")
+
     for setting in FOR_OLD_RECORDS.keys() & theirs.keys() & ours.keys():
         if (value := theirs[setting].value or "") != FOR_OLD_RECORDS[setting]:
             progress.notify(
@@ -127,10 +133,10 @@ async def copy_settings(source: Side, target: Side, name: str, progress: CopyPro
 
 def _to_copy(theirs: Mapping[str, Config], ours: Mapping[str, Config]) -> dict[str, str]:
     return {
-        name: each.value
-        for name, each in theirs.items()
-        if each.value is not None and name not in FOR_OLD_RECORDS
-        if not each.is_default or (name in INHERITED and name in ours and ours[name].value != each.value)
+        name: config.value
+        for name, config in theirs.items()
+        if config.value is not None and name not in FOR_OLD_RECORDS
+        if not config.is_default or (name in INHERITED and name in ours and ours[name].value != config.value)
     }
 
 
