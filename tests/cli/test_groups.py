@@ -19,7 +19,7 @@ from walrusmq.broker.handlers import api_versions, offset_commit
 from walrusmq.broker.monitoring import clients, unmoved_offsets
 from walrusmq.broker.monitoring.clients import CLOSED_ONE_RECORD_CONNECTIONS
 from walrusmq.cli import group_lags, main
-from walrusmq.client import TopicPartition
+from walrusmq.client import Admin, Timeout, TopicPartition
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.testing import Broker
 from walrusmq.testing.local_broker import LocalBroker
@@ -373,3 +373,34 @@ async def test_the_offsets_of_many_groups_are_not_asked_for_at_once() -> None:
     found = await group_lags.offsets_of_groups(count_waiting, [str(number) for number in range(1050)])
     assert len(found) == 1050
     assert max(found.values()) == group_lags.OFFSET_FETCHES_AT_ONCE
+
+
+@pytest.mark.parametrize("call", ["group_offsets", "describe_topics", "find_offsets", "count_records", "find_times"])
+def test_groups_are_listed_although_a_request_times_out(call: str, capsys, monkeypatch) -> None:
+    said(capsys, "produce", call, "unread")
+    said(capsys, "groups", "reset", call, "--topic", call, "--to", "earliest")
+
+    async def time_out(*args: object, **options: object) -> None:
+        raise Timeout("no answer in time")
+
+    monkeypatch.setattr(Admin, call, time_out)
+    assert main(["groups", "list", "--json"]) == 0
+
+    out, err = capsys.readouterr()
+    (row,) = (row for row in json.loads(out) if row["group"] == call)
+    assert row["lag"] == (1 if call == "find_times" else None)
+    assert row["lag_seconds"] is None
+    assert "no answer in time" in err
+
+
+async def test_a_cluster_that_always_times_out_is_not_asked_about_every_group(capsys) -> None:
+    names = [str(number) for number in range(1050)]
+    asked = []
+
+    async def time_out(name: str) -> None:
+        asked.append(name)
+        raise Timeout("no answer in time")
+
+    assert await group_lags.offsets_of_groups(time_out, names) == dict.fromkeys(names)
+    assert len(asked) == group_lags.MAX_UNANSWERED_BATCHES * group_lags.OFFSET_FETCHES_AT_ONCE
+    assert "750 more groups" in capsys.readouterr().err

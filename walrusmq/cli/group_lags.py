@@ -13,7 +13,7 @@ from walrusmq.cli.group_history import (
     lag_seconds,
     oldest,
 )
-from walrusmq.client.errors import BrokerError
+from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.lag import is_dropped, total_lag, unread_span
 from walrusmq.findings.wording import command
 
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 OFFSET_FETCHES_AT_ONCE = 100
 """A request's timeout runs while it waits behind others, so all groups at once would time out."""
+MAX_UNANSWERED_BATCHES = 3
+"""A batch with an unanswered request takes a whole timeout. After this many, the other groups aren't asked for."""
 GROUPS_AT_ONCE = 16
 """How many groups' lags are computed at once.
 
@@ -88,19 +90,30 @@ class Extents:
 
 async def offsets_of_groups(offsets_of: Callable[[str], Awaitable[T]], names: Sequence[str]) -> dict[str, T | None]:
     """Fetch each group's offsets. A group that fails gets a warning and None, so the rest can still be listed."""
+    unanswered: set[str] = set()
 
     async def ask(name: str) -> T | None:
         try:
             return await offsets_of(name)
-        except BrokerError as error:
+        except ClientError as error:
+            if not isinstance(error, BrokerError):
+                unanswered.add(name)
             tell(f"The lag of {name} is unknown: {explained(error)}", err=True)
             return None
 
-    found: dict[str, T | None] = {}
+    found: dict[str, T | None] = dict.fromkeys(names)
+    unanswered_batches = 0
     for first in range(0, len(names), OFFSET_FETCHES_AT_ONCE):
+        if unanswered_batches == MAX_UNANSWERED_BATCHES:
+            rest = count(len(names) - first, "more group")
+            tell(f"The lag of {rest} is unknown, because too many requests got no answer.", err=True)
+            break
+
         batch = names[first : first + OFFSET_FETCHES_AT_ONCE]
         offsets = await asyncio.gather(*map(ask, batch))
         found.update(zip(batch, offsets, strict=True))
+        if not unanswered.isdisjoint(batch):
+            unanswered_batches += 1
 
     return found
 

@@ -9,6 +9,7 @@ import click
 
 from walrusmq.cli.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
+from walrusmq.cli.explanations import explained
 from walrusmq.cli.group_history import (
     behind_text,
     lag_seconds,
@@ -29,7 +30,7 @@ from walrusmq.cli.group_reset import offsets_of, reset
 from walrusmq.cli.group_skip import skip
 from walrusmq.cli.share_groups import SHARE, describe_share_group
 from walrusmq.cli.stuck_partitions import long_stuck, show_long_stuck
-from walrusmq.client.errors import BrokerError
+from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.protocol.error_codes import ErrorCode
 
 if TYPE_CHECKING:
@@ -59,7 +60,12 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
         offsets = await offsets_of_groups(admin.group_offsets, [name for name in states if name not in positions])
 
         running = {name: protocols.get(name) for name, state in states.items() if state not in ("Empty", "Dead")}
-        lags, _ = await lags_of_groups(admin, offsets, running)
+        try:
+            lags, _ = await lags_of_groups(admin, offsets, running)
+        except ClientError as error:
+            tell(f"The lag of the consumer groups is unknown: {explained(error)}", err=True)
+            lags = {}
+
         for name, own in positions.items():
             if own is not None:
                 lags[name] = GroupLag(
@@ -67,7 +73,11 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
                     next_offsets={where: position.start_offset for where, position in own.items()},
                 )
 
-        ages = await ages_of_groups(admin, sorted(lags, key=lambda name: name not in running), lags)
+        try:
+            ages = await ages_of_groups(admin, sorted(lags, key=lambda name: name not in running), lags)
+        except ClientError as error:
+            tell(f"BEHIND is unknown: {explained(error)}", err=True)
+            ages = {}
 
     rows: list[dict[str, Any]] = [
         {
@@ -76,7 +86,7 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
             "protocol": protocols.get(name),
             "lag": lags[name].total if name in lags else None,
             "lag_seconds": ages.get(name),
-            "topics": topics_of([*(offsets.get(name) or ()), *lags[name].lags]) if name in lags else [],
+            "topics": topics_of([*(offsets.get(name) or ()), *(lags[name].lags if name in lags else ())]),
             "unknown_partitions": lags[name].unknown_partitions if name in lags else None,
         }
         for name in sorted(states)
