@@ -60,10 +60,15 @@ def _data(data: bytes | None, max_bytes: int) -> Json | None:
     """Describe a key, value or header by its size, and by its first bytes as ``text`` or as ``hex``."""
     if data is None:
         return None
+
+    content = {"hex": data[:max_bytes].hex()} if is_binary(data, max_bytes) else {"text": _decoded(data, max_bytes)}
+    return {"size": len(data), "isCut": len(data) > max_bytes, **content}
+
+
+def is_binary(data: bytes, max_bytes: int) -> bool:
+    """Whether the page shows the first bytes in hex."""
     start = data[:max_bytes]
-    text = _decoded(data, max_bytes)
-    is_text = text is not None and len(start.translate(None, CONTROLS)) == len(start)
-    return {"size": len(data), "isCut": len(data) > max_bytes} | ({"text": text} if is_text else {"hex": start.hex()})
+    return _decoded(data, max_bytes) is None or len(start.translate(None, CONTROLS)) < len(start)
 
 
 def _decoded(data: bytes, max_bytes: int) -> str | None:

@@ -260,6 +260,26 @@ def test_a_search_is_for_plain_text_in_any_case(text: str, place: str, is_found:
     assert Search(text, place).matches(record) is is_found
 
 
+@pytest.mark.parametrize(
+    ("text", "key", "is_found"),
+    [
+        ("1001", (1001).to_bytes(8), True),
+        ("1001", (1001).to_bytes(4), True),
+        ("-2", (-2).to_bytes(8, signed=True), True),
+        ("00 00 03 e9", (1001).to_bytes(4), True),
+        ("000003e9", (1001).to_bytes(4), True),
+        ("AAAD6Q==", (1001).to_bytes(4), True),
+        ("1001", (1002).to_bytes(8), False),
+        ("9" * 30, (1001).to_bytes(8), False),
+        ("41", b"A", False),
+    ],
+)
+def test_a_search_finds_a_binary_key_as_it_is_printed(text: str, key: bytes, is_found: bool) -> None:
+    record = ReadRecord("t", 0, 0, 0, key, None)
+    assert Search(text, "key").matches(record) is is_found
+    assert not Search(text, "value").matches(record)
+
+
 def test_a_search_finds_text_across_the_pieces_of_a_large_value() -> None:
     for border in (PIECE_BYTES, PIECE_BYTES - OVERLAP_BYTES):
         value = b"x" * (border - 3) + b"needle" + b"x" * PIECE_BYTES
