@@ -11,6 +11,7 @@ from walrusmq.findings.finding import Finding, warning
 from walrusmq.findings.load import overloaded_nodes
 from walrusmq.findings.wording import command, count, duration_text, roughly, some_of
 from walrusmq.protocol.messages.clients import ClientReport
+from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
 
 if TYPE_CHECKING:
     from walrusmq.client.metadata import TopicPartition
@@ -22,6 +23,8 @@ MAX_NAMED = 3
 LONG_OPEN_MS = BEHIND_S * 1000
 """A transaction that is open for this long makes its readers count as behind."""
 LIST_GROUPS = "`walrusmq groups list` shows how far each is behind"
+CURSOR_COMMANDS = {GET_CURSOR: "get", REDRIVE_CURSOR: "redrive"}
+"""The groups that hold a command's position. Deleting one makes the command repeat its records in all topics."""
 
 
 class Lag(NamedTuple):
@@ -157,6 +160,9 @@ def behind(lag: Lag, *, has_overload: bool = False) -> Finding:
 
     if lag.is_blocked:
         return warning(f"{what}. Its next records are on a node that is down", "start that node")
+
+    if verb := CURSOR_COMMANDS.get(lag.group):
+        return warning(what, f"this group is the position of {command(verb, lag.topic)}, which takes the next records")
 
     if not lag.members:
         advice = f"start them. If the group is no longer needed, run {command('groups delete', lag.group)}"
