@@ -340,10 +340,10 @@ class MetadataLog:
             self._transfer(among, now_s)
         self._wake.set()
 
-    def hurry(self) -> None:
+    def end_idle(self) -> None:
         """If this node leads, send heartbeats as often as in a busy group for a while."""
         if self.core.leadership is not None:
-            self.core.leadership.hurry()
+            self.core.leadership.end_idle()
             self._wake.set()
 
     def add_empty_entry(self) -> int | None:

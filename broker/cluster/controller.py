@@ -119,7 +119,7 @@ class Controller:
         response: asyncio.Future[NodeHeartbeatResponse] = asyncio.get_running_loop().create_future()
         self.sick_nodes.heard(request.node_id, request.disk_problem)
         if request.disk_problem:
-            self._proposer.log.hurry()
+            self._proposer.log.end_idle()
         refusal = self._watch.heard(request.node_id, request.incarnation, self._awake.monotonic(), response)
         answer = await response if refusal is None else self._refused(refusal)
 

@@ -59,7 +59,7 @@ class Joins:
         if log.core.may_serve and any(node.id in self._running() for node in namesakes(request, self._image)):
             # A node with the same advertised address seems to be running. It may have just died, and be rejoining with
             # an empty folder. So ask for frequent heartbeats, and wait to see whether that node still answers.
-            log.hurry()
+            log.end_idle()
             await asyncio.sleep(log.core.config.election_min_s)
 
         if log.leader == NOBODY:

@@ -184,7 +184,7 @@ class MultiNode:
         self._heartbeats.wake_if_needed()
 
         if not self._image.supports(Feature.IDLE_HEARTBEATS) and log.core.leadership is not None:
-            log.core.leadership.hurry()
+            log.core.leadership.end_idle()
         if self.controller.on_change(now_s):
             self.admission.on_change(now_s)
             self.removal.on_change()

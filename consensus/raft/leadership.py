@@ -61,7 +61,7 @@ class Leadership:
 
         self._beat_s = float("-inf")
         self._beat_index = -1
-        """The log's last index at the last heartbeat, or -1 after `hurry`."""
+        """The log's last index at the last heartbeat, or -1 after `end_idle`."""
         self._busy_s = now_s
         self.is_idle = False
         """Whether the last heartbeat has told the members that the next one may come later."""
@@ -170,7 +170,7 @@ class Leadership:
         pause_s = self._node.config.idle_heartbeat_s
         return (self._beat_s // pause_s + 1) * pause_s if self.is_idle and self._is_settled() else None
 
-    def hurry(self) -> None:
+    def end_idle(self) -> None:
         """End the idle state, so that heartbeats are sent at the normal rate for a while."""
         self._beat_index = -1
 

@@ -78,7 +78,7 @@ def test_an_idle_leader_keeps_its_place_with_two_heartbeats_a_second():
     "disturb",
     [
         pytest.param(lambda group: group.leader.propose(b"x"), id="a command"),
-        pytest.param(lambda group: group.leader.leadership.hurry(), id="hurry"),
+        pytest.param(lambda group: group.leader.leadership.end_idle(), id="end_idle"),
     ],
 )
 def test_work_ends_the_rest_for_a_while(disturb):
