@@ -471,13 +471,22 @@ class Checks:
                     self._check_content(machine, (topic.name, index), path, new)
 
     def _awaits_tails(self, machine: Machine, topic: TopicImage, index: int, segment: SealedSegment) -> bool:
-        """Whether a damaged journal has left a log short. It is sealed with its tails' size, and then mended."""
+        """Whether a damaged journal has left a log short, or with a hole under a tail. Repair follows the seal."""
         journals = (f"{TOPICS}/journal-{number}" for number in (0, 1))
-        ends = [each.end_position for each in topic.partitions[index].tails if each.segment_id == segment.id]
-        return (
-            segment.size_bytes in ends
-            and any(self._world.damage.has_harmed(machine, each) for each in journals)
-            and not self.has_copy(machine, log_path(topic, index, segment), segment)
+        if not any(self._world.damage.has_harmed(machine, journal) for journal in journals):
+            return False
+
+        path = log_path(topic, index, segment)
+        tails = [tail for tail in topic.partitions[index].tails if tail.segment_id == segment.id]
+        if not self.has_copy(machine, path, segment):
+            return any(tail.end_position == segment.size_bytes for tail in tails)
+
+        content = machine.disk.content(path)
+        objects = self._world.bucket.objects
+        return any(
+            objects[tail.stored_key][: tail.size_bytes] != content[tail.position : tail.end_position]
+            for tail in tails
+            if tail.stored_key in objects
         )
 
     def _is_kept_in_journal(self, machine: Machine, path: str, content: bytes) -> bool:
