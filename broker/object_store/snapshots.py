@@ -272,7 +272,8 @@ class Snapshots:
         name = await self._store_snapshot(
             kept, self._sealed_ms, min(UPLOADS_WAIT_S, max(self._interval_ms, EARLY_MS) / 1000)
         )
-        self._sealed_ms, self._newest_ms = None, name.taken_ms
+        self._sealed_ms = None
+        self._newest_ms = name.taken_ms
         expired = expired_among([*kept, name], self._parts.settings.remote_snapshot_count, self._interval_ms)
         try:
             await self._claim.delete([each.key for each in expired], name.log_index)
@@ -443,7 +444,7 @@ class Snapshots:
                 await self._parts.slicer.run(previous.image.load_in_steps(content.image()))
 
                 if content.description and (listed := content.description.stale_partitions) is not None:
-                    previous.as_of_ms = {(stale.topic, stale.partition): stale.as_of_ms for stale in listed}
+                    previous.stale = {(stale.topic, stale.partition): stale for stale in listed}
                 return previous
         return PreviousSnapshot(taken_ms)
 
@@ -451,7 +452,8 @@ class Snapshots:
         """Those keys that no snapshot refers to, not even one of another cluster. Raises StoreError."""
         if not keys:
             return []
-        slicer, folder = self._parts.slicer, self._image.store.folder
+        slicer = self._parts.slicer
+        folder = self._image.store.folder
         left = {hash(key): key async for key in slicer.each(keys)}
         async for some in slicer.each(self._rewrites.original_keys()):
             for key in some:

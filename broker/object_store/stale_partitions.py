@@ -23,8 +23,8 @@ class PreviousSnapshot:
 
     taken_ms: int
     image: ClusterImage = field(default_factory=ClusterImage)
-    as_of_ms: dict[tuple[str, int], int] | None = None
-    """The times of its stale partitions, by topic name and index. None if it doesn't say."""
+    stale: dict[tuple[str, int], StalePartition] | None = None
+    """Its stale partitions, by topic name and index. None if it doesn't say."""
 
     def partition(self, topic: TopicImage, index: int) -> PartitionImage | None:
         earlier = self.image.topics.get(topic.id)
@@ -44,17 +44,20 @@ class PreviousSnapshot:
 
     def describe(self, topic: TopicImage, index: int, stored: PartitionImage) -> StalePartition:
         """Describe a stale partition, for which the new snapshot has ``stored``."""
-        if self.as_of_ms is None:
+        stored_offset = next(filter(lacks_object, stored.sealed), stored.open).first_offset
+        if self.stale is None:
             as_of_ms = last_stored_ms(stored, self.taken_ms)
-        else:
-            as_of_ms = self.as_of_ms.get((topic.name, index), self.taken_ms)
+        elif (earlier := self.stale.get((topic.name, index))) and stored_offset < earlier.end_offset:
+            as_of_ms = earlier.as_of_ms
+        else:  # the store has all that the previous snapshot should have had
+            as_of_ms = self.taken_ms
 
         present = topic.partitions[index]
         return StalePartition(
             topic=topic.name,
             partition=index,
             as_of_ms=as_of_ms,
-            first_offset=next(filter(lacks_object, stored.sealed), stored.open).first_offset,
+            first_offset=stored_offset,
             end_offset=max([present.open.first_offset, *(tail.end_offset for tail in present.tails)]),
         )
 

@@ -168,3 +168,24 @@ async def test_the_cleaner_does_not_wait_for_ever_for_an_upload_that_hangs(tmp_p
         await write_segment(node, a=b"2")
         await compacted(node)
         assert await records_of(node) == [(b"a", b"2")]
+
+
+async def test_a_partition_that_is_always_one_upload_behind_does_not_grow_older(tmp_path, monkeypatch):
+    held = set()
+    hold_uploads(monkeypatch, lambda current: current.segment.id in held)
+    async with table_node(tmp_path, log_cleaner_backoff_ms=10**6) as node:
+        await next_snapshot(node)
+        await node.object_store._periodic_snapshots.end()
+
+        surveys = []
+        for segment_id in (1, 2, 3):
+            held.add(segment_id)
+            await write_segment(node, a=b"1")
+            held.discard(segment_id - 1)
+            await until(lambda: all(segment.stored_key for segment in sealed(node)[:-1]))
+
+            await node.object_store.snapshots.store_last()
+            checked = await check_store(RestoreUrl.of(url_of(tmp_path)), node.settings)
+            surveys.append(checked.survey)
+
+    assert surveys[-1].stale["t", 0].as_of_ms == surveys[-2].source.name.taken_ms
