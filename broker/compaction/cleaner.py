@@ -106,7 +106,7 @@ class Cleaner:
 
     async def _compact_due(self) -> None:
         async with self._is_at_work:
-            self._waiting = {each for each in self._waiting if not each.is_gone}
+            self._waiting = {partition for partition in self._waiting if not partition.is_gone}
             if requested := await self._compacted():
                 await self._compact(requested)
 
@@ -133,13 +133,15 @@ class Cleaner:
 
     def _is_whole(self, partition: Partition) -> Steps[bool]:
         """Whether this node has all sealed segments of the partition. If not, `Reconciler` will copy them here."""
-        is_whole, down = True, set[int]()
+        is_whole = True
+        down = set[int]()
         for segment in list(partition.chain.sealed):
             if segment.size_bytes and not self._store.holds(segment):
                 is_whole = False
                 if not (segment.stored_key or any(map(self._image.is_live, segment.holders))):
                     down.update(segment.holders)
             yield
+
         if not down:
             self._waiting.discard(partition)
         elif partition not in self._waiting:

@@ -125,11 +125,12 @@ class CompactionRounds:
     def forget_closed(self) -> None:
         """Forget the partitions that are gone."""
         for known in (self._unrecorded, self._lost, self._renumbered, self._merged_at, self._partly_cleaned):
-            for partition in [each for each in known if each.is_gone]:
+            for partition in [partition for partition in known if partition.is_gone]:
                 del known[partition]
 
     def _readable(self, partition: Partition) -> list[SealedSegment]:
-        lost, sealed = self._lost.get(partition), partition.chain.sealed
+        lost = self._lost.get(partition)
+        sealed = partition.chain.sealed
         return [segment for segment in sealed if segment not in lost] if lost else list(sealed)
 
     def _is_whole(self, partition: Partition) -> bool:
@@ -168,6 +169,7 @@ class CompactionRounds:
         sealed = self._readable(partition)
         del sealed[bisect_right(sealed, end_offset, key=_end_of) :]
         del sealed[: bisect_left(sealed, start_offset, key=_start_of)]
+
         clean = bisect_right(sealed, cleaned.offset, key=_end_of)
         dirty = sealed[clean:]
         if rules.min_lag_ms:
@@ -207,17 +209,24 @@ class CompactionRounds:
 
     async def run(self, due: DueRound) -> None:
         """Compact a partition as far as its keys fit in memory."""
-        partition, dirty = due.partition, due.plan.dirty
+        partition = due.partition
+        dirty = due.plan.dirty
         if partition.is_gone:
             return
-        began_s, epoch, sealed = self._clock.monotonic(), partition.leader_epoch, partition.chain.sealed
+
+        began_s = self._clock.monotonic()
+        epoch = partition.leader_epoch
+        sealed = partition.chain.sealed
         newest = NewestOffsets(DEFAULT_MAX_KEYS)
         files = self._files_of(partition, due.rules, keeps_tombstones=due.keeps_tombstones)
-        old_bytes = new_bytes = 0
+        old_bytes = 0
+        new_bytes = 0
+
         try:
             end_offset = dirty[-1].end_offset if dirty else due.cleaned.offset
             await self._restore_gaps(partition, sealed[: bisect_right(sealed, end_offset, key=_end_of)])
             await self._read(partition, dirty, partial(files.collect_keys, dirty, due.cleaned.offset, newest))
+
             segments = self._readable(partition)
             for segment in segments[bisect_left(segments, due.start_offset, key=_start_of) :]:
                 if segment.first_offset >= newest.end_offset:
@@ -228,6 +237,7 @@ class CompactionRounds:
                 # keep the last segment, or readers would find nothing before an empty open segment
                 may_leave = segment is not segments[-1]
                 new_bytes += await self._compact(partition, files, segment, newest, may_leave=may_leave)
+
             cleaned_offset = max(newest.end_offset, due.cleaned.offset)
             if due.start_offset:
                 self._partly_cleaned[partition] = cleaned_offset
@@ -237,6 +247,7 @@ class CompactionRounds:
                 await self._mark(partition, due.cleaned._replace(offset=cleaned_offset, expiry_ms=expiry_ms), epoch)
         except _SegmentsGone:
             return
+
         self._metrics.compactions += 1
         self._metrics.compaction_bytes += max(0, old_bytes - new_bytes)
         if newest.unread:
@@ -281,7 +292,8 @@ class CompactionRounds:
 
     def _files_of(self, partition: Partition, rules: Compaction, *, keeps_tombstones: bool = False) -> CompactedFiles:
         partition.load()
-        now_ms, producers = self._clock.now_ms(), partition.producers
+        now_ms = self._clock.now_ms()
+        producers = partition.producers
         return CompactedFiles(
             self._store.files,
             partition.log.folder,
@@ -339,8 +351,10 @@ class CompactionRounds:
 
     async def merge(self, partition: Partition, rules: Compaction) -> None:
         """Merge the runs of small segments that are compacted. The last segment stays, as the next one builds on it."""
-        config, cleaned_offset = partition.config, self._cleaned(partition).offset
-        state, lost = (partition.chain.changes, cleaned_offset), self._lost.get(partition, set())
+        config = partition.config
+        cleaned_offset = self._cleaned(partition).offset
+        state = (partition.chain.changes, cleaned_offset)
+        lost = self._lost.get(partition, set())
         renumbered = self._renumbered.get(partition, set())
 
         def may_merge(segment: SealedSegment) -> bool:
@@ -360,14 +374,18 @@ class CompactionRounds:
                 return
             except _SegmentsGone:
                 return
+
             self._metrics.merged_segments += len(pieces)
             logger.info("merged segments %d to %d of %s", pieces[0].id, pieces[-1].id, partition)
+
         self._merged_at[partition] = state
 
     async def _rewrite(
-        self, partition: Partition, pieces: Sequence[SealedSegment],
+        self,
+        partition: Partition,
+        pieces: Sequence[SealedSegment],
         write: Callable[[Sequence[SealedSegment], int], SealedSegment | None],
-    ) -> SealedSegment | None:  # fmt: skip
+    ) -> SealedSegment | None:
         """Replace segments with the new generation of the last, unless ``write`` returns None. Raises _SegmentsGone."""
         await self._restore_gaps(partition, pieces)  # again, because a round can take minutes
         segment = pieces[-1]
@@ -375,10 +393,12 @@ class CompactionRounds:
         current = find_sealed(self._image, name)
         if partition.is_gone or current is None or current.segment.generation != segment.generation:
             raise _SegmentsGone
+
         confirmed = self._changes.own_confirmation()
         try:
             current, generation = await self._changes.begin_generation(current)
-            pieces, new = [*pieces[:-1], current.segment], None
+            pieces = [*pieces[:-1], current.segment]
+            new = None
             try:
                 new = await self._read(partition, pieces, partial(write, pieces, generation))
             finally:
@@ -400,28 +420,35 @@ class CompactionRounds:
         return new
 
     async def _record(
-        self, partition: Partition, current: LocalSegment, new: SealedSegment, answers: Answers,
+        self,
+        partition: Partition,
+        current: LocalSegment,
+        new: SealedSegment,
+        answers: Answers,
         merged: Sequence[SealedSegment],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Have the other replicas copy a new generation, and then record it in the metadata log. Raises KafkaError."""
-        image, changes = self._image, self._changes
+        image = self._image
+        changes = self._changes
         if partition.is_gone or find_sealed(image, name_of(current)) != current:
             raise StaleMove("the segment has changed")
         if not new.size_bytes:
             await changes.record(current, [], new=new)
             return
+
         unstored = replace(current.segment, stored_key="")  # the store has only the old generation
         wanted = wanted_holders(image, image.partition(partition.topic_id, partition.index), unstored, partition.config)
-        answers |= await changes.ask(
-            current, [each for each in wanted if each not in answers and image.is_live(each)], new, merged=merged
-        )
-        holders = [each for each, answer in answers.items() if isinstance(answer, Confirmation)]
+        asked = [node_id for node_id in wanted if node_id not in answers and image.is_live(node_id)]
+        answers |= await changes.ask(current, asked, new, merged=merged)
+
+        holders = [node_id for node_id, answer in answers.items() if isinstance(answer, Confirmation)]
         if partition.is_gone or find_sealed(image, name_of(current)) != current:
             raise StaleMove("the segment has changed")
         if len(holders) < self._needed(partition):
             # Raise the segment's version, so that all nodes discard their replicas of the new generation.
             await changes.record(current, current.segment.holders)
             raise NotEnoughReplicas(f"too few nodes have copied the compacted segment {new.id}: {refusals(answers)}")
+
         await changes.record(current, holders, answers, new, is_compaction=True, merged=merged)
 
     def _needed(self, partition: Partition) -> int:
@@ -456,7 +483,8 @@ def _dated(files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment
 
     Without timestamps, or with one from the future, the file's time counts. If that lies ahead, the next one's does.
     """
-    dated, later_ms = [], now_ms
+    dated = []
+    later_ms = now_ms
     for segment in reversed(sealed):
         time_ms = segment.max_timestamp
         if segment.size_bytes and not is_dated(time_ms, now_ms):

@@ -89,18 +89,22 @@ class ObjectStore:
         assert settings.remote_storage_url is not None
         self._parts = parts
         self._cleaner = partitions.cleaner
+
         if bucket is None:
             bucket = open_bucket(settings.remote_storage_url, settings)
             _refuse_store_in(data_dir, settings.remote_storage_url)
         self.bucket = bucket
+
         self.health = health = Health(parts.clock, parts.metrics)
         self.claim = claim = Claim(parts, bucket, health, self._fill_again)
         self._downloads = downloads = Downloads(
             bucket, partial(open_bucket, settings=settings), parts.metrics, lambda key: self._repairs.suspect(key)
         )
+
         folder = os.path.join(data_dir, CACHE_FOLDER)
         self.cache = BlockCache(store.resources, folder, lambda: settings.remote_storage_cache_bytes)
         self._reads = StoredReads(store.resources, downloads, self.cache, health)
+
         self._rewrites = rewrites = Rewrites(parts, partitions.led.log_config, self._is_down)
         self._last_upload_s = -inf
         """When any node last recorded a segment's object."""
@@ -111,8 +115,10 @@ class ObjectStore:
         self._tails = Tails(parts, store.files, self._uploads, claim, health)
         self.backlog = Backlog(parts, partitions, self._tails, health, rewrites)
         self._scans = Scans(parts, self._found)
+
         self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders, rewrites)
         self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health, self.snapshots.unprotected)
+
         self._tasks = Tasks(logger)
         self._periodic_snapshots = Tasks(logger)
         partitions.cleaner.use_object_store(rewrites.cleaner_limit)
@@ -124,6 +130,7 @@ class ObjectStore:
         self.cache.start()
         self._rewrites.forget()  # it has missed the commands so far
         self._parts.image.subscribe(self._follow)
+
         self._tasks.run(self._keep_checking(), "checking the object store")
         self._tasks.every(self._uploads.stand_ins.check_s, self._uploads.stand_in, "standing in for other holders")
         self._tasks.every(lambda: uploads.RECORD_AGAIN_S, self._uploads.record_again, "recording uploads")
@@ -151,6 +158,7 @@ class ObjectStore:
         """Before a clean shutdown, upload this node's records, and then a snapshot of the metadata."""
         if not self._parts.settings.store_stop_s:
             return
+
         until_s = asyncio.get_running_loop().time() + self._parts.settings.store_stop_s
         try:
             async with asyncio.timeout_at(until_s):
@@ -175,6 +183,7 @@ class ObjectStore:
         self._parts.image.unsubscribe(self._follow)
         await self._tasks.end()
         await self._periodic_snapshots.end()
+
         workers = self._scans, self._tails, self._uploads, self._retention, self._repairs, self._old_folders
         for part in (*workers, self.backlog, self._reads, self._downloads, self.claim, self.cache):
             await part.stop()
@@ -189,24 +198,26 @@ class ObjectStore:
         self._follow_rewrites(change)
         self._uploads.follow(command)
         self.backlog.follow(command)
+
         match command:
             case SetHolders() if command.stored_key:
                 self._last_upload_s = self._parts.clock.monotonic()
                 self.claim.record_created(command.stored_key)
             case RecordTails():
-                for each in command.tails:
-                    self.claim.record_created(each.tail.stored_key)
+                for recorded in command.tails:
+                    self.claim.record_created(recorded.tail.stored_key)
                 if change.result:  # the newest snapshot names a tail that is lost
                     self.snapshots.store_soon()
             case _ if change.affects_everything or isinstance(command, RegisterNode | EndSession):
                 self._scans.schedule()
-            case SetConfigs() if any(STORE_CONFIGS in each.name for each in command.configs):
+            case SetConfigs() if any(STORE_CONFIGS in config.name for config in command.configs):
                 self._scans.schedule(command.name if command.resource_type == ResourceType.TOPIC else None)
             case ClaimStore() if command.folder:
                 self._scans.schedule()
                 self.snapshots.store_soon()
             case SetCredentials() | DeleteCredential() | ChangeAcls():
                 self.snapshots.store_soon()
+
         if isinstance(command, RolloverSegment) or (isinstance(command, SetHolders) and command.stored_key):
             self._retention.schedule_check((command.topic_id, command.partition))
 

@@ -190,17 +190,24 @@ class Backlog:
         return {key: since_s[key] async for key in keys if not self._rewrites.is_restorable(key)}
 
     def _follow_open(self, partition: Partition, now_s: float) -> Waiting:
-        log, key, tails_s = partition.log, (partition.topic_id, partition.index), self._tails_ms / 1000
-        tails, recorded = usable_tails(self._image, partition), self._image.partition(*key).tails
-        waiting, since_s = self._open.get(key), self._checked_s
+        log = partition.log
+        key = (partition.topic_id, partition.index)
+        tails_s = self._tails_ms / 1000
+        tails = usable_tails(self._image, partition)
+        recorded = self._image.partition(*key).tails
+
+        waiting = self._open.get(key)
+        since_s = self._checked_s
         if waiting is None or waiting.segment_id != log.segment.id:
             # After a restart, the age of the records behind the tails is unknown. Their upload counts as due.
             is_resumed = bool(recorded) and recorded[-1].segment_id == log.segment.id
             waiting = Waiting(log.segment.id)
             since_s = now_s - tails_s if is_resumed else self._as_monotonic(log.started_ms)
+
         waiting.update(partition.high_position, tails, self._image.store.snapshot_index, since_s)
         if not partition.is_open:
             return waiting
+
         if tails and tails[-1].end_position > log.position:
             logger.error("%s has lost records that are in the object store, so its segment is sealed", partition)
             partition.mark_open_log_suspect()
@@ -239,18 +246,26 @@ class Backlog:
 
     async def store_all(self) -> None:
         """Upload all records that this node has, and wait for that. The caller limits the time."""
-        slicer, me = self._parts.slicer, self._parts.me.node_id
-        unsealed = [each async for each in slicer.each(self._led) if self._needs_seal(each)]
-        small = [each async for each in slicer.each(self._led) if self._lacks_tail(each) and not self._needs_seal(each)]
+        slicer = self._parts.slicer
+        me = self._parts.me.node_id
+        unsealed = [partition async for partition in slicer.each(self._led) if self._needs_seal(partition)]
+        small = [
+            partition
+            async for partition in slicer.each(self._led)
+            if self._lacks_tail(partition) and not self._needs_seal(partition)
+        ]
+
         async for partition in slicer.each(small):
             self._tails.store_soon(partition)
         for some in batches(unsealed, SEALS_AT_ONCE):
-            if seals := [self._seal_now(each) for each in some if each.is_open]:
+            if seals := [self._seal_now(partition) for partition in some if partition.is_open]:
                 await asyncio.wait(seals)
+
         async for partition in slicer.each(small):
             while self._lacks_tail(partition):
                 self._tails.store_soon(partition)
                 await asyncio.sleep(POLL_S)
+
         async for name in slicer.each(list(self._sealed_since_s)):
             while (held := find_sealed(self._image, name)) and self._waits(held) and me in held.segment.holders:  # noqa: ASYNC110
                 await asyncio.sleep(POLL_S)
@@ -261,7 +276,8 @@ class Backlog:
 
     def _needs_seal(self, partition: Partition) -> bool:
         """Whether a shutdown seals the open segment, instead of uploading a tail."""
-        config, position = partition.config, partition.log.position
+        config = partition.config
+        position = partition.log.position
         if not (config.is_stored and position) or partition.topic == TRANSACTIONS_TOPIC:
             return False
         return config.is_reserved or not self._tails_ms or position >= SEALED_BYTES

@@ -150,7 +150,7 @@ def _await_obstore_threads() -> None:
     """
     for _ in range(EXIT_POLLS):
         time.sleep(EXIT_POLL_S)
-        if sys._current_frames().keys() <= {each.ident for each in threading.enumerate()}:
+        if sys._current_frames().keys() <= {thread.ident for thread in threading.enumerate()}:
             return
 
 
@@ -164,7 +164,9 @@ def without_secrets(text: str, secrets: Sequence[str]) -> str:
     if body := re.search(r"<\?xml|<Error", text):
         text = text[: body.start()] + ": ".join(re.findall(r"<(?:Code|Message)>([^<]*)<", text))
     text = re.sub(r"\?[^\s)]+", "", text)  # a query may be a signature
-    text = " ".join("".join(each if each.isprintable() else " " for each in text).split())
+    printable = "".join(character if character.isprintable() else " " for character in text)
+    text = " ".join(printable.split())
+
     half = MAX_ERROR_CHARACTERS // 2
     return text if len(text) <= MAX_ERROR_CHARACTERS else f"{text[:half]} ... {text[-half:]}"
 
@@ -178,9 +180,14 @@ class _Obstore:
         self._folder = system.folder_of_url(self._url) if url.startswith("file://") else None
         self._thread = Background("walrus-bucket")
         self._store: Any = None
-        given = [each.text for each in (settings.remote_storage_access_key, settings.remote_storage_secret_key) if each]
+
+        given = [
+            secret.text for secret in (settings.remote_storage_access_key, settings.remote_storage_secret_key) if secret
+        ]
         given += [value for name, value in os.environ.items() if re.fullmatch(SECRET_VARIABLE, name)]
-        self._secrets = sorted((each for each in given if len(each) >= MIN_SECRET_CHARACTERS), key=len, reverse=True)
+        self._secrets = sorted(
+            (secret for secret in given if len(secret) >= MIN_SECRET_CHARACTERS), key=len, reverse=True
+        )
 
     async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
         async with self._call(key, _time_for((end or start) - start)) as store:
@@ -201,7 +208,8 @@ class _Obstore:
 
     async def put_parts(self, key: str, parts: AsyncIterator[Buffer]) -> None:
         failure: Exception | None = None
-        loop, patience_s = asyncio.get_running_loop(), _time_for(PARTS_AT_ONCE * PART_BYTES)
+        loop = asyncio.get_running_loop()
+        patience_s = _time_for(PARTS_AT_ONCE * PART_BYTES)
 
         async def watched() -> AsyncIterator[Buffer]:
             nonlocal failure
@@ -251,7 +259,9 @@ class _Obstore:
                 found = await anext(stream, None)
             if found is None:
                 return
-            yield [Listed(each["path"], each["size"], int(each["last_modified"].timestamp() * 1000)) for each in found]
+            yield [
+                Listed(entry["path"], entry["size"], int(entry["last_modified"].timestamp() * 1000)) for entry in found
+            ]
 
     async def folders(self) -> Sequence[str]:
         async with self._call("") as store:
@@ -295,10 +305,14 @@ class _Obstore:
             except OSError as error:
                 raise ValueError(f"the folder {self._folder} can't be made: {error.strerror}") from None
             return LocalStore(self._folder, automatic_cleanup=False)
-        settings, scheme = self._settings, urlsplit(self._url).scheme
-        for name in HEADER_VARIABLES if scheme == "s3" else ():
-            if not re.fullmatch(r"[!-~]*", os.environ.get(name, "")):
-                raise ValueError(f"the variable {name} has a line ending, or another character that can't be sent")
+
+        settings = self._settings
+        scheme = urlsplit(self._url).scheme
+        if scheme == "s3":
+            for name in HEADER_VARIABLES:
+                if not re.fullmatch(r"[!-~]*", os.environ.get(name, "")):
+                    raise ValueError(f"the variable {name} has a line ending, or another character that can't be sent")
+
         endpoint = settings.remote_storage_endpoint
         keys = zip(
             KEY_OPTIONS[scheme], (settings.remote_storage_access_key, settings.remote_storage_secret_key), strict=True

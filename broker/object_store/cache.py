@@ -98,17 +98,20 @@ class BlockCache:
         self._room_bytes: int | None = None
         self._thread = Background("walrus-cache")
         self._names = count()
+
         self._blocks: OrderedDict[Key, CachedBlock] = OrderedDict()
         """The least recently used first."""
         self._unread: dict[Key, float] = {}
         """The blocks that wait for their first reader, and since when."""
         self._promised_bytes = 0
         """The cache space taken by unread blocks and by those being downloaded."""
+
         self._passed: OrderedDict[Key, None] = OrderedDict()
         """The cached blocks that were read to their end once, and not again, oldest first."""
         self._passed_bytes = 0
         self._remembered: OrderedDict[Key, None] = OrderedDict()
         """The blocks that were read to their end, including evicted blocks."""
+
         self._in_memory: OrderedDict[Key, None] = OrderedDict()
         """The blocks that couldn't be written, oldest first."""
         self.size_bytes = 0
@@ -139,6 +142,7 @@ class BlockCache:
         if key in self._remembered:
             self._remembered.move_to_end(key)
             return
+
         self._remembered[key] = self._passed[key] = None
         self._passed_bytes += self._blocks[key].cost_bytes
         if len(self._remembered) > MAX_REMEMBERED:
@@ -146,12 +150,15 @@ class BlockCache:
 
     def reserve(self, key: Key, size_bytes: int, indexes: SegmentIndexes, *, is_awaited: bool) -> CachedBlock | None:
         """Make room for a block, if that is possible now. Read-ahead leaves half of the cache to waiting readers."""
-        now_s, cost = self._shared.clock.monotonic(), max(size_bytes, MIN_COST_BYTES)
+        now_s = self._shared.clock.monotonic()
+        cost = max(size_bytes, MIN_COST_BYTES)
         limit = self._max_bytes() if self._room_bytes is None else min(self._max_bytes(), self._room_bytes)
+
         while self._unread and (oldest := next(iter(self._unread.items())))[1] < now_s - KEEP_UNREAD_S:
             self._release(oldest[0])
         if not is_awaited and self._promised_bytes + cost > limit // 2:
             return None
+
         while self._passed_bytes > MAX_PASSED_BYTES:
             self.remove(next(iter(self._passed)))
         while self._blocks and self.size_bytes + cost > limit:
@@ -159,6 +166,7 @@ class BlockCache:
             if spare is None:
                 return None
             self.remove(spare)
+
         block = self._blocks[key] = CachedBlock(cost, indexes, self._files)
         self.size_bytes += cost
         self._promised_bytes += cost
@@ -181,6 +189,7 @@ class BlockCache:
         # `reserve` can't know which writes will fail, so it may have promised more than fits here.
         while self._in_memory and self.memory_bytes + block.cost_bytes > MAX_MEMORY_BYTES:
             self.remove(next(iter(self._in_memory)))
+
         self._in_memory[key] = None
         self.memory_bytes += block.cost_bytes
         block.files = cast(Files, _BlockInMemory(data))

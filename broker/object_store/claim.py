@@ -142,7 +142,8 @@ class Claim:
             raise failure
 
     async def _begin_turn(self) -> None:
-        folder, index = await self.check(), self._image.applied_index
+        folder = await self.check()
+        index = self._image.applied_index
         try:
             try:
                 await self._turns.begin(folder)
@@ -153,6 +154,7 @@ class Claim:
                 self._confirmed = folder, index
         except KafkaError as error:
             raise _as_store_error(error) from None
+
         if self._turns.is_exclusive:
             self._made.clear()
 
@@ -172,10 +174,14 @@ class Claim:
             )
         try:
             while not ((folder := image.store.folder) and await self._has_label(folder)):
-                await (self._mark_again(folder) if folder else self._make_folder(""))
+                if folder:
+                    await self._mark_again(folder)
+                else:
+                    await self._make_folder("")
         except KafkaError as error:
             self._checked = ""
             raise _as_store_error(error) from None
+
         self._checked = folder
         return folder
 
@@ -188,12 +194,19 @@ class Claim:
 
     async def _mark_again(self, folder: str) -> None:
         """Write the folder's missing label again, unless the URL seems to lead to the wrong store."""
-        image, url = self._image, self._parts.settings.remote_storage_url
-        slicer, has_objects, is_all_held = self._parts.slicer, False, True
+        image = self._image
+        url = self._parts.settings.remote_storage_url
+        slicer = self._parts.slicer
+
+        has_objects = False
         async for some in self._bucket.list(f"{folder}/{SEGMENTS}"):
-            for each in () if has_objects else some:
-                has_objects = has_objects or await slicer.run(segment_at(image, each.key)) is not None
+            for listed in some:
+                if has_objects:
+                    break
+                has_objects = await slicer.run(segment_at(image, listed.key)) is not None
+
         if not has_objects:
+            is_all_held = True
             async for held in slicer.each(sealed_segments(image)):
                 if held is not None and is_in_folder(held.segment.stored_key, folder) and not held.segment.holders:
                     is_all_held = False
@@ -204,16 +217,19 @@ class Claim:
                     "lost for good, create that object, with any content"
                 )
             await self._check_owner()
+
         await self._bucket.put(f"{folder}/{LABEL}", f"{self._parts.me.cluster_id}\n".encode())
         logger.error("%s had lost %s/%s. What else it lacks is stored again from the nodes", url, folder, LABEL)
         self._confirmed = "", -1
         self._on_emptied()
+
         if await self._owner() is None:
             await self._bucket.create(OWNER, f"{image.store.owner}\n".encode())
 
     async def _do_all_miss_it(self) -> bool:
         """Whether all live nodes find the folder empty. If only some do, those nodes have a wrong URL."""
-        image, me = self._image, self._parts.me.node_id
+        image = self._image
+        me = self._parts.me.node_id
         others = {node.id for node in image.live_nodes} - {me}
         if others and image.supports(Feature.STORE_TURNS) and me not in image.store_lineage.missed_by:
             await self._parts.proposer.propose(MissFolder(node_id=me))
@@ -230,6 +246,7 @@ class Claim:
         if (owner := await self._owner()) is None:
             await self._bucket.create(OWNER, f"{wanted}\n".encode())
             owner = await self._owner() or wanted  # an archived object exists, but can't be read
+
         if owner != wanted:
             url = self._parts.settings.remote_storage_url
             raise StoreError(
@@ -243,21 +260,29 @@ class Claim:
         The owner is recorded in the metadata before it is written to the store. The folder is created in the store
         before it is recorded in the metadata. In this order, a retry succeeds after a crash at any step.
         """
-        parts, image, bucket = self._parts, self._image, self._bucket
-        url, name = parts.settings.remote_storage_url, f"{parts.me.cluster_id}-{random_name()}"
+        parts = self._parts
+        image = self._image
+        bucket = self._bucket
+        url = parts.settings.remote_storage_url
+        name = f"{parts.me.cluster_id}-{random_name()}"
+
         if not image.store.owner:
             await parts.proposer.propose(ClaimStore(owner=name))
         await self._check_owner()
+
         await bucket.put(f"{name}/{LABEL}", f"{parts.me.cluster_id}\n".encode())
         await parts.proposer.propose(ClaimStore(folder=name, replaced_folder=replaced))
+
         if image.store.folder != name:  # another node was first
             await bucket.delete([f"{name}/{LABEL}"])
         elif former := image.store_lineage.former_folder:
             logger.warning(
                 "this cluster stores its segments in %s/%s from now on, and uploads them all again. It is a copy, or "
                 "has one, and leaves %s to the other",
-                url, name, former,
-            )  # fmt: skip
+                url,
+                name,
+                former,
+            )
         else:
             logger.info("this cluster stores its segments in %s/%s", url, name)
 

@@ -152,7 +152,8 @@ class Downloads:
 
     async def _get(self, segment: SealedSegment, start: int, end: int | None) -> Buffer:
         url, *parts = segment.stored_key.rsplit("/", KEY_PARTS) if "://" in segment.stored_key else ("",)
-        bucket, key = self.bucket_at(url), "/".join(parts) or segment.stored_key
+        bucket = self.bucket_at(url)
+        key = "/".join(parts) or segment.stored_key
         try:
             data = await bucket.get(key, start, end)
         except StoreError as error:

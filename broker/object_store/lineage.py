@@ -85,8 +85,8 @@ class Description(NamedTuple):
 
 
 def encode_origins(origins: Sequence[Origin]) -> str:
-    return json.dumps([each._asdict() for each in origins[-MAX_ORIGINS:]]) if origins else ""
+    return json.dumps([origin._asdict() for origin in origins[-MAX_ORIGINS:]]) if origins else ""
 
 
 def decode_origins(text: str) -> list[Origin]:
-    return [Origin(*(each[name] for name in Origin._fields)) for each in json.loads(text or "[]")]
+    return [Origin(*(fields[name] for name in Origin._fields)) for fields in json.loads(text or "[]")]

@@ -34,6 +34,7 @@ class Listings:
                 topic, index, segment_id = found
                 sealed = topic.partitions[index].sealed
                 segment = None if (place := place_of(sealed, segment_id)) is None else sealed[place]
+
             if segment is not None and segment.stored_key == key and size_bytes > segment.size_bytes:
                 self._ids.setdefault(_partition_in(key), array("i")).append(segment.id)
             else:
@@ -44,13 +45,16 @@ class Listings:
         self, topic: TopicImage, index: int, partition: PartitionImage, folder: str
     ) -> Steps[list[LocalSegment]]:
         """Returns the partition's segments and tails whose objects are missing or truncated."""
-        name, missing = f"{topic.id.hex()}-{index}", []
-        ids, others = set(self._ids.pop(name, ())), self._others.get(name, {})
+        name = f"{topic.id.hex()}-{index}"
+        missing = []
+        ids = set(self._ids.pop(name, ()))
+        others = self._others.get(name, {})
+
         for page in objects_of(partition):
-            for each in page:
-                is_listed = others.pop(each.stored_key, 0) > each.size_bytes or each.id in ids
-                if not is_listed and is_in_folder(each.stored_key, folder):
-                    missing.append(LocalSegment(topic.name, topic.id, index, each))
+            for segment in page:
+                is_listed = others.pop(segment.stored_key, 0) > segment.size_bytes or segment.id in ids
+                if not is_listed and is_in_folder(segment.stored_key, folder):
+                    missing.append(LocalSegment(topic.name, topic.id, index, segment))
             yield
         return missing
 
@@ -66,10 +70,13 @@ def unnamed_among(image: ClusterImage, keys: Iterable[str]) -> Steps[list[str]]:
     for _, own in groupby(keys, _partition_in):
         left = dict.fromkeys(own)
         found = next(filter(None, (partition_at(image, key) for key in left)), None)
-        for page in objects_of(found[0].partitions[found[1]]) if found else ():
-            for each in page:
-                left.pop(each.stored_key, None)
-            yield
+        if found:
+            topic, index, _segment_id = found
+            for page in objects_of(topic.partitions[index]):
+                for segment in page:
+                    left.pop(segment.stored_key, None)
+                yield
+
         unnamed += left
         yield
     return unnamed

@@ -101,6 +101,7 @@ class LocalRetention:
         partition = self._led.by_id.get(key[0], {}).get(key[1])
         if partition is None:
             return
+
         before_ms = self._parts.clock.now_ms() - partition.config.local_retention_ms
         for segment, is_due in await self._parts.slicer.run(self._candidates(partition, before_ms)):
             try:
@@ -120,8 +121,12 @@ class LocalRetention:
         latter is also due once a later segment is. As in Kafka, a segment is due by size if the later segments
         alone reach the limit.
         """
-        config, later_bytes, found = partition.config, partition.log.position, []
-        now_ms, is_later_due = self._parts.clock.now_ms(), False
+        config = partition.config
+        later_bytes = partition.log.position
+        found = []
+        now_ms = self._parts.clock.now_ms()
+        is_later_due = False
+
         for segment in partition.chain.sealed[::-1]:
             if segment.stored_key and self._staying(partition, segment) != segment.holders:
                 if 0 <= config.local_retention_bytes <= later_bytes:
@@ -130,6 +135,7 @@ class LocalRetention:
                     found.append((segment, is_later_due and segment.max_timestamp >= 0))
                 elif config.local_retention_ms >= 0 and segment.max_timestamp < before_ms:
                     found.append((segment, True))
+
             is_later_due = is_later_due or 0 <= segment.max_timestamp < before_ms
             later_bytes += segment.size_bytes
             yield

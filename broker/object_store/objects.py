@@ -62,7 +62,8 @@ class Table:
 
     def __init__(self) -> None:
         self.blocks: list[Block] = []
-        self.offsets, self.positions = array("I"), array("Q")
+        self.offsets = array("I")
+        self.positions = array("Q")
         self.aborts = Aborts()
         self.written_ms = 0
         """The modification time of the segment's file. Retention uses it for records without timestamps."""
@@ -85,7 +86,8 @@ class Table:
         return indexes
 
     def encode(self, segment: SealedSegment) -> bytes:
-        aborts, counts = self.aborts, (len(self.blocks), len(self.offsets), len(self.aborts))
+        aborts = self.aborts
+        counts = (len(self.blocks), len(self.offsets), len(self.aborts))
         parts = [_HEAD.pack(segment.first_offset, segment.size_bytes, self.written_ms, *counts)]
         parts += [_BLOCK.pack(*block) for block in self.blocks]
         columns = self.offsets, self.positions, aborts.producer_ids, aborts.first_offsets, aborts.marker_offsets
@@ -100,10 +102,12 @@ class Table:
         table = cls()
         _, _, table.written_ms, blocks, entries, aborts = _HEAD.unpack_from(payload)
         at = _HEAD.size + blocks * _BLOCK.size
-        table.blocks = [Block(*each) for each in _BLOCK.iter_unpack(payload[_HEAD.size : at])]
+        table.blocks = [Block(*fields) for fields in _BLOCK.iter_unpack(payload[_HEAD.size : at])]
+
         columns = []
         for kind, count in zip("IQqqq", (entries, entries, aborts, aborts, aborts), strict=True):
-            begin, at = at, at + count * array(kind).itemsize
+            begin = at
+            at = at + count * array(kind).itemsize
             columns.append(little_endian(array(kind, payload[begin:at])))
         table.offsets, table.positions = columns[:2]
         table.aborts = Aborts.of_columns(*columns[2:])
@@ -131,7 +135,8 @@ class LogBlocks:
         self._path = path
         self._segment = segment
         self._aborts = AbortFinder(segment.crossing_aborts)
-        self._position, self._next_offset = 0, segment.first_offset
+        self._position = 0
+        self._next_offset = segment.first_offset
         self._place: LogPlace | None = None
         self.table = Table()
         self.table.aborts = self._aborts.aborts
@@ -148,16 +153,21 @@ class LogBlocks:
 
     def next_block(self) -> bytes:
         """Raises DamagedLog, OSError."""
-        files, table = self._files, self.table
+        files = self._files
+        table = self.table
         table.written_ms = files.modified_ms(self._path)
+
         fd = files.open(self._path)
         try:
             self._place = self._place or LogPlace.of_sealed(self._segment, load_gaps(files, self._path, self._segment))
-            read, first_offset = partial(self._read, fd), self._next_offset
+            read = partial(self._read, fd)
+            first_offset = self._next_offset
             block = self._scan(read, self._place)
             data = read(block.size_bytes, block.position)
+
             # Verify the exact bytes that are uploaded, because the object may become the only copy.
-            end, pace = block.position + block.size_bytes, Pace()
+            end = block.position + block.size_bytes
+            pace = Pace()
             for _ in scan_log(read_from(data, block.position, read), block.position, end, first_offset, self._place):
                 pace.step()
         finally:
@@ -168,9 +178,14 @@ class LogBlocks:
         return data
 
     def _scan(self, read: Read, place: LogPlace) -> Block:
-        segment, table, pace = self._segment, self.table, Pace()
+        segment = self._segment
+        table = self.table
+        pace = Pace()
         begin = indexed = self._position
-        first_offset, first_entry, max_timestamp = -1, len(table.offsets), NO_TIMESTAMP
+        first_offset = -1
+        first_entry = len(table.offsets)
+        max_timestamp = NO_TIMESTAMP
+
         for at, header in scan_log(read, begin, segment.size_bytes, self._next_offset, place):
             if at == begin:
                 first_offset = header.base_offset
@@ -181,7 +196,8 @@ class LogBlocks:
             if segment.abort_count:
                 self._aborts.observe(header, marker_at(read, at, header))
             max_timestamp = max(max_timestamp, header.max_timestamp)
-            self._position, self._next_offset = at + header.size_bytes, header.last_offset + 1
+            self._position = at + header.size_bytes
+            self._next_offset = header.last_offset + 1
             if self._position - begin >= BLOCK_BYTES:
                 break
             pace.step()

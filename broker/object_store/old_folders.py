@@ -40,19 +40,21 @@ async def list_objects(
 async def last_upload_in(bucket: Bucket, folder: str, kinds: Sequence[str] = (SEGMENTS, TAILS)) -> int:
     """The index of the metadata log at which the folder's newest upload began, or -1. Raises StoreError."""
     listing = list_objects(bucket, folder, kinds=kinds)
-    return max([max((begun_at(each.key) for each in some), default=-1) async for some in listing], default=-1)
+    return max([max((begun_at(listed.key) for listed in some), default=-1) async for some in listing], default=-1)
 
 
 async def why_needed(origin: Origin, downloads: Downloads, slicer: TimeSlicer) -> str | None:
     """A reason to keep the old folder even after its segments are copied, or None. Raises StoreError."""
     if not origin.is_whole:
         return "the restore couldn't bring back everything"
+
     bucket = downloads.bucket_at(origin.other_url)
     by_folder = await snapshots_by_folder(bucket)
     if (names := by_folder.pop(origin.folder, None)) and names[-1].key != origin.snapshot:
         return "it has later snapshots than the one that was restored"
     if await last_upload_in(bucket, origin.folder) > origin.last_upload:
         return "it has segments that were stored after the restore"
+
     for folder, others in by_folder.items():
         if await _needs(bucket, others[-1], origin.folder, slicer):
             return f"the newest snapshot in {folder} needs objects in it"
@@ -87,11 +89,13 @@ class OldFolders:
             self._verdicts.add(folder)
 
     async def _judge(self, folder: str) -> None:
-        image, slicer = self._parts.image, self._parts.slicer
+        image = self._parts.image
+        slicer = self._parts.slicer
         origins = decode_origins(image.store_lineage.origins)
         if image.store_lineage.former_folder or not origins:
             logger.info("all stored segments are in %s now. Keep the old folder: it may have later records", folder)
             return
+
         old = origins[-1].folder
         try:
             if origins[-1].is_whole:
@@ -101,6 +105,7 @@ class OldFolders:
             logger.info("the copies of the segments in %s are verified after the next snapshot: %s", old, error)
             self._is_due = True
             return
+
         if reason is None:
             logger.info("this cluster no longer needs another folder: all of %s is in %s, and verified", old, folder)
         else:
@@ -112,15 +117,15 @@ class OldFolders:
         A restored segment is recognised by a leader epoch below its topic's `epoch_floor`.
         """
         image = self._parts.image
-        async for each in self._parts.slicer.each(sealed_segments(image)):
-            if each is None or (topic := image.topics.get(each.topic_id)) is None:
+        async for held in self._parts.slicer.each(sealed_segments(image)):
+            if held is None or (topic := image.topics.get(held.topic_id)) is None:
                 continue
-            if each.segment.size_bytes and each.segment.leader_epoch < topic.epoch_floor:
-                if each.segment.generation and not each.segment.stored_key:
+            if held.segment.size_bytes and held.segment.leader_epoch < topic.epoch_floor:
+                if held.segment.generation and not held.segment.stored_key:
                     continue  # compaction has rewritten it, and the snapshot names its original
-                if not each.segment.stored_key:
-                    raise StoreError(f"segment {each.segment.id} of {each.topic}-{each.index} isn't stored")
-                await self._downloads.verify(each.segment)
+                if not held.segment.stored_key:
+                    raise StoreError(f"segment {held.segment.id} of {held.topic}-{held.index} isn't stored")
+                await self._downloads.verify(held.segment)
 
 
 async def original_of(image: ClusterImage, segment: SealedSegment, downloads: Downloads) -> SealedSegment | None:
@@ -131,11 +136,15 @@ async def original_of(image: ClusterImage, segment: SealedSegment, downloads: Do
     """
     if not (origins := decode_origins(image.store_lineage.origins)):
         return None
-    url, (*_, partition, name) = origins[-1].other_url, segment.stored_key.split("/")
-    bucket, folder = downloads.bucket_at(url), origins[-1].folder
+
+    url = origins[-1].other_url
+    *_, partition, name = segment.stored_key.split("/")
+    bucket = downloads.bucket_at(url)
+    folder = origins[-1].folder
     alike = f"{folder}/{SEGMENTS}/{partition}/{name.rsplit('-', 2)[0]}-", f"{folder}/{TAILS}/"
+
     listing = list_objects(bucket, folder, partition)
-    for key in [each.key async for some in listing for each in some if each.key.startswith(alike)]:
+    for key in [listed.key async for some in listing for listed in some if listed.key.startswith(alike)]:
         original = replace(segment, stored_key=f"{url}/{key}" if url else key)
         if original == segment or not await downloads.is_intact(original):
             continue

@@ -81,11 +81,21 @@ class StoredReads:
             number = table.block_at(offset)
             if number == len(table.blocks):
                 return NOTHING_HERE
+
             cached = self._cache.get(key := (segment.stored_key, number))
             if cached is not None and cached.file is not None:
                 is_first_read = cached.used_s is None
                 try:
-                    records = self._cut(partition, segment, table, number, cached, offset, max_bytes, minimum_one)
+                    records = self._cut(
+                        partition,
+                        segment,
+                        table,
+                        number,
+                        cached,
+                        offset=offset,
+                        max_bytes=max_bytes,
+                        minimum_one=minimum_one,
+                    )
                 except DamagedLog as damage:
                     logger.warning("%s is damaged, and is downloaded again: %s", cached.file.path, damage)
                     self._cache.remove(key)
@@ -93,9 +103,11 @@ class StoredReads:
                 except (KafkaStorageError, OSError):
                     self._cache.remove(key)
                     raise
+
                 if is_first_read:
                     self._read_ahead(partition, segment, table, number, cached.ahead_bytes)
                 return records
+
         place = segment.stored_key, offset
         if (error := self._pending.error(place)) is not None:
             raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}")
@@ -114,6 +126,7 @@ class StoredReads:
                     cached = await self._await_block(segment, table, number)
                     assert cached.file is not None, "it has just been downloaded"
                     self._cache.use((segment.stored_key, number))
+
                     start = max(start_offset, block.first_offset)
                     place = _place_of(segment, block)._replace(leader_epoch=None)
                     found = await first_in_log(
@@ -131,24 +144,37 @@ class StoredReads:
         return await self._downloads.written_ms(segment)
 
     def _cut(
-        self, partition: Partition, segment: SealedSegment, table: Table, number: int, cached: CachedBlock,
-        offset: int, max_bytes: int, minimum_one: bool,
-    ) -> FileRegion | bytes | None:  # fmt: skip
-        files, block, index = cached.files, table.blocks[number], cached.indexes.offsets
+        self,
+        partition: Partition,
+        segment: SealedSegment,
+        table: Table,
+        number: int,
+        cached: CachedBlock,
+        offset: int,
+        max_bytes: int,
+        minimum_one: bool,
+    ) -> FileRegion | bytes | None:
+        files = cached.files
+        block = table.blocks[number]
+        index = cached.indexes.offsets
         assert cached.file is not None
         offset = max(offset, block.first_offset)
         self._cache.use((segment.stored_key, number))
-        verifier, place = self._shared.verifier, partial(_place_of, segment, block)
+
+        verifier = self._shared.verifier
+        place = partial(_place_of, segment, block)
         is_fresh = cached.is_in_memory or self._shared.clock.monotonic() - cached.filled_s < FRESH_S
         allowed_bytes = verifier.allowance(max_bytes, minimum_one)
         max_bytes = max_bytes if is_fresh else allowed_bytes
         if cached.is_in_memory:
             max_bytes = max(0, min(max_bytes, MAX_COPIED_BYTES - self._copied_bytes))
+
         region = cut_region(files, cached.file, index, place, offset, None, block.size_bytes, max_bytes, minimum_one)
         if not is_fresh:
             region = verifier.verified(region, index, place(), partition.notify)
         if region is None:
             return None
+
         cached.is_finished = region.position + region.size == block.size_bytes
         if cached.is_finished:
             self._cache.finish((segment.stored_key, number))
@@ -169,7 +195,8 @@ class StoredReads:
     def _with_aborts(
         self, region: FileRegion, segment: SealedSegment, table: Table, block: Block, cached: CachedBlock, offset: int
     ) -> bytes:
-        files, offsets = cached.files, range(offset, block.end_offset)
+        files = cached.files
+        offsets = range(offset, block.end_offset)
         region.handle.pin()  # the next call may unpin the file, which we still need
         try:
             cut = cut_committed(
@@ -181,6 +208,7 @@ class StoredReads:
             records = RecordsWithAborts(read_exactly(files, region.handle.fd, region.size, region.position))
         finally:
             region.handle.unpin()
+
         records.aborts = cut.aborts
         return records
 
@@ -197,7 +225,8 @@ class StoredReads:
 
     async def _await_block(self, segment: SealedSegment, table: Table, number: int) -> CachedBlock:
         """Raises StoreError."""
-        key, block = (segment.stored_key, number), table.blocks[number]
+        key = (segment.stored_key, number)
+        block = table.blocks[number]
         async with self._slots:
             while (cached := self._cache.get(key)) is None or cached.file is None:
                 if cached or self._cache.reserve(key, block.size_bytes, table.indexes_of(block), is_awaited=True):
@@ -230,6 +259,7 @@ class StoredReads:
         """Prefetch what follows a block, at its first read. The distance doubles each time, up to `MAX_AHEAD_BYTES`."""
         ahead = min(max(2 * so_far, BLOCK_BYTES), MAX_AHEAD_BYTES)
         left = self._prefetch(segment, table, number + 1, ahead, ahead)
+
         place = partition.chain.at_offset(segment.first_offset) + 1
         for later in partition.chain.sealed[place : place + MAX_AHEAD]:
             if left <= 0 or (later.size_bytes and (later.holders or not later.stored_key)):
@@ -245,7 +275,8 @@ class StoredReads:
         for number in range(first, len(table.blocks)):
             if left <= 0:
                 break
-            key, block = (segment.stored_key, number), table.blocks[number]
+            key = (segment.stored_key, number)
+            block = table.blocks[number]
             cached = self._cache.get(key)
             if cached is None and len(self._ahead) < MAX_AHEAD:
                 cached = self._cache.reserve(key, block.size_bytes, table.indexes_of(block), is_awaited=False)
@@ -253,6 +284,7 @@ class StoredReads:
                     self._ahead.run(self._download_ahead(segment, block, number), "reading ahead")
             if cached is None:
                 return 0
+
             cached.ahead_bytes = ahead
             left -= block.size_bytes
         return left

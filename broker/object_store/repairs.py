@@ -113,8 +113,8 @@ class Repairs:
         if (found := partition_at(self._image, key)) is None:
             return None
         topic, index, _ = found
-        tails = (each for each in topic.partitions[index].tails if each.stored_key == key)
-        return next((LocalSegment(topic.name, topic.id, index, each.as_segment()) for each in tails), None)
+        tails = (tail for tail in topic.partitions[index].tails if tail.stored_key == key)
+        return next((LocalSegment(topic.name, topic.id, index, tail.as_segment()) for tail in tails), None)
 
     async def _object_at(self, key: str) -> LocalSegment | None:
         return self._tail_at(key) or await self._segment_at(key)
@@ -129,14 +129,18 @@ class Repairs:
         return None
 
     async def _repair(self, key: str) -> None:
-        fault, current = await self._fault_of(key), await self._segment_at(key)
+        fault = await self._fault_of(key)
+        current = await self._segment_at(key)
         if isinstance(fault, DamagedObject) and current is not None and not current.segment.holders:
             await asyncio.sleep(LASTING_S)
-            fault, current = await self._fault_of(key), await self._segment_at(key)
+            fault = await self._fault_of(key)
+            current = await self._segment_at(key)
+
         if fault is not None and (tail := self._tail_at(key)) is not None:
             forget = ForgetTails(topic_id=tail.topic_id, partition=tail.index, lost_key=key)
             await self._parts.proposer.propose_batched(forget)
             _report(tail, fault)
+
         if fault is None or current is None:
             return
         if current.segment.holders:
@@ -164,7 +168,9 @@ class Repairs:
 
         The bytes come from leftover files on any live node, and from the object of ``source``.
         """
-        image, me, confirmed = self._image, self._parts.me.node_id, self._changes.own_confirmation()
+        image = self._image
+        me = self._parts.me.node_id
+        confirmed = self._changes.own_confirmation()
         asked = [node.id for node in image.live_nodes if node.id != me]
         try:
             await self._transfers.complete(source, asked)
@@ -178,14 +184,20 @@ class Repairs:
 
     async def _salvage(self, current: LocalSegment, fault: StoreError) -> None:
         """Rewrite the segment with only its intact batches. The damaged bytes are kept in a separate local file."""
-        changes, name, folder = self._changes, name_of(current), self._transfers.folder_of(current)
-        old, confirmed, kept_bytes = current.segment, changes.own_confirmation(), 0
+        changes = self._changes
+        name = name_of(current)
+        folder = self._transfers.folder_of(current)
+        old = current.segment
+        confirmed = changes.own_confirmation()
+        kept_bytes = 0
+
         if await self._download_rest(current):
             write = partial(salvage, self._files, folder, old, old.generation)
             current, (new, _) = await write_generation(changes, current, write)
             await self._transfers.run(name, partial(folder.set_aside_damaged, old.id, old.generation))
             if kept_bytes := new.size_bytes:
                 await changes.record(current, confirmed, confirmed, new)
+
         if not kept_bytes and not old.crossing_aborts:
             await changes.record(current, [], new=replace(old, generation=old.generation + 1, size_bytes=0))
         elif not kept_bytes:
@@ -194,17 +206,27 @@ class Repairs:
             await changes.record(current, confirmed, confirmed, stored_key="")
             if (held := find_sealed(self._image, name)) is not None:
                 await changes.record(held, [])
+
         logger.error(
             "%s-%d: %s, and no node has a replica. %d of %d bytes are left: "
             "consumers skip the rest of offsets %d to %d",
-            current.topic, current.index, fault, kept_bytes, old.size_bytes, old.first_offset, old.end_offset - 1,
-        )  # fmt: skip
+            current.topic,
+            current.index,
+            fault,
+            kept_bytes,
+            old.size_bytes,
+            old.first_offset,
+            old.end_offset - 1,
+        )
 
     async def _download_rest(self, current: LocalSegment) -> int:
         """Append the rest of the object to this node's file, without verifying it. Returns the file's size."""
-        segment, name, folder = current.segment, name_of(current), self._transfers.folder_of(current)
+        segment = current.segment
+        name = name_of(current)
+        folder = self._transfers.folder_of(current)
         await self._downloads.check_steady(segment)
         position = await self._transfers.download_rest(current)
+
         if position and segment.abort_count:
             with suppress(DamagedObject):  # without the table, only the aborts that the metadata knows stay aborted
                 aborts = (await self._downloads.table(segment)).aborts
@@ -227,13 +249,17 @@ class Repairs:
 
         The aim is to find damage while a holder can still upload the segment again.
         """
-        self._has_scrubbed, me, slicer = True, self._parts.me, self._parts.slicer
-        partitions = [each async for _, _, each in slicer.each(partitions_of(self._image.topics.values()))]
+        self._has_scrubbed = True
+        me = self._parts.me
+        slicer = self._parts.slicer
+
+        partitions = [partition async for _, _, partition in slicer.each(partitions_of(self._image.topics.values()))]
         first = me.incarnation * SPREAD % len(partitions) if partitions else 0
         async for partition in slicer.each(partitions[first:] + partitions[:first]):
-            keys = [each.stored_key for each in partition.tails if partition.open.leader == me.node_id]
+            keys = [tail.stored_key for tail in partition.tails if partition.open.leader == me.node_id]
             async for page in slicer.each(pages_of(partition)):
-                keys += [each.stored_key for each in page if each.holders[:1] == (me.node_id,)]
+                keys += [segment.stored_key for segment in page if segment.holders[:1] == (me.node_id,)]
+
             start = me.incarnation * SPREAD % len(keys) if keys else 0
             async for key in slicer.each(keys[start:] + keys[:start]):
                 if key:

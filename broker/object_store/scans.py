@@ -36,20 +36,20 @@ def pages_of(partition: PartitionImage) -> Iterator[list[SealedSegment]]:
 
 def objects_of(partition: PartitionImage) -> Iterator[list[SealedSegment]]:
     """Like `pages_of`, but only what has an object. The tails come first, because they may become sealed segments."""
-    yield [each.as_segment() for each in partition.tails if each.stored_key]
+    yield [tail.as_segment() for tail in partition.tails if tail.stored_key]
     for page in pages_of(partition):
-        yield [each for each in page if each.stored_key]
+        yield [segment for segment in page if segment.stored_key]
 
 
 def partitions_of(topics: Iterable[TopicImage]) -> Iterator[tuple[TopicImage, int, PartitionImage]]:
-    return ((topic, index, each) for topic in list(topics) for index, each in enumerate(topic.partitions))
+    return ((topic, index, partition) for topic in list(topics) for index, partition in enumerate(topic.partitions))
 
 
 def sealed_segments(image: ClusterImage) -> Iterator[LocalSegment | None]:
     """Yield all sealed segments, and now and then None so the caller can pause."""
     for topic, index, partition in partitions_of(image.topics.values()):
         for page in pages_of(partition):
-            yield from (LocalSegment(topic.name, topic.id, index, each) for each in page)
+            yield from (LocalSegment(topic.name, topic.id, index, segment) for segment in page)
             yield None
 
 
@@ -73,7 +73,7 @@ def segment_at(image: ClusterImage, key: str) -> Steps[LocalSegment | None]:
     if place is None or partition.sealed[place].stored_key != key:
         # A tail that has become a segment has another id than its key says, and so may the segments after it.
         for page in pages_of(partition):
-            if moved := [each for each in page if each.stored_key == key]:
+            if moved := [segment for segment in page if segment.stored_key == key]:
                 return LocalSegment(topic.name, topic.id, index, moved[0])
             yield
         return None
@@ -104,7 +104,9 @@ class Scans:
         for topic, index, partition in partitions_of(topics):
             for page in pages_of(partition):
                 own = f"{image.store.folder}/"
-                for segment in [each for each in page if each.size_bytes and not each.stored_key.startswith(own)]:
+                for segment in [
+                    sealed for sealed in page if sealed.size_bytes and not sealed.stored_key.startswith(own)
+                ]:
                     self._on_found(LocalSegment(topic.name, topic.id, index, segment))
                     yield
                 yield

@@ -114,12 +114,15 @@ class SnapshotDecoder:
         """The first piece must have the whole head, unless the object is shorter."""
         view = memoryview(data)
         if not self._start:
-            self._start, view = bytes(view[:_START_BYTES]), view[_START_BYTES:]
+            self._start = bytes(view[:_START_BYTES])
+            view = view[_START_BYTES:]
             self._checksum = crc32c(self._start[_PREFIX.size :])
             self._keys_left = _HEAD.unpack_from(self._start, _PREFIX.size)[1] if len(view) else 0
+
         for piece in _pieces(view):
             self._checksum = crc32c(piece, self._checksum)
-            lines, rest = piece[: self._keys_left], piece[self._keys_left :]
+            lines = piece[: self._keys_left]
+            rest = piece[self._keys_left :]
             self._keys_left -= len(lines)
             if self._on_keys is None:
                 self._rest.write(rest)
@@ -157,6 +160,7 @@ async def write_snapshot(
     if size_bytes > PART_BYTES:
         await bucket.put_parts(name.key, slicer.each(pieces))
         return
+
     whole = BytesIO()
     async for piece in slicer.each(pieces):
         whole.write(piece)
@@ -167,7 +171,8 @@ async def read_snapshot(
     bucket: Bucket, name: SnapshotName, slicer: TimeSlicer, on_keys: Callable[[list[str]], object] | None = None
 ) -> SnapshotContent:
     """See `SnapshotDecoder` for ``on_keys``. Raises ObjectMissing, DamagedObject, and other StoreErrors."""
-    decoder, size_bytes = SnapshotDecoder(name.key, on_keys), await bucket.size_of(name.key)
+    decoder = SnapshotDecoder(name.key, on_keys)
+    size_bytes = await bucket.size_of(name.key)
     for at in range(0, size_bytes, READ_BYTES):
         await slicer.run(decoder.feed(await bucket.get(name.key, at, min(at + READ_BYTES, size_bytes))))
     return decoder.end()
@@ -177,9 +182,9 @@ async def snapshots_in(bucket: Bucket, folder: str) -> list[SnapshotName]:
     """Oldest first. Raises StoreError."""
     found = []
     async for some in bucket.list(f"{folder}/{SNAPSHOTS}"):
-        for each in some:
-            match = re.fullmatch(NAME, each.key.rpartition("/")[2])
-            if match and (name := SnapshotName(folder, int(match[1]), int(match[2]))).key == each.key:
+        for listed in some:
+            match = re.fullmatch(NAME, listed.key.rpartition("/")[2])
+            if match and (name := SnapshotName(folder, int(match[1]), int(match[2]))).key == listed.key:
                 found.append(name)
     return sorted(found)
 

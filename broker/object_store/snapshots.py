@@ -117,16 +117,19 @@ class Snapshots:
         self._claim = claim
         self._health = health
         self._rewrites = rewrites
+
         self._stale: Sequence[StalePartition] = ()
         """The stale partitions of the snapshot `_described`, oldest first."""
         self._described: SnapshotName | None = None
         self._newest_ms: int | None = None
         """When the newest snapshot was taken, or else when this node became the controller. None on other nodes."""
         self._due_ms = 0
+
         self._sealed_ms: int | None = None
         """When the segments with committed offsets were sealed, for a snapshot that isn't stored yet."""
         self._unsealed: dict[PartitionKey, int] = {}
         """The ids of the segments among those that couldn't be sealed."""
+
         self._chains: dict[PartitionKey, PartitionImage] = {}
         """The partitions of the snapshot that is being taken."""
         self._named: dict[SnapshotName, array[int]] = {}
@@ -181,6 +184,7 @@ class Snapshots:
         self._watch_stale()
         if self._newest_ms is None or self._newest_ms > now_ms:  # after a wrong clock, the age counts from now
             self._newest_ms = now_ms
+
         # A due time more than one interval ahead means that the interval or the clock has changed, so it is ignored.
         if 0 < self._due_ms - now_ms <= self._interval_ms:
             return
@@ -266,17 +270,20 @@ class Snapshots:
             if 0 <= now_ms - kept[-1].taken_ms < self._interval_ms and kept[-1].log_index >= self._wanted_index:
                 await self._learn_stale(kept[-1])
                 return kept[-1]
+
         if self._sealed_ms is None or not 0 <= now_ms - self._sealed_ms < self._interval_ms:
             await self._seal_offsets()  # not for each retry, or small segments would pile up
             self._sealed_ms = now_ms
+
         name = await self._store_snapshot(
             kept, self._sealed_ms, min(UPLOADS_WAIT_S, max(self._interval_ms, EARLY_MS) / 1000)
         )
         self._sealed_ms = None
         self._newest_ms = name.taken_ms
+
         expired = expired_among([*kept, name], self._parts.settings.remote_snapshot_count, self._interval_ms)
         try:
-            await self._claim.delete([each.key for each in expired], name.log_index)
+            await self._claim.delete([old.key for old in expired], name.log_index)
         except StoreError as error:
             self._health.failed(EXPIRY, error, self._interval_ms / 1000)
         else:
@@ -359,6 +366,7 @@ class Snapshots:
         topic = self._image.topics_by_name.get(name)
         if topic is None or not ((config := self._log_config(topic)).is_stored and config.is_reserved):
             return
+
         for some in batches(range(len(topic.partitions)), SEALS_AT_ONCE):
             open_ids = {index: topic.partitions[index].open.id for index in some}
             seals = [self._rollovers.roll_over(topic.id, index, reason=RolloverReason.AGE) for index in some]
@@ -463,14 +471,15 @@ class Snapshots:
         async for some in slicer.each(_keys_of(list(self._chains.values()))):
             for key in some:
                 left.pop(hash(key), None)
+
         names = [name for some in (await snapshots_by_folder(self._bucket)).values() for name in some]
         self._named = {name: self._named[name] for name in names if name in self._named}
         for name in names:
             if name not in self._named and (found := await self._keys_in(name, folder)) is not None:
                 self._named[name] = found
             async for hashes in slicer.each(batches(self._named.get(name, ()), KEYS_PER_STEP)):
-                for each in left.keys() & hashes:
-                    del left[each]
+                for key_hash in left.keys() & hashes:
+                    del left[key_hash]
         return list(left.values())
 
     async def _keys_in(self, name: SnapshotName, folder: str) -> array[int] | None:
@@ -502,12 +511,13 @@ def expired_among(names: list[SnapshotName], count: int, interval_ms: int) -> li
     for name in names[:-1]:
         if not (spaced and 0 <= name.taken_ms - spaced[-1].taken_ms < interval_ms):
             spaced.append(name)
+
     staying = {*[*spaced, names[-1]][-count:], max(names)}
     return [name for name in names if name not in staying]
 
 
 def _keys_of(partitions: Iterable[PartitionImage]) -> Iterator[list[str]]:
-    return ([each.stored_key for each in page] for partition in partitions for page in objects_of(partition))
+    return ([segment.stored_key for segment in page] for partition in partitions for page in objects_of(partition))
 
 
 def _copy_attribute(owner: object, name: str) -> object:

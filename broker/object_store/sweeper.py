@@ -135,15 +135,18 @@ class Sweeper:
             for key in keys:
                 if 0 <= begun_at(key) <= self._image.applied_index:
                     unnamed[key] = known.get(key, now_s)
-                    due += [key] if unnamed[key] <= now_s - self._delay_s else []
+                    if unnamed[key] <= now_s - self._delay_s:
+                        due.append(key)
                 yield
+
         while before:
             before.popitem()
             yield
         return due
 
     async def _delete(self, due: list[str]) -> None:
-        slicer, image = self._parts.slicer, self._image
+        slicer = self._parts.slicer
+        image = self._image
         if due := await self._unprotected(due):
             cutoff_index = max([begun_at(key) async for key in slicer.each(due)]) + 1
             await self._parts.proposer.propose(ClaimStore(floor=cutoff_index))
@@ -157,11 +160,11 @@ class Sweeper:
         """Repair missing objects. Returns the segments that are still neither in the store nor on any node."""
         lost = []
         for some in batches(unlisted, REPAIRS_AT_ONCE):
-            await asyncio.gather(*(self._repairs.repair(each.segment.stored_key) for each in some))
-            for each in some:
-                if find_sealed(self._image, name_of(each)) == each and not each.segment.holders:
+            await asyncio.gather(*(self._repairs.repair(held.segment.stored_key) for held in some))
+            for held in some:
+                if find_sealed(self._image, name_of(held)) == held and not held.segment.holders:
                     try:
-                        await self._bucket.size_of(each.segment.stored_key)  # a listing may be incomplete
+                        await self._bucket.size_of(held.segment.stored_key)  # a listing may be incomplete
                     except ObjectMissing:
-                        lost.append(each)
+                        lost.append(held)
         return lost

@@ -57,31 +57,46 @@ WHAT = "take the newest records"  # in reports, this follows "the object store c
 def usable_tails(image: ClusterImage, partition: Partition) -> list[Tail]:
     """The open segment's tails, up to the first that is lost, or is in another cluster's folder."""
     tails = of_segment(image.partition(partition.topic_id, partition.index).tails, partition.log.segment.id)
-    return list(takewhile(lambda each: is_in_folder(each.stored_key, image.store.folder), tails))
+    return list(takewhile(lambda tail: is_in_folder(tail.stored_key, image.store.folder), tails))
 
 
 def describe_tail(files: Files, log: OpenLog, place: LogPlace, before: Tail | None) -> Tail:
     """Scan the log from the end of the tail ``before`` to the end of ``place``. Raises DamagedLog, OSError."""
-    segment, pace = log.segment, Pace()
-    position, first_offset = (before.end_position, before.end_offset) if before else (0, segment.first_offset)
+    segment = log.segment
+    pace = Pace()
+    position = before.end_position if before else 0
+    first_offset = before.end_offset if before else segment.first_offset
     transactions = Transactions(first_offset, before.transactions if before else segment.transactions)
-    end_offset, max_timestamp, max_timestamp_offset = first_offset, NO_TIMESTAMP, NO_TIMESTAMP
+    end_offset = first_offset
+    max_timestamp = NO_TIMESTAMP
+    max_timestamp_offset = NO_TIMESTAMP
+
     fd = files.open(log.file.path)
     try:
         read = partial(read_exactly, files, fd)
         for at, header in scan_log(read, position, place.size_bytes, first_offset, place):
             transactions.observe(header, marker_at(read, at, header))
             if header.max_timestamp > max_timestamp:
-                max_timestamp, max_timestamp_offset = header.max_timestamp, header.base_offset
+                max_timestamp = header.max_timestamp
+                max_timestamp_offset = header.base_offset
             end_offset = header.last_offset + 1
             pace.step()
     finally:
         files.close(fd)
+
     return Tail(
-        segment.id, segment.leader_epoch, position, place.size_bytes - position, first_offset, end_offset,
-        max_timestamp, max_timestamp_offset, transactions.abort_count, tuple(transactions.crossing),
-        transactions.still_open(),
-    )  # fmt: skip
+        segment_id=segment.id,
+        leader_epoch=segment.leader_epoch,
+        position=position,
+        size_bytes=place.size_bytes - position,
+        first_offset=first_offset,
+        end_offset=end_offset,
+        max_timestamp=max_timestamp,
+        max_timestamp_offset=max_timestamp_offset,
+        abort_count=transactions.abort_count,
+        crossing_aborts=tuple(transactions.crossing),
+        transactions=transactions.still_open(),
+    )
 
 
 class Tails:
@@ -171,7 +186,8 @@ class Tails:
                 return await self._put(partition, log, place, folder)
         except (OSError, DamagedLog) as error:
             if self._is_open(partition, log):
-                log.is_damaged |= isinstance(error, DamagedLog)
+                if isinstance(error, DamagedLog):
+                    log.is_damaged = True
                 partition.mark_open_log_suspect()
                 raise StoreError(f"this node's copy of {partition} can't be read: {error}") from error
         return None
@@ -183,10 +199,13 @@ class Tails:
         tails = usable_tails(self._image, partition)
         if tails and tails[-1].end_position >= place.size_bytes:
             return None
+
         staying = tails[: begin_of_next(tails, place.size_bytes)]
         tail = await self._thread.run(partial(describe_tail, self._files, log, place, staying[-1] if staying else None))
-        index, name = self._image.applied_index, (partition.topic_id, partition.index, tail.segment_id)
+        index = self._image.applied_index
+        name = (partition.topic_id, partition.index, tail.segment_id)
         tail = tail._replace(stored_key=tail_key(folder, *name, tail.position, index, random_name()))
+
         segment = tail.as_segment()
         parts = self._uploads.parts_of(LogBlocks(self._files, log.file.path, segment, tail.position))
         await self._uploads.put(segment, parts)
@@ -205,11 +224,12 @@ async def _sync(partition: Partition) -> None:
 def _commands(tails: Sequence[NewTail]) -> Iterator[RecordTails]:
     some: list[NewTail] = []
     listed = 0
-    for each in tails:
-        count = len(each.tail.transactions) + len(each.tail.crossing_aborts)
+    for new in tails:
+        count = len(new.tail.transactions) + len(new.tail.crossing_aborts)
         if some and listed + count > MAX_LISTED:
             yield RecordTails(tails=some)
-            some, listed = [], 0
-        some.append(each)
+            some = []
+            listed = 0
+        some.append(new)
         listed += count
     yield RecordTails(tails=some)

@@ -56,8 +56,10 @@ class Turns:
         """Check that this cluster wrote the newest turn. Returns the turns that can be deleted. Raises OtherWriter."""
         image = self._image
         for _ in range(MAX_ATTEMPTS):
-            lineage, stored = image.store_lineage, await self._stored(folder)
+            lineage = image.store_lineage
+            stored = await self._stored(folder)
             newest = max(stored, default=0)
+
             if newest > lineage.turn:
                 # This node's metadata may be behind. Committing an empty command brings it up to date.
                 await self._parts.proposer.propose(ClaimStore())
@@ -71,26 +73,29 @@ class Turns:
                 )
             else:
                 is_own = not newest or await self._is_by(folder, lineage.turn, lineage.writer)
+
             if image.store.folder != folder:
                 break
             if is_own:
                 return sorted(stored)[:-KEPT_TURNS]
-            if newest >= lineage.turn == image.store_lineage.turn:
+            if newest >= lineage.turn and lineage.turn == image.store_lineage.turn:
                 raise OtherWriter(f"another cluster writes in {folder}")
         raise StoreError("the cluster's folder or its turn keeps changing")
 
     async def begin(self, folder: str) -> None:
         """Write the next turn, which fences older clones. Raises OtherWriter if a clone wrote it first."""
-        image, turn = self._image, self._image.store_lineage.turn + 1
+        image = self._image
+        turn = self._image.store_lineage.turn + 1
         await self.verify(folder)
         if not image.supports(Feature.STORE_TURNS):
             return
+
         await self._parts.proposer.propose(BeginTurn(folder=folder, turn=turn, writer=random_name()))
         old = await self.verify(folder)
         if self.is_exclusive is None:
             await self._try_condition(folder)
         try:
-            await self._bucket.delete([_key(folder, each) for each in old])
+            await self._bucket.delete([_key(folder, old_turn) for old_turn in old])
         except StoreError as error:  # the sweeper reports a store that deletes nothing
             logger.debug("old turns stay: %s", error)
 
@@ -115,7 +120,7 @@ class Turns:
 
     async def _stored(self, folder: str) -> list[int]:
         listing = self._bucket.list(f"{folder}/{TURNS}")
-        names = [each.key.rpartition("/")[2] async for some in listing for each in some]
+        names = [listed.key.rpartition("/")[2] async for some in listing for listed in some]
         return [int(name) for name in names if name.isascii() and name.isdigit() and len(name) <= MAX_INDEX_DIGITS]
 
 

@@ -60,7 +60,8 @@ MAX_PROPOSALS = 10
 """The limit on attempts to record an object's key, if its segment's metadata keeps changing."""
 RECORD_AGAIN_S = 5.0
 """How often a node with a full disk tries to record the uploads for which the metadata log had no room."""
-NEW, FAILED = 0, 1
+NEW = 0
+FAILED = 1
 WHAT = "take segments"  # in reports, this follows "the object store can't"
 
 
@@ -92,6 +93,7 @@ class Uploads:
         self._health = health
         self._thread = Background("walrus-uploads")
         self._rewrites = rewrites
+
         self._small = self._new_queue(SMALL_AT_ONCE)
         self._large = self._new_queue(LARGE_AT_ONCE)
         self._small_rewrites = self._new_queue(SMALL_REWRITES_AT_ONCE)
@@ -128,7 +130,9 @@ class Uploads:
 
     async def stand_in(self) -> None:
         """Upload the segments that other holders have failed to upload in time, if this node can reach the store."""
-        stand_ins, slicer, clock = self.stand_ins, self._parts.slicer, self._parts.awake
+        stand_ins = self.stand_ins
+        slicer = self._parts.slicer
+        clock = self._parts.awake
         overdue = await slicer.run(
             stand_ins.overdue(lambda name: self._rank(find_sealed(self._image, name)), clock.monotonic())
         )
@@ -166,7 +170,8 @@ class Uploads:
 
         An object in another cluster's folder doesn't count, as it may vanish.
         """
-        segment, topic = current.segment, self._image.topics.get(current.topic_id)
+        segment = current.segment
+        topic = self._image.topics.get(current.topic_id)
         if not segment.size_bytes or topic is None or is_in_folder(segment.stored_key, self._image.store.folder):
             return False
         return bool(self._log_config(topic).is_stored)
@@ -188,6 +193,7 @@ class Uploads:
         if rank is None:
             self.stand_ins.taken.discard(name)
             return None
+
         if rank.before and name not in self.stand_ins.taken:
             self.stand_ins.watch(name, rank, self._parts.awake.monotonic())
             return None
@@ -229,18 +235,21 @@ class Uploads:
                 return
         except OSError as unreadable:
             error = unreadable
+
         what = f"segment {current.segment.id} of {current.topic}-{current.index}"
         self._health.failed(WHAT, StoreError(f"this node's copy of {what} can't be read: {error}"))
 
     async def _upload(self, current: LocalSegment) -> str:
         """Returns the key of a verified object. Raises StoreError, OSError, DamagedLog."""
-        segment, folder = current.segment, await self._claim.folder()
+        segment = current.segment
+        folder = await self._claim.folder()
         key = segment_key(folder, *current.key, self._image.applied_index, random_name())
         if self._parts.me.node_id in segment.holders:
             path = self._changes.transfers.folder_of(current).log_of(segment)
             parts = self.parts_of(LogBlocks(self._files, path, segment))
         else:
             parts = self._downloads.parts(segment)
+
         await self.put(replace(segment, stored_key=key), parts)
         # If a network folder was unmounted, the upload has gone to the local disk without an error.
         await self._claim.check()
@@ -254,6 +263,7 @@ class Uploads:
                 await self._bucket.put_parts(segment.stored_key, parts)
             else:
                 await self._bucket.put(segment.stored_key, b"".join([part async for part in parts]))
+
         await self._downloads.verify(segment)
         self._parts.metrics.store_uploads += 1
         self._parts.metrics.store_uploaded_bytes += segment.size_bytes

@@ -42,7 +42,8 @@ class Waiting:
         if tails and tails[-1].recorded_at > self._recorded_at:
             self._recorded_at = tails[-1].recorded_at
             self._unnamed.append((self._recorded_at, since_s if self.fresh_s is None else self.fresh_s))
-            self.fresh_s, self._asked_s = self._asked_s, None
+            self.fresh_s = self._asked_s
+            self._asked_s = None
         if position <= (tails[-1].end_position if tails else 0):
             self.fresh_s = self._asked_s = None
         elif self.fresh_s is None:

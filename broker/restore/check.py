@@ -35,6 +35,31 @@ class Checked(NamedTuple):
         return None if source.passed == source.name else source.passed.key
 
 
+async def _check_old_folder(survey: Survey, sources: Sources, downloads: Downloads, slicer: TimeSlicer) -> Checked:
+    """If the cluster was itself restored, find out whether it still needs the folder that it came from."""
+    source = survey.source
+    described = source.description
+    if described is None or not described.origins or described.former_folder:
+        return Checked(survey)
+
+    origin = described.origins[-1]
+    if not origin.other_url and origin.folder not in sources.by_folder:
+        return Checked(survey)
+
+    keys = (segment.stored_key for _, _, partition in source.image.partitions() for segment in partition.sealed)
+    if not all(is_in_folder(key, source.name.folder) for key in keys):
+        return Checked(survey, origin.folder, "its segments aren't all copied yet")
+    if survey.missing:
+        return Checked(survey, origin.folder, "it may have what is missing here")
+
+    try:
+        return Checked(survey, origin.folder, await why_needed(origin, downloads, slicer))
+    except NotRestorable:  # the old cluster's store was a local folder, and is gone
+        return Checked(survey)
+    except StoreError as error:  # the old folder isn't needed for a restore, so the check passes
+        return Checked(survey, origin.folder, f"it can't be compared: {error}")
+
+
 async def check_store(url: RestoreUrl, settings: Settings) -> Checked:
     """Raises NotRestorable, StoreError, SettingError."""
 
@@ -44,29 +69,16 @@ async def check_store(url: RestoreUrl, settings: Settings) -> Checked:
             raise NotRestorable(f"there is no such folder: {root}")
         return PatientBucket(open_bucket(root, settings))
 
-    bucket, slicer = open_patiently(url.root), TimeSlicer()
-    downloads, sources = Downloads(bucket, open_patiently, Metrics("", {}, {})), Sources(bucket, slicer)
+    bucket = open_patiently(url.root)
+    slicer = TimeSlicer()
+    downloads = Downloads(bucket, open_patiently, Metrics("", {}, {}))
+    sources = Sources(bucket, slicer)
     try:
         await sources.read()
         source = await sources.load(sources.choose(url, settings.ignored_folders))
-        survey, described = Survey(source, downloads, slicer, reads_all=True), source.description
+        survey = Survey(source, downloads, slicer, reads_all=True)
         await survey.run(sources)
-        if described is None or not described.origins or described.former_folder:
-            return Checked(survey)
-        origin = described.origins[-1]
-        if not origin.other_url and origin.folder not in sources.by_folder:
-            return Checked(survey)
-        keys = (each.stored_key for _, _, partition in source.image.partitions() for each in partition.sealed)
-        if not all(is_in_folder(key, source.name.folder) for key in keys):
-            return Checked(survey, origin.folder, "its segments aren't all copied yet")
-        if survey.missing:
-            return Checked(survey, origin.folder, "it may have what is missing here")
-        try:
-            return Checked(survey, origin.folder, await why_needed(origin, downloads, slicer))
-        except NotRestorable:  # the old cluster's store was a local folder, and is gone
-            return Checked(survey)
-        except StoreError as error:  # the old folder isn't needed for a restore, so the check passes
-            return Checked(survey, origin.folder, f"it can't be compared: {error}")
+        return await _check_old_folder(survey, sources, downloads, slicer)
     finally:
         await downloads.stop()
         await bucket.close()

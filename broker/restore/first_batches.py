@@ -70,13 +70,16 @@ class StoredGroups:
                 stored, value = decoded = GROUP_RECORDS.decode(record)
             except UnknownRecord:  # the coordinator reports it
                 continue
+
             if not isinstance(stored, OffsetCommitKey):
                 # Keep the keys in the order of their last write, because that order decides a group's type.
                 self._others.pop(record.key, None)
                 if value is not None:
                     self._others[record.key] = decoded
                 continue
-            group_id, key = stored.group, (stored.topic, stored.partition)
+
+            group_id = stored.group
+            key = (stored.topic, stored.partition)
             if value is None:
                 self.offsets.remove(group_id, key)
                 self.pending.remove(group_id, key)
@@ -92,9 +95,12 @@ class StoredGroups:
             if isinstance(value, GroupMetadataValue):
                 if value.members:
                     empty = GroupMetadataValue(
-                        protocol_type=value.protocol_type, generation=value.generation + 1, protocol=None, leader=None,
+                        protocol_type=value.protocol_type,
+                        generation=value.generation + 1,
+                        protocol=None,
+                        leader=None,
                         current_state_timestamp=now_ms,
-                    )  # fmt: skip
+                    )
                     yield StateRecord(key, empty)
             elif isinstance(value, ShareGroupMetadataValue | ShareStateValue):
                 continue
@@ -107,6 +113,7 @@ class StoredGroups:
     def lowered(self, image: ClusterImage) -> Iterator[StateRecord]:
         """The records that move a group's progress back, wherever it is past a partition's restored end."""
         yield from self._lowered_share_states(image)
+
         for group_id in self.offsets:
             for name, by_index in self.offsets.of(group_id).items():
                 topic = image.topics_by_name.get(name)
@@ -122,7 +129,8 @@ class StoredGroups:
     def _lowered_share_states(self, image: ClusterImage) -> Iterator[StateRecord]:
         for key, value in self._others.values():
             if isinstance(value, ShareStateValue) and (topic := image.topics.get(key.topic_id)) is not None:
-                state, lowered = state_of(value), None
+                state = state_of(value)
+                lowered = None
                 if key.partition < len(topic.partitions):
                     opened = topic.partitions[key.partition].open
                     leader_epoch = min(state.leader_epoch, opened.leader_epoch)  # a higher one fences the new leader
@@ -134,7 +142,8 @@ class StoredGroups:
 def _batches(data: Buffer) -> Iterator[RecordBatch | Marker]:
     position = 0
     for batch in decode_batches(data):
-        start, position = position, position + batch.header.size_bytes
+        start = position
+        position = position + batch.header.size_bytes
         yield read_marker(data[start:position]) if batch.header.is_control else batch
 
 
@@ -146,13 +155,17 @@ def first_batches(opened: OpenSegment, pending: Iterable[int], changes: Sequence
     ``pending`` are the producers with uncommitted transactional offsets. ``opened`` doesn't list such a producer if its
     transaction ended in a segment that is lost.
     """
-    offset, epoch, log = opened.first_offset, opened.leader_epoch, []
-    for producer_id in dict.fromkeys([*(each.producer_id for each in opened.transactions), *pending]):
+    offset = opened.first_offset
+    epoch = opened.leader_epoch
+    log = []
+
+    for producer_id in dict.fromkeys([*(transaction.producer_id for transaction in opened.transactions), *pending]):
         marker = Marker(producer_id, MAX_PRODUCER_EPOCH, NO_NUMBER, is_commit=False)
         batch = bytearray(encode_marker(marker, now_ms))
         pack_place(batch, 0, offset, len(batch) - LOG_OVERHEAD_BYTES, epoch)
         log.append(bytes(batch))
         offset += 1
+
     for some in batches(changes, RECORDS_PER_BATCH):
         records = [GROUP_RECORDS.encode(change, now_ms, at) for at, change in enumerate(some, offset)]
         log.append(encode_batch(records, leader_epoch=epoch))

@@ -84,18 +84,21 @@ async def restore(
                 opened.push_async_callback(bucket.close)
             downloads = Downloads(bucket, open_patiently, parts.metrics)
             opened.push_async_callback(downloads.stop)
+
             if url.root.startswith("file://") and not files.exists(system.folder_of_url(url.root)):
                 raise NotRestorable("there is no such folder")  # any request would create the folder
             survey = await _survey(parts, url, downloads, PatientBucket(own_bucket) if other_url else None)
             plan = _adopt(survey, parts, founder, url, other_url)
         except (NotRestorable, KafkaError) as error:
             raise NotRestorable(f"can't restore from {settings.restore}: {error}") from None
+
         identity = replace(founder, restored_from=f"{url.root}/{survey.source.name.key}")
         thread = Background("walrus-restore")
         opened.push_async_callback(thread.stop)
         await thread.run(partial(folder.begin_restore, identity))
         await _write(plan, files, str(folder.path), thread, parts.clock.now_ms())
         await thread.run(folder.finish_restore)
+
     _report(plan, survey, identity, parts.clock.now_ms())
     return identity
 
@@ -105,24 +108,28 @@ async def _survey(parts: NodeParts, url: RestoreUrl, downloads: Downloads, elsew
 
     ``elsewhere`` is the new cluster's store, if it differs from the store that is restored from.
     """
-    settings, sources = parts.settings, Sources(downloads.bucket_at(""), parts.slicer)
+    settings = parts.settings
+    sources = Sources(downloads.bucket_at(""), parts.slicer)
     await sources.read()
     names = sources.choose(url, settings.ignored_folders)
+
     # A service file may repeat --restore at each start. Look for a newer cluster that an earlier run has founded.
-    root, later = url.root, sources.made_by(url)
+    root = url.root
+    later = sources.made_by(url)
     if elsewhere is not None and (found := await snapshots_by_folder(elsewhere)):
         root = str(settings.remote_storage_url).rstrip("/")
-        later = [each[-1] for folder, each in found.items() if each[-1] not in sources.by_folder.get(folder, ())]
-    if later := [each for each in later if each.folder not in settings.ignored_folders]:
+        later = [kept[-1] for folder, kept in found.items() if kept[-1] not in sources.by_folder.get(folder, ())]
+    if later := [name for name in later if name.folder not in settings.ignored_folders]:
         newest = max(later, key=attrgetter("taken_ms"))
         raise NotRestorable(
             f"a later cluster has stored snapshots until {utc(newest.taken_ms)}. To continue it, restore from "
             f"{root}/{newest.folder}/{SNAPSHOTS}. If it was only a practice, add --restore-ignore "
-            + ",".join([*settings.ignored_folders, *(each.folder for each in later)])
+            + ",".join([*settings.ignored_folders, *(name.folder for name in later)])
         )
+
     survey = Survey(await sources.load(names), downloads, parts.slicer, reads_all=False)
     await survey.run(sources)
-    if (unreadable := [each for each in survey.missing if each.is_unreadable]) and not url.name:
+    if (unreadable := [loss for loss in survey.missing if loss.is_unreadable]) and not url.name:
         raise NotRestorable(
             f"segments are missing or damaged ({len(unreadable)}), such as {unreadable[0]}. To restore without "
             f"them, name the snapshot: {url.root}/{survey.source.name.key}"
@@ -131,21 +138,34 @@ async def _survey(parts: NodeParts, url: RestoreUrl, downloads: Downloads, elsew
 
 
 def _adopt(survey: Survey, parts: NodeParts, founder: NodeIdentity, url: RestoreUrl, other_url: str) -> _Plan:
-    (name, image, description, passed), settings, now_ms = survey.source, parts.settings, parts.clock.now_ms()
+    name, image, description, passed = survey.source
+    settings = parts.settings
+    now_ms = parts.clock.now_ms()
     plan = _Plan(image)
     if founder.cluster_id == name.cluster_id:
         raise NotRestorable(f"cluster.id is {founder.cluster_id}, as in the old cluster: leave it out, or set another")
+
     if nodes := sorted(image.node_configs.keys() - {ALL_NODES}):
         plan.warnings.append(f"settings for single nodes aren't restored, and nodes {', '.join(nodes)} had some")
     if image.acls.rules and settings.authorizer == "none":
         plan.warnings.append("the ACLs have no effect, because this node has no authorizer")
+
     settings.change(image.node_configs.get(ALL_NODES, {}), {})
     if description is None:
         plan.warnings += keep_history(image, name.taken_ms, settings)
     else:
         plan.warnings += keep_defaults(image, description.topic_defaults, settings)
-    origin = Origin(str(url), other_url, name.key, passed.key, not survey.missing, survey.last_upload)
+
+    origin = Origin(
+        command_url=str(url),
+        other_url=other_url,
+        snapshot=name.key,
+        passed=passed.key,
+        is_whole=not survey.missing,
+        last_upload=survey.last_upload,
+    )
     new_image.give_to(image, founder.node_id, now_ms, [*(description.origins if description else ()), origin])
+
     for index, groups in enumerate(survey.groups):
         lowered = list(groups.lowered(image))
         plan.changes[index] = [*groups.emptied(now_ms), *lowered]
@@ -158,12 +178,15 @@ async def _write(plan: _Plan, files: Files, folder: str, thread: Background, now
     """Raises OSError."""
     topics = os.path.join(folder, TOPICS_FOLDER)
     await thread.run(partial(files.mkdir, topics))
+
     for topic, index, partition in plan.image.partitions():
-        pending, changes = (plan.pending[index], plan.changes[index]) if topic.name == OFFSETS_TOPIC else ([], [])
+        pending = plan.pending[index] if topic.name == OFFSETS_TOPIC else []
+        changes = plan.changes[index] if topic.name == OFFSETS_TOPIC else []
         if partition.sealed or partition.open.transactions:
             own = PartitionFolder(files, topics, topic.name, topic.id, index)
             log = first_batches(partition.open, pending, changes, now_ms)
             await thread.run(partial(write_open_segment, files, own, partition.open, log))
+
     await thread.run(partial(write_metadata, files, os.path.join(folder, METADATA_FOLDER), plan.image))
 
 
@@ -187,21 +210,33 @@ def write_metadata(files: Files, folder: str, image: ClusterImage) -> None:
 
 def _report(plan: _Plan, survey: Survey, identity: NodeIdentity, now_ms: int) -> None:
     """Log what was restored, and then what is missing."""
-    name, missing = survey.source.name, survey.missing
+    name = survey.source.name
+    missing = survey.missing
     logger.warning("restored cluster %s as %s, from %s", name.cluster_id, identity.cluster_id, survey.summary(now_ms))
+
+    aborted = {
+        transaction.producer_id
+        for _, _, partition in plan.image.partitions()
+        for transaction in partition.open.transactions
+    }
     logger.warning(
         "what wasn't stored is lost. Committed offsets that were lowered to their partition's end: %d. Open "
         "transactions that were aborted: %d",
         plan.lowered_offsets,
-        len({each.producer_id for _, _, partition in plan.image.partitions() for each in partition.open.transactions}),
+        len(aborted),
     )
-    for line in (*survey.recency_lines(now_ms), *plan.warnings, *(f"left out {each}" for each in missing[:MAX_LISTED])):
+
+    left_out = [f"left out {loss}" for loss in missing[:MAX_LISTED]]
+    for line in (*survey.recency_lines(now_ms), *plan.warnings, *left_out):
         logger.warning("%s", line)
+
     if missing:
         logger.warning(
             "the restore is incomplete. Segments that are missing: %d. Keep the folder %s. `walrusmq store check %s` "
             "lists them all",
-            len(missing), name.folder, identity.restored_from,
-        )  # fmt: skip
+            len(missing),
+            name.folder,
+            identity.restored_from,
+        )
     else:
         logger.warning("no stored segment is missing")

@@ -26,10 +26,12 @@ def use_tails(partition: PartitionImage, unreadable: Container[str]) -> list[Sea
 
     Call this last: it changes the ids of segments, which then no longer match the keys of their objects.
     """
-    tails, partition.tails = partition.tails, ()
+    tails = partition.tails
+    partition.tails = ()
     if not tails:
         return []
-    readable = [each for each in partition.sealed if each.stored_key and each.stored_key not in unreadable]
+
+    readable = [segment for segment in partition.sealed if segment.stored_key and segment.stored_key not in unreadable]
 
     def is_free(tail: Tail) -> bool:
         place = bisect_right(readable, tail.first_offset, key=_END)
@@ -37,8 +39,9 @@ def use_tails(partition: PartitionImage, unreadable: Container[str]) -> list[Sea
 
     used = []
     for _, own in groupby(tails, attrgetter("segment_id")):
-        if free := [each for each in takewhile(is_free, own) if each.end_offset > partition.log_start_offset]:
+        if free := [tail for tail in takewhile(is_free, own) if tail.end_offset > partition.log_start_offset]:
             used += _insert(partition, free)
+
     partition.sealed = list(_renumbered(partition.sealed))
     if partition.sealed:
         partition.open = replace(partition.open, id=max(partition.open.id, partition.sealed[-1].id + 1))
@@ -47,14 +50,18 @@ def use_tails(partition: PartitionImage, unreadable: Container[str]) -> list[Sea
 
 def _insert(partition: PartitionImage, tails: Sequence[Tail]) -> list[SealedSegment]:
     """Put consecutive tails in the place of what the chain has at their offsets. What it has around them stays lost."""
-    sealed, first, last = partition.sealed, tails[0], tails[-1]
+    sealed = partition.sealed
+    first = tails[0]
+    last = tails[-1]
     begin = bisect_right(sealed, first.first_offset, key=_END)
-    replaced = list(takewhile(lambda each: each.first_offset < last.end_offset, sealed[begin:]))
-    new = [each.as_segment() for each in tails]
+    replaced = list(takewhile(lambda segment: segment.first_offset < last.end_offset, sealed[begin:]))
+    new = [tail.as_segment() for tail in tails]
     chain = list(new)
-    if replaced and replaced[0].first_offset < first.first_offset > partition.log_start_offset:
-        earlier = tuple(each for each in replaced[0].crossing_aborts if each.marker_offset < first.first_offset)
+
+    if replaced and first.first_offset > max(replaced[0].first_offset, partition.log_start_offset):
+        earlier = tuple(abort for abort in replaced[0].crossing_aborts if abort.marker_offset < first.first_offset)
         chain.insert(0, _lost(replaced[0], replaced[0].first_offset, first.first_offset, earlier))
+
     aborts = last.unfinished(last.end_offset)
     if partition.open.id == last.segment_id:
         partition.open = replace(partition.open, first_offset=last.end_offset, transactions=last.transactions)
@@ -63,8 +70,9 @@ def _insert(partition: PartitionImage, tails: Sequence[Tail]) -> list[SealedSegm
     else:
         if replaced and (whole := replaced[-1]).size_bytes == last.end_position and not whole.generation:
             # The tails have all of the segment, so the later segments tell how its transactions end.
-            aborts = tuple(each for each in whole.crossing_aborts if each.marker_offset >= last.end_offset)
+            aborts = tuple(abort for abort in whole.crossing_aborts if abort.marker_offset >= last.end_offset)
         chain[-1] = replace(chain[-1], crossing_aborts=(*last.crossing_aborts, *aborts))
+
     sealed[begin : begin + len(replaced)] = chain
     return new
 
@@ -79,6 +87,6 @@ def _lost(segment: SealedSegment, first_offset: int, end_offset: int, aborts: tu
 def _renumbered(sealed: Sequence[SealedSegment]) -> Iterator[SealedSegment]:
     """Raise ids just enough that each is higher than the one before."""
     last_id = 0
-    for each in sealed:
-        last_id = max(each.id, last_id + 1)
-        yield each if each.id == last_id else replace(each, id=last_id)
+    for segment in sealed:
+        last_id = max(segment.id, last_id + 1)
+        yield segment if segment.id == last_id else replace(segment, id=last_id)

@@ -69,27 +69,46 @@ async def describe(
     The caller must still verify the object. If segments are missing before it, no open transactions are carried over.
     """
     transactions: Transactions | None = None
-    size_bytes, end_offset, epoch = 0, 0, opened.leader_epoch
+    size_bytes = 0
+    end_offset = 0
+    epoch = opened.leader_epoch
     max_timestamp = max_timestamp_offset = NO_TIMESTAMP
     spans: list[EpochSpan] = []
+
     async for header, marker in _batches(bucket, unnamed):
         if transactions is None:
             follows = unnamed.segment_id == opened.id or header.base_offset == opened.first_offset
             transactions = Transactions(header.base_offset, opened.transactions if follows else ())
         transactions.observe(header, marker)
+
         if header.max_timestamp > max_timestamp:
-            max_timestamp, max_timestamp_offset = header.max_timestamp, header.base_offset
-        size_bytes, end_offset = size_bytes + header.size_bytes, header.last_offset + 1
+            max_timestamp = header.max_timestamp
+            max_timestamp_offset = header.base_offset
+        size_bytes += header.size_bytes
+        end_offset = header.last_offset + 1
         epoch = max(epoch, header.partition_leader_epoch)
         extend_spans(spans, EpochSpan(header.partition_leader_epoch, header.base_offset, end_offset))
+
     head = table_head(await bucket.get(unnamed.key, size_bytes)) if 0 < size_bytes < unnamed.size_bytes else None
     if transactions is None or head is None or not opened.first_offset <= head[0] < end_offset:
         raise DamagedObject(f"the object {unnamed.key} is damaged, or doesn't fit its partition")
+
     segment = SealedSegment(
-        unnamed.segment_id, opened.leader, epoch, head[0], end_offset, size_bytes, max_timestamp, max_timestamp_offset,
-        (), unnamed.generation, 0, transactions.abort_count, tuple(transactions.crossing), unnamed.key,
+        id=unnamed.segment_id,
+        leader=opened.leader,
+        leader_epoch=epoch,
+        first_offset=head[0],
+        end_offset=end_offset,
+        size_bytes=size_bytes,
+        max_timestamp=max_timestamp,
+        max_timestamp_offset=max_timestamp_offset,
+        holders=(),
+        generation=unnamed.generation,
+        abort_count=transactions.abort_count,
+        crossing_aborts=tuple(transactions.crossing),
+        stored_key=unnamed.key,
         epochs=tuple(spans) if unnamed.generation and len(spans) > 1 else (),
-    )  # fmt: skip
+    )
     return segment, transactions.still_open()
 
 
@@ -100,9 +119,14 @@ async def stored_as(downloads: Downloads, old: SealedSegment, unnamed: Unnamed) 
         opened = OpenSegment(old.id, old.leader, old.leader_epoch, old.first_offset, ())
         found, _ = await describe(downloads.bucket_at(""), unnamed, opened)
         new = replace(
-            found, leader_epoch=old.leader_epoch, end_offset=old.end_offset, crossing_aborts=old.crossing_aborts,
-            abort_count=len((await downloads.table(found)).aborts), epochs=old.epochs,
-        )  # fmt: skip
+            found,
+            leader_epoch=old.leader_epoch,
+            end_offset=old.end_offset,
+            crossing_aborts=old.crossing_aborts,
+            abort_count=len((await downloads.table(found)).aborts),
+            epochs=old.epochs,
+        )
+
     await downloads.verify(new)
     return new
 
@@ -115,37 +139,54 @@ async def use_merged(downloads: Downloads, partition: PartitionImage, unnamed: U
     """
 
     def lacks_any(segments: Iterable[SealedSegment]) -> bool:
-        return any(each.size_bytes and (not each.stored_key or each.stored_key in faults) for each in segments)
+        return any(
+            segment.size_bytes and (not segment.stored_key or segment.stored_key in faults) for segment in segments
+        )
 
-    sealed, opened, own = partition.sealed, partition.open, place_of(partition.sealed, unnamed.segment_id)
+    sealed = partition.sealed
+    opened = partition.open
+    own = place_of(partition.sealed, unnamed.segment_id)
     if own is None:
-        is_wanted, end = unnamed.segment_id >= opened.id and unnamed.generation > 0, len(sealed)
+        is_wanted = unnamed.segment_id >= opened.id and unnamed.generation > 0
+        end = len(sealed)
     else:
-        is_wanted, end = unnamed.generation > sealed[own].generation and lacks_any(sealed[: own + 1]), own + 1
+        is_wanted = unnamed.generation > sealed[own].generation and lacks_any(sealed[: own + 1])
+        end = own + 1
     if not is_wanted:
         return False
-    found, _ = await describe(downloads.bucket_at(""), unnamed, OpenSegment(0, opened.leader, 0, 0, ()))
+
+    log_start = OpenSegment(id=0, leader=opened.leader, leader_epoch=0, first_offset=0, members=())
+    found, _ = await describe(downloads.bucket_at(""), unnamed, log_start)
     start = bisect_right(sealed, found.first_offset, hi=end, key=attrgetter("end_offset"))
-    pieces, before = sealed[start:end], []
+    pieces = sealed[start:end]
+    before = []
     if pieces and pieces[0].first_offset < found.first_offset:
         if pieces[0].stored_key or pieces[0].id == found.id:
             return False
         before = [replace(pieces[0], end_offset=found.first_offset)]  # a placeholder from `append`
-    if not (lacks_any(pieces) if own is not None else opened.first_offset < found.end_offset):
+
+    fills_gap = lacks_any(pieces) if own is not None else opened.first_offset < found.end_offset
+    if not fills_gap:
         return False
-    aborts, still_open = merged(pieces).crossing_aborts if pieces and not before else (), opened.transactions
+
+    aborts = merged(pieces).crossing_aborts if pieces and not before else ()
+    still_open = opened.transactions
     if own is None:  # follow the transactions that were open in it
-        earlier = tuple(each for each in opened.transactions if each.first_offset < found.first_offset)
+        earlier = tuple(
+            transaction for transaction in opened.transactions if transaction.first_offset < found.first_offset
+        )
         rewound = OpenSegment(found.id, opened.leader, 0, found.first_offset, (), transactions=earlier)
         found, still_open = await describe(downloads.bucket_at(""), unnamed, rewound)
         aborts += found.crossing_aborts
+
     whole = replace(
         found,
         end_offset=found.end_offset if own is None else sealed[own].end_offset,
         abort_count=len((await downloads.table(found)).aborts),
-        crossing_aborts=tuple(each for each in aborts if each.first_offset < found.first_offset),
+        crossing_aborts=tuple(abort for abort in aborts if abort.first_offset < found.first_offset),
     )
     await downloads.verify(whole)
+
     sealed[start:end] = [*before, whole]
     if own is None:
         partition.open = replace(
@@ -165,12 +206,24 @@ def append(partition: PartitionImage, segment: SealedSegment, still_open: Iterab
     """
     opened = partition.open
     if segment.id > opened.id and segment.first_offset > opened.first_offset:
-        aborts = tuple(Abort(each.producer_id, each.first_offset, opened.first_offset) for each in opened.transactions)
+        aborts = tuple(
+            Abort(transaction.producer_id, transaction.first_offset, opened.first_offset)
+            for transaction in opened.transactions
+        )
         gap = SealedSegment(
-            opened.id, opened.leader, opened.leader_epoch, opened.first_offset, segment.first_offset, 1,
-            NO_TIMESTAMP, NO_TIMESTAMP, (), crossing_aborts=aborts,
-        )  # fmt: skip
+            id=opened.id,
+            leader=opened.leader,
+            leader_epoch=opened.leader_epoch,
+            first_offset=opened.first_offset,
+            end_offset=segment.first_offset,
+            size_bytes=1,
+            max_timestamp=NO_TIMESTAMP,
+            max_timestamp_offset=NO_TIMESTAMP,
+            holders=(),
+            crossing_aborts=aborts,
+        )
         partition.sealed.append(gap)
+
     partition.sealed.append(segment)
     partition.open = replace(
         opened,
@@ -183,13 +236,16 @@ def append(partition: PartitionImage, segment: SealedSegment, still_open: Iterab
 
 async def _batches(bucket: Bucket, unnamed: Unnamed) -> AsyncIterator[tuple[BatchHeader, Marker | None]]:
     """Yield each batch's header and transaction marker. Stop at the object's trailing table, or at damage."""
-    data, begin, position = memoryview(b""), 0, 0
+    data = memoryview(b"")
+    begin = 0
+    position = 0
 
     async def read(size: int) -> memoryview:
         nonlocal data, begin
         if position + size > begin + len(data):
             end = min(unnamed.size_bytes, position + max(size, COPIED_BYTES))
-            data, begin = memoryview(await bucket.get(unnamed.key, position, end)), position
+            data = memoryview(await bucket.get(unnamed.key, position, end))
+            begin = position
         return data[position - begin : position - begin + size]
 
     while position + HEADER_BYTES <= unnamed.size_bytes and len(head := await read(HEADER_BYTES)) == HEADER_BYTES:
@@ -200,6 +256,7 @@ async def _batches(bucket: Bucket, unnamed: Unnamed) -> AsyncIterator[tuple[Batc
             or is_table(head)
         ):
             return
+
         marker = None
         if header.is_control:
             batch = bytes(await read(header.size_bytes))
@@ -207,5 +264,6 @@ async def _batches(bucket: Bucket, unnamed: Unnamed) -> AsyncIterator[tuple[Batc
                 marker = read_marker(batch)
             except KafkaError:
                 return
+
         yield header, marker
         position += header.size_bytes

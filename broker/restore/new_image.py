@@ -33,6 +33,7 @@ def keep_stored(partition: PartitionImage, unreadable: Container[str] = ()) -> N
     Transactions that were aborted in the dropped segments stay aborted.
     """
     _cut(partition)
+
     kept: list[SealedSegment] = []
     for segment in partition.sealed:
         if not segment.stored_key or segment.stored_key in unreadable:
@@ -43,12 +44,14 @@ def keep_stored(partition: PartitionImage, unreadable: Container[str] = ()) -> N
 
 
 def _cut(partition: PartitionImage) -> None:
-    sealed, opened = partition.sealed, partition.open
+    sealed = partition.sealed
+    opened = partition.open
     after_stored = next((at + 1 for at in reversed(range(len(sealed))) if sealed[at].stored_key), 0)
     place = next((at for at in range(after_stored, len(sealed)) if sealed[at].size_bytes), len(sealed))
     lost = sealed[place:]
     del sealed[place:]
     end_offset = lost[0].first_offset if lost else opened.first_offset
+
     # A transaction whose abort marker is lost counts as open, and is aborted again. A transaction whose commit marker
     # is lost stays committed.
     aborted = [
@@ -56,11 +59,15 @@ def _cut(partition: PartitionImage) -> None:
         for segment in lost
         for abort in segment.crossing_aborts
     ]
-    still_open = [each for each in (*aborted, *opened.transactions) if sealed and each.first_offset < end_offset]
+    still_open = [
+        transaction
+        for transaction in (*aborted, *opened.transactions)
+        if sealed and transaction.first_offset < end_offset
+    ]
     partition.open = replace(
         opened,
         first_offset=max(end_offset, partition.log_start_offset),
-        transactions=tuple(sorted(still_open, key=lambda each: each.first_offset)),
+        transactions=tuple(sorted(still_open, key=lambda transaction: transaction.first_offset)),
     )
 
 
@@ -69,25 +76,51 @@ def give_to(image: ClusterImage, node_id: int, now_ms: int, origins: Sequence[Or
 
     The last of the ``origins`` is this restore.
     """
-    floors, incarnation, alone = floors_beyond(image, now_ms), image.applied_index, (node_id,)
-    image.nodes = {node_id: NodeImage(node_id, incarnation, None, {}, "", image.feature_level, is_live=False)}
-    image.removed_nodes, image.deleted_topics = set(), {}
+    floors = floors_beyond(image, now_ms)
+    incarnation = image.applied_index
+    alone = (node_id,)
+
+    node = NodeImage(
+        id=node_id,
+        incarnation=incarnation,
+        rack=None,
+        listeners={},
+        software_version="",
+        highest_feature_level=image.feature_level,
+        is_live=False,
+    )
+    image.nodes = {node_id: node}
+    image.removed_nodes = set()
+    image.deleted_topics = {}
     image.node_configs = {name: configs for name, configs in image.node_configs.items() if name == ALL_NODES}
+
     image.next_producer_id = floors.producer_id
     image.first_epochs.floor = max(image.first_epochs.floor, floors.leader_epoch)
-    image.store, image.store_lineage = StoreClaim(image.store.owner), StoreLineage(origins=encode_origins(origins))
+    image.store = StoreClaim(image.store.owner)
+    image.store_lineage = StoreLineage(origins=encode_origins(origins))
+
     other_url = origins[-1].other_url
     for topic in image.topics.values():
         highest = max(partition.open.leader_epoch for partition in topic.partitions)
         topic.epoch_floor = epoch = max(topic.epoch_floor, floors.leader_epoch, highest + 1)
+
         for partition in topic.partitions:
             old = partition.open
-            partition.open = OpenSegment(old.id, node_id, epoch, old.first_offset, alone, False, old.transactions)
-            partition.assigned, partition.former_assigned, partition.member_incarnations = alone, (), (incarnation,)
+            partition.open = OpenSegment(
+                id=old.id,
+                leader=node_id,
+                leader_epoch=epoch,
+                first_offset=old.first_offset,
+                members=alone,
+                transactions=old.transactions,
+            )
+            partition.assigned = alone
+            partition.former_assigned = ()
+            partition.member_incarnations = (incarnation,)
             partition.cleaned = NOT_CLEANED  # the objects may be from before the last round
             partition.sealed = [
-                replace(each, leader=node_id, holders=(), stored_key=_key_at(other_url, each.stored_key))
-                for each in partition.sealed
+                replace(segment, leader=node_id, holders=(), stored_key=_key_at(other_url, segment.stored_key))
+                for segment in partition.sealed
             ]
 
 

@@ -30,8 +30,9 @@ def keep_defaults(image: ClusterImage, old: Mapping[str, str], settings: Setting
             continue
         if is_given and not _keeps_less(name, new, old[name]):
             continue
+
         topics = [
-            each for each in image.topics.values() if name not in each.configs and each.name not in INTERNAL_TOPICS
+            topic for topic in image.topics.values() if name not in topic.configs and topic.name not in INTERNAL_TOPICS
         ]
         for topic in topics:
             topic.configs = {**topic.configs, name: old[name]}
@@ -46,12 +47,18 @@ def keep_history(image: ClusterImage, taken_ms: int, settings: Settings) -> Iter
     """Like `keep_defaults`, for an old snapshot without defaults. Turns retention off where it would delete records."""
     unsure = False
     for topic in image.topics.values():
-        config, chains = log_config(topic.configs, settings), [each.sealed for each in topic.partitions if each.sealed]
+        config = log_config(topic.configs, settings)
+        chains = [partition.sealed for partition in topic.partitions if partition.sealed]
         if topic.name in INTERNAL_TOPICS or not chains:
             continue
-        unsure |= "retention.ms" not in topic.configs
+
+        if "retention.ms" not in topic.configs:
+            unsure = True
+
         is_too_old = any(0 <= chain[0].max_timestamp < taken_ms - config.retention_ms for chain in chains)
-        is_too_large = any(sum(each.size_bytes for each in chain[1:]) >= config.retention_bytes for chain in chains)
+        is_too_large = any(
+            sum(segment.size_bytes for segment in chain[1:]) >= config.retention_bytes for chain in chains
+        )
         for name, limit, is_past in (
             ("retention.ms", config.retention_ms, is_too_old),
             ("retention.bytes", config.retention_bytes, is_too_large),
@@ -59,6 +66,7 @@ def keep_history(image: ClusterImage, taken_ms: int, settings: Settings) -> Iter
             if name not in topic.configs and limit >= 0 and is_past:
                 topic.configs = {**topic.configs, name: "-1"}
                 yield f"{topic.name} had records that this node's default for {name} would delete, so it has {name}=-1"
+
     if unsure:
         yield "this snapshot doesn't have the old nodes' defaults for topics: check retention.ms and cleanup.policy"
 

@@ -71,17 +71,21 @@ class PatientBucket:
 
     async def _repeat(self, request: Callable[[], Awaitable[T]]) -> T:
         loop = asyncio.get_running_loop()
-        began_s, backoff = loop.time(), Backoff(FIRST_RETRY_S, LAST_RETRY_S)
+        began_s = loop.time()
+        backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
+
         while True:
             try:
                 answer = await request()
             except (ObjectMissing, Refused):
                 raise
             except StoreError as error:
-                self._has_answered |= isinstance(error, Throttled)
+                if isinstance(error, Throttled):
+                    self._has_answered = True
                 patience_s = THROTTLED_S if isinstance(error, Throttled) else FAILING_S
                 if not self._has_answered or loop.time() - began_s >= patience_s:
                     raise
+
                 if self._warnings.admit(loop.time()):
                     logger.warning("waiting for the object store: %s", error)
                 await backoff.sleep()

@@ -70,7 +70,7 @@ class Folder(NamedTuple):
     def continues(self, other: Folder) -> bool:
         if self.origins or self.former_folder:
             return any(
-                each.passed == other.newest.key and each.last_upload >= other.last_upload for each in self.origins
+                origin.passed == other.newest.key and origin.last_upload >= other.last_upload for origin in self.origins
             )
         return self.newest.cluster_id != other.newest.cluster_id and self.restored_ms >= other.newest.taken_ms
 
@@ -100,19 +100,23 @@ class Sources:
 
     async def read(self) -> None:
         self.by_folder = await snapshots_by_folder(self._bucket)
-        for folder, names in self.by_folder.items() if len(self.by_folder) > 1 else ():
-            self.folders[folder] = await self._descent(names)
-        passed = {origin.passed for each in self.folders.values() for origin in each.origins}
-        for folder, each in self.folders.items():
-            if each.newest.key in passed:
-                self.folders[folder] = each._replace(last_upload=await last_upload_in(self._bucket, folder))
+        if len(self.by_folder) > 1:
+            for folder, names in self.by_folder.items():
+                self.folders[folder] = await self._descent(names)
+
+        passed = {origin.passed for history in self.folders.values() for origin in history.origins}
+        for folder, history in self.folders.items():
+            if history.newest.key in passed:
+                self.folders[folder] = history._replace(last_upload=await last_upload_in(self._bucket, folder))
 
     async def _descent(self, names: list[SnapshotName]) -> Folder:
         try:
             source = await self.load(names, level=logging.DEBUG)
         except NotRestorable:  # without a readable snapshot, the folder continues no other
             return Folder(names[-1])
-        restored_ms, described = ORIGIN_MS + (source.image.first_epochs.floor + 1) * EPOCH_MS, source.description
+
+        restored_ms = ORIGIN_MS + (source.image.first_epochs.floor + 1) * EPOCH_MS
+        described = source.description
         if described is None:
             return Folder(names[-1], restored_ms=restored_ms)
         return Folder(names[-1], described.origins, described.former_folder, restored_ms)
@@ -124,16 +128,18 @@ class Sources:
             if not (names := [name for name in names if name.key.endswith(f"/{url.name}") or not url.name]):
                 raise NotRestorable("there is no such snapshot")
             return names
+
         if not (left := [folder for folder in self.by_folder if folder not in ignored]):
             raise NotRestorable(
                 "there is no snapshot. The URL must be the remote.storage.url of the old cluster, with its prefix"
             )
         if len(left) == 1:
             return self.by_folder[left[0]]
+
         folders = [self.folders[folder] for folder in left]
-        ends = [each for each in folders if not any(other.continues(each) for other in folders)] or folders
+        ends = [folder for folder in folders if not any(other.continues(folder) for other in folders)] or folders
         if len(ends) > 1:
-            choices = " or ".join(each.offered_at(url.root) for each in ends)
+            choices = " or ".join(folder.offered_at(url.root) for folder in ends)
             raise NotRestorable(
                 f"several clusters have stored snapshots there, and none continues the others. Name one: {choices}. "
                 "To leave out a practice restore instead, give its folder to --restore-ignore"
@@ -143,16 +149,19 @@ class Sources:
     def made_by(self, url: RestoreUrl) -> list[SnapshotName]:
         """The newest snapshot of each cluster that descends from an earlier restore with this same URL."""
         named = self.folders.get(url.folder)
-        return [
-            each.newest
-            for each in self.folders.values()
-            if named is not None
-            and (any(one.command_url == str(url) for one in each.origins) if each.origins else each.continues(named))
-        ]
+        if named is None:
+            return []
+
+        def is_descendant(folder: Folder) -> bool:
+            if folder.origins:
+                return any(origin.command_url == str(url) for origin in folder.origins)
+            return folder.continues(named)
+
+        return [folder.newest for folder in self.folders.values() if is_descendant(folder)]
 
     def shared_until_ms(self, name: SnapshotName) -> int:
         """Until when a clone of the cluster may have uploaded into this snapshot's folder. -1 if no clone is known."""
-        clones = (folder for folder, each in self.folders.items() if each.former_folder == name.folder)
+        clones = (folder for folder, history in self.folders.items() if history.former_folder == name.folder)
         return max((self.by_folder[folder][0].taken_ms + CLOCKS_APART_MS for folder in clones), default=-1)
 
     async def load(self, names: list[SnapshotName], level: int = logging.WARNING) -> Source:

@@ -73,6 +73,7 @@ class Survey:
         self._downloads = downloads
         self._slicer = slicer
         self._reads_all = reads_all
+
         self.missing: list[Missing] = []
         described = source.description
         listed = described.stale_partitions if described else None
@@ -81,6 +82,7 @@ class Survey:
             (stale.topic, stale.partition): stale for stale in listed or ()
         }
         """The partitions that are older than the snapshot, by topic and index. `missing` has them too."""
+
         self.groups: list[StoredGroups] = []
         """The groups in each partition of ``__consumer_offsets``."""
         self.later_segments = 0
@@ -94,19 +96,26 @@ class Survey:
         image = self._image
         self._dropped = new_image.drop_transactions(image)
         self.last_upload = await self._find_last_upload()
-        named = [(topic, each) for topic, _, chain in image.partitions() for each in chain.sealed if each.stored_key]
+
+        named = [
+            (topic, segment) for topic, _, chain in image.partitions() for segment in chain.sealed if segment.stored_key
+        ]
         faults = await self._faults_among(named)
-        await self._add_later({each.stored_key for _, each in named}, faults, sources)
-        tails = [(topic, each) for topic, _, chain in image.partitions() for each in use_tails(chain, faults)]
-        faults |= await self._faults_among((topic, each) for topic, each in tails if each.stored_key)
+        await self._add_later({segment.stored_key for _, segment in named}, faults, sources)
+
+        tails = [(topic, tail) for topic, _, chain in image.partitions() for tail in use_tails(chain, faults)]
+        faults |= await self._faults_among((topic, tail) for topic, tail in tails if tail.stored_key)
+
         async for topic, index, partition in self._slicer.each(image.partitions()):
             self._record_stale(topic, index, partition, faults)
             self._record_missing(topic, index, partition, faults)
             new_image.keep_stored(partition, faults)
-        offsets = image.topics_by_name.get(OFFSETS_TOPIC)
-        for partition in offsets.partitions if offsets else ():
-            self.groups.append(StoredGroups())
-            await self.groups[-1].load(partition, self._downloads, self._slicer)
+
+        if offsets := image.topics_by_name.get(OFFSETS_TOPIC):
+            for partition in offsets.partitions:
+                groups = StoredGroups()
+                await groups.load(partition, self._downloads, self._slicer)
+                self.groups.append(groups)
 
     async def _find_last_upload(self) -> int:
         """A result that is too low only makes a later restore ask which cluster is meant. Raises StoreError."""
@@ -124,13 +133,17 @@ class Survey:
 
     async def _faults_among(self, named: Iterable[tuple[TopicImage, SealedSegment]]) -> dict[str, StoreError]:
         """Check the segments' objects, and return the errors by key. Raises StoreError if the whole store fails."""
-        faults, left = {}, iter(named)
+        faults = {}
+        left = iter(named)
 
         async def read_some() -> None:
             for topic, segment in left:
                 is_read_whole = self._reads_all or topic.name == OFFSETS_TOPIC
                 try:
-                    await (self._downloads.verify(segment) if is_read_whole else self._downloads.read_table(segment))
+                    if is_read_whole:
+                        await self._downloads.verify(segment)
+                    else:
+                        await self._downloads.read_table(segment)
                 except StoreError as error:
                     faults[segment.stored_key] = await self._own_fault(error)
 
@@ -155,8 +168,11 @@ class Survey:
 
         If the user chose an older snapshot, only the segments that were sealed by its time are added.
         """
-        image, name = self._image, self.source.name
-        is_newest, shared_ms = self.source.passed == sources.by_folder[name.folder][-1], sources.shared_until_ms(name)
+        image = self._image
+        name = self.source.name
+        is_newest = self.source.passed == sources.by_folder[name.folder][-1]
+        shared_ms = sources.shared_until_ms(name)
+
         unnamed = await later_segments.unnamed_objects(self._downloads.bucket_at(""), name.folder, named)
         for (topic_id, index), objects in unnamed.items():
             topic = image.topics.get(topic_id)
@@ -167,16 +183,20 @@ class Survey:
                     self.stale[topic.name, index] = stale
 
                 await self._mend(partition, own, faults)
+
                 later = [found for found in objects if found.segment_id >= partition.open.id]
                 if not is_newest:
                     is_stale = (topic.name, index) in self.stale
                     later = [found for found in later if is_stale and begun_at(found.key) <= name.log_index]
-                if any(each.modified_ms <= shared_ms for each in later):
+                if any(found.modified_ms <= shared_ms for found in later):
                     why = "they were stored after the snapshot, by this cluster or by a copy of it"
                     self.missing.append(Missing(f"later segments of {topic.name}-{index}", why))
-                await self._continue(topic, index, [each for each in later if each.modified_ms > shared_ms], faults)
+
+                own_later = [found for found in later if found.modified_ms > shared_ms]
+                await self._continue(topic, index, own_later, faults)
                 continue
-            is_new = any(begun_at(each.key) > name.log_index for each in objects)
+
+            is_new = any(begun_at(found.key) > name.log_index for found in objects)
             if is_newest and is_new and topic_id not in self._dropped:
                 why = "its topic or partition is newer than the snapshot"
                 self.missing.append(Missing(objects[0].key.rpartition("/")[0], why))
@@ -186,6 +206,7 @@ class Survey:
         for unnamed in objects:
             if (place := place_of(partition.sealed, unnamed.segment_id)) is None:
                 continue
+
             old = partition.sealed[place]
             if unnamed.generation >= old.generation and (not old.stored_key or old.stored_key in faults):
                 try:
@@ -195,13 +216,14 @@ class Survey:
                 else:
                     partition.sealed[place] = new
                     self._record_use(new)
+
             await self._use_merged(partition, [unnamed], faults)
 
     async def _use_merged(self, partition: PartitionImage, objects: Iterable[Unnamed], faults: Collection[str]) -> None:
         for unnamed in objects:  # a later generation may reach further back
             try:
                 if await later_segments.use_merged(self._downloads, partition, unnamed, faults):
-                    self._record_use(next(each for each in partition.sealed if each.id == unnamed.segment_id))
+                    self._record_use(next(segment for segment in partition.sealed if segment.id == unnamed.segment_id))
             except StoreError as error:
                 await self._own_fault(error)
 
@@ -212,7 +234,8 @@ class Survey:
             self._image.feature_level = max(self._image.feature_level, Feature.MERGES.level)
 
     async def _continue(self, topic: TopicImage, index: int, later: Iterable[Unnamed], faults: Collection[str]) -> None:
-        partition, bucket = topic.partitions[index], self._downloads.bucket_at("")
+        partition = topic.partitions[index]
+        bucket = self._downloads.bucket_at("")
         for segment_id, alike in groupby(later, attrgetter("segment_id")):
             objects = list(alike)
             for unnamed in objects:
@@ -224,8 +247,10 @@ class Survey:
                 else:
                     later_segments.append(partition, segment, still_open)
                     self._record_use(segment)
-                    self.later_segments += topic.name not in INTERNAL_TOPICS
+                    if topic.name not in INTERNAL_TOPICS:
+                        self.later_segments += 1
                     break
+
             await self._use_merged(partition, objects, faults)
             if partition.open.id <= segment_id:
                 self.missing.append(Missing(f"segment {segment_id} of {topic.name}-{index}", str(fault)))
@@ -252,42 +277,48 @@ class Survey:
         described = self.source.description
         configs = {**(described.topic_defaults if described else {}), **topic.configs}
         is_stored = topic.name == OFFSETS_TOPIC or configs.get("remote.storage.enable", "").lower() != "false"
-        for each in partition.sealed:
-            is_unreadable = each.stored_key in faults
-            if is_unreadable or (is_stored and each.size_bytes and not each.stored_key):
-                what = f"offsets {each.first_offset} to {each.end_offset - 1} of {topic.name}-{index}"
-                self.missing.append(Missing(what, str(faults.get(each.stored_key, "never stored")), is_unreadable))
+
+        for segment in partition.sealed:
+            is_unreadable = segment.stored_key in faults
+            if is_unreadable or (is_stored and segment.size_bytes and not segment.stored_key):
+                what = f"offsets {segment.first_offset} to {segment.end_offset - 1} of {topic.name}-{index}"
+                self.missing.append(Missing(what, str(faults.get(segment.stored_key, "never stored")), is_unreadable))
 
     def counts(self) -> dict[str, int]:
         """How many topics, segments, users and so on the restore recovers."""
-        image, topics = self._image, self._topics()
-        segments = [each for topic in topics for partition in topic.partitions for each in partition.sealed]
+        image = self._image
+        topics = self._topics()
+        segments = [segment for topic in topics for partition in topic.partitions for segment in partition.sealed]
         return {
             "topics": len(topics),
             "partitions": sum(len(topic.partitions) for topic in topics),
             "segments": len(segments),
             "bytes": sum(segment.size_bytes for segment in segments),
-            "groups": sum(len(each.offsets) for each in self.groups),
+            "groups": sum(len(groups.offsets) for groups in self.groups),
             "users": len(image.users.by_name),
             "ACLs": len(image.acls.rules),
             "quotas": len(image.quotas),
         }
 
     def summary(self, now_ms: int) -> str:
-        taken_ms, counts = self.source.name.taken_ms, (f"{what} {count:,}" for what, count in self.counts().items())
+        taken_ms = self.source.name.taken_ms
+        counts = (f"{what} {count:,}" for what, count in self.counts().items())
         age = "a clock is or was wrong" if is_ahead(taken_ms, now_ms) else f"{in_words(now_ms - taken_ms)} old"
         return f"its snapshot of {utc(taken_ms)} ({age}): {', '.join(counts)}"
 
     def recency_lines(self, now_ms: int) -> list[str]:
         """The lines of the report that say how recent the restored records are."""
         topics = self._topics()
-        times = (each.max_timestamp for topic in topics for chain in topic.partitions for each in chain.sealed)
-        newest_ms, lines = min(max((each for each in times if is_dated(each, now_ms)), default=-1), now_ms), []
+        times = (segment.max_timestamp for topic in topics for chain in topic.partitions for segment in chain.sealed)
+        dated_times = (time_ms for time_ms in times if is_dated(time_ms, now_ms))
+        newest_ms = min(max(dated_times, default=-1), now_ms)
+
+        lines = []
         if newest_ms >= 0:
             lines.append(f"the newest record is from {utc(newest_ms)} ({in_words(now_ms - newest_ms)} old)")
         if self.later_segments:
             lines.append(f"segments that were stored after the snapshot, and come back too: {self.later_segments:,}")
-        if empty := sorted(topic.name for topic in topics if not any(each.sealed for each in topic.partitions)):
+        if empty := sorted(topic.name for topic in topics if not any(chain.sealed for chain in topic.partitions)):
             more = f" and {len(empty) - MAX_NAMED} more" if len(empty) > MAX_NAMED else ""
             lines.append(f"these topics had no stored segment, and are empty: {', '.join(empty[:MAX_NAMED])}{more}")
         return lines
