@@ -22,7 +22,7 @@ from walrusmq.broker.object_store.snapshot_objects import in_words
 from walrusmq.broker.restore import later_segments, new_image, staleness
 from walrusmq.broker.restore.first_batches import StoredGroups
 from walrusmq.broker.restore.from_tails import use_tails
-from walrusmq.broker.restore.source import Source, Sources, utc
+from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, utc
 from walrusmq.runtime.clock import is_ahead, is_dated
 from walrusmq.segments.segment import place_of
 
@@ -86,6 +86,8 @@ class Survey:
         self.groups: list[StoredGroups] = []
         """The groups in each partition of ``__consumer_offsets``."""
         self.later_segments = 0
+        self._lacking_tombstones: list[str] = []
+        """The partitions whose later segments may have lost tombstones to compaction."""
         self.last_upload = -1
         """The index of the metadata log at which the newest upload began. The survey may have missed later ones."""
         self._dropped: Collection[bytes] = ()
@@ -194,12 +196,27 @@ class Survey:
 
                 own_later = [found for found in later if found.modified_ms > shared_ms]
                 await self._continue(topic, index, own_later, faults)
+                if self._may_lack_tombstones(topic, partition, own_later):
+                    self._lacking_tombstones.append(f"{topic.name}-{index}")
                 continue
 
             is_new = any(begun_at(found.key) > name.log_index for found in objects)
             if is_newest and is_new and topic_id not in self._dropped:
                 why = "its topic or partition is newer than the snapshot"
                 self.missing.append(Missing(objects[0].key.rpartition("/")[0], why))
+
+    def _may_lack_tombstones(self, topic: TopicImage, partition: PartitionImage, later: Iterable[Unnamed]) -> bool:
+        """Whether the partition uses an object that was compacted ``delete.retention.ms`` after the snapshot."""
+        retention_ms = int(self._configs_of(topic).get("delete.retention.ms", 0))
+        expiry_ms = self.source.name.taken_ms + retention_ms - CLOCKS_APART_MS
+        compacted_keys = {found.key for found in later if found.generation and found.modified_ms >= expiry_ms}
+        return any(segment.stored_key in compacted_keys for segment in partition.sealed)
+
+    def _configs_of(self, topic: TopicImage) -> dict[str, str]:
+        """The topic's configs, and the old nodes' defaults if the snapshot has them."""
+        described = self.source.description
+        defaults = described.topic_defaults if described else {}
+        return {**defaults, **topic.configs}
 
     async def _mend(self, partition: PartitionImage, objects: Iterable[Unnamed], faults: Collection[str]) -> None:
         """Use newer objects for the snapshot's sealed segments that have no object, or an unreadable object."""
@@ -274,8 +291,7 @@ class Survey:
     def _record_missing(
         self, topic: TopicImage, index: int, partition: PartitionImage, faults: dict[str, StoreError]
     ) -> None:
-        described = self.source.description
-        configs = {**(described.topic_defaults if described else {}), **topic.configs}
+        configs = self._configs_of(topic)
         is_stored = topic.name == OFFSETS_TOPIC or configs.get("remote.storage.enable", "").lower() != "false"
 
         for segment in partition.sealed:
@@ -318,10 +334,19 @@ class Survey:
             lines.append(f"the newest record is from {utc(newest_ms)} ({in_words(now_ms - newest_ms)} old)")
         if self.later_segments:
             lines.append(f"segments that were stored after the snapshot, and come back too: {self.later_segments:,}")
-        if empty := sorted(topic.name for topic in topics if not any(chain.sealed for chain in topic.partitions)):
-            more = f" and {len(empty) - MAX_NAMED} more" if len(empty) > MAX_NAMED else ""
-            lines.append(f"these topics had no stored segment, and are empty: {', '.join(empty[:MAX_NAMED])}{more}")
+        if self._lacking_tombstones:
+            lines.append(
+                f"keys that were deleted after the snapshot may be back in {_first_few(self._lacking_tombstones)}: "
+                "compaction may have removed their tombstones"
+            )
+        if empty := [topic.name for topic in topics if not any(chain.sealed for chain in topic.partitions)]:
+            lines.append(f"these topics had no stored segment, and are empty: {_first_few(empty)}")
         return lines
 
     def _topics(self) -> list[TopicImage]:
         return [topic for topic in self._image.topics.values() if topic.name not in INTERNAL_TOPICS]
+
+
+def _first_few(names: Collection[str]) -> str:
+    more = f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else ""
+    return ", ".join(sorted(names)[:MAX_NAMED]) + more

@@ -20,6 +20,7 @@ from walrusmq.broker.restore.check import check_store
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.metrics.catalogue import STORE_STALE_PARTITION_AGE
 from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.segments.log_config import FOREVER
 
 WRITTEN_MS = 1_000_000
 
@@ -189,3 +190,22 @@ async def test_a_partition_that_is_always_one_upload_behind_does_not_grow_older(
             surveys.append(checked.survey)
 
     assert surveys[-1].stale["t", 0].as_of_ms == surveys[-2].source.name.taken_ms
+
+
+async def test_a_restore_warns_if_tombstones_may_have_expired_since_its_snapshot(tmp_path, caplog):
+    async with table_node(tmp_path, remote_storage_delete_delay_ms=0) as old:
+        await write(old, kept=b"1", gone=b"1")
+        await seal(old)
+        await next_snapshot(old)
+        await old.object_store._periodic_snapshots.end()
+
+        await write_segment(old, gone=None, new=b"2")
+        await compacted(old)
+        await until(lambda: old.image.topics_by_name["t"].partitions[0].cleaned.expiry_ms == FOREVER)
+        await stored([old])
+        await until(lambda: len(list(tmp_path.glob("*/*/segments/*/*"))) == 3)  # two current ones, and the snapshot's
+        assert b"gone" not in dict(await records_of(old))
+
+    async with restored_node(tmp_path) as new:
+        assert dict(await records_of(new)) == {b"kept": b"1", b"gone": b"1", b"new": b"2"}
+        assert "keys that were deleted after the snapshot may be back in t-0" in caplog.text
