@@ -232,9 +232,10 @@ def _report(plan: _Plan, survey: Survey, identity: NodeIdentity, now_ms: int) ->
 
     if missing:
         logger.warning(
-            "the restore is incomplete. Segments that are missing: %d. Keep the folder %s. `walrusmq store check %s` "
-            "lists them all",
-            len(missing),
+            "the restore is incomplete. Segments that are missing: %d.%s Keep the folder %s. "
+            "`walrusmq store check %s` lists them all",
+            len(missing) - len(survey.stale),
+            f" Stale partitions: {len(survey.stale)}." if survey.stale else "",
             name.folder,
             identity.restored_from,
         )

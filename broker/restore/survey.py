@@ -97,6 +97,7 @@ class Survey:
         """Raises StoreError."""
         image = self._image
         self._dropped = new_image.drop_transactions(image)
+        self.stale = {key: stale for key, stale in self.stale.items() if stale.topic in image.topics_by_name}
         self.last_upload = await self._find_last_upload()
 
         named = [

@@ -139,6 +139,7 @@ async def test_a_restore_finds_a_stale_partition_that_its_snapshot_does_not_list
     async with restored_node(tmp_path):
         assert "the latest changes of t-0: the snapshot has this partition as of 1970-01-01 00:16:40" in caplog.text
         assert "no stored segment is missing" not in caplog.text
+        assert "Stale partitions: 1." in caplog.text
 
 
 async def test_while_the_store_is_down_later_segments_are_compacted_and_keep_their_tombstones(tmp_path, monkeypatch):
