@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
+from walrusmq.broker.compaction.store_limit import NO_LIMIT, StoreLimit
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import import_in_thread
@@ -32,19 +32,6 @@ logger = logging.getLogger("walrusmq.cleaner")
 SHORTEST_BACKOFF_S = 0.01
 #: How long a partition that couldn't be compacted is left alone.
 RETRY_AFTER_FAILURE_S = 60.0
-
-
-class StoreLimit(NamedTuple):
-    """What the object store allows a round of compaction, so that the partition can be restored."""
-
-    end_offset: int = sys.maxsize
-    """The round must not use the records from here on."""
-    is_store_behind: bool = False
-    """Whether the round goes ahead without the uploads. It must then keep all tombstones."""
-
-
-NO_LIMIT = StoreLimit()
-STORE_IS_BEHIND = StoreLimit(is_store_behind=True)
 
 
 class Cleaner:

@@ -15,7 +15,7 @@ from functools import partial
 from operator import attrgetter
 from typing import NamedTuple, TypeVar
 
-from walrusmq.broker.compaction.cleaner import NO_LIMIT, StoreLimit
+from walrusmq.broker.compaction.store_limit import NO_LIMIT, StoreLimit
 from walrusmq.broker.metadata.commands import Confirmation, MarkCleaned
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import StaleCompaction, StaleMove

@@ -22,7 +22,7 @@ from math import inf
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.compaction.cleaner import NO_LIMIT, STORE_IS_BEHIND, StoreLimit
+from walrusmq.broker.compaction.store_limit import NO_LIMIT, STORE_IS_BEHIND, StoreLimit
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.repair.transfers import SegmentName
 from walrusmq.segments.segment import place_of
