@@ -220,7 +220,7 @@ class DurableLog:
         return os.path.join(self._folder, file_name(first_index))
 
     def _read(self, first_index: int) -> _LogFile:
-        """Raises MetadataDamaged, NewerFormat, OSError."""
+        """Read one log file, and check its header. Raises MetadataDamaged, NewerFormat, OSError."""
         path = self._path(first_index)
         data = read_file(self._files, path)
         header = decode_header(data, path)

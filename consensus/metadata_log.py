@@ -126,15 +126,18 @@ class MetadataLog:
         self._config = config or alone()
         self._peers = peers
 
+        # A node without founding members will join a cluster, and learns the term from it.
         first_term = FIRST_TERM if self._config.founders.members else 0
         self._storage = GroupStorage(
             folder, files, first_term=first_term, log_file_bytes=log_file_bytes, mark_path=mark_path, is_copy=is_copy
         )
         self.reserve = self._storage.reserve
+        """Disk space that is set aside, so that the log can still be written on a full disk."""
         self._is_copy = is_copy
         self._is_member_away = is_member_away
         self._history_file = HistoryFile(folder, self._storage.reserve.files)
         self._guard: HistoryGuard
+        """Keeps this node from following, or voting for, one that has lost committed entries. Exists after `start`."""
 
         self._on_failure = on_failure
         self._on_change = on_change
@@ -227,6 +230,7 @@ class MetadataLog:
             self._release()
 
     async def _recover(self) -> None:
+        """Read the folder, restore the newest snapshot, and create the Raft core."""
         recovered = await self._writer.in_thread(self._storage.open)
         snapshot = recovered.snapshot
         if snapshot.last_index:
@@ -238,6 +242,8 @@ class MetadataLog:
 
         log = LogView(snapshot.last_index, snapshot.last_term, recovered.entries)
         history = await self._writer.in_thread(self._history_file.load, log, self._is_copy)
+
+        # A random id in a leader's first entry tells apart two leaders of one term after a disk was rolled back.
         chance = random.Random()
         config = replace(self._config, first_payload=chance.randbytes(LEADER_ID_BYTES))
         self.core = RaftNode(config, recovered.hard_state, snapshot, log, self._monotonic(), chance)
@@ -271,7 +277,7 @@ class MetadataLog:
         return response
 
     async def refill_reserve(self) -> None:
-        """Give free space back to the reserve, if it lacks any. Each new entry does that too."""
+        """Give free space back to the disk reserve, if it lacks any. Each new entry does that too."""
         if self.reserve.used_percent and self._is_running:
             await self._writer.in_thread(self.reserve.fill)
 

@@ -34,7 +34,7 @@ class Stamp(Enum):
 
 
 def read_stamp(files: Files, folder: str) -> Stamp:
-    """Raises OSError."""
+    """Read a folder's stamp file, and classify it. Raises OSError."""
     path = f"{folder}/{STAMP_FILE}"
     content = read_whole(files, path)
     if content is None:

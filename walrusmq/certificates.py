@@ -102,23 +102,29 @@ def make_certificates(
         from cryptography import x509
     except ImportError as error:
         raise ImportError(f"making certificates needs {the_extra('certificates')}") from error
+
     if isinstance(hosts, str) or isinstance(clients, str):
         raise CertificateError("hosts and clients must be lists of names")
     if not 1 <= days <= MAX_DAYS:
         raise CertificateError(f"a certificate can be valid for 1 to {MAX_DAYS} days, not {days}")
+
     wanted = [_host_name(host) for host in hosts or ()]
     home = Path(folder).absolute()
     ca, node = _pair(home, "ca"), _pair(home, "node")
     pairs = {name: _pair(home, f"client-{_client_name(name)}") for name in clients}
+
     home.mkdir(parents=True, exist_ok=True)
     issuer = _Issuer(ca, days, has_issued=node.certificate.exists())
+
     present = _hosts_of(node.certificate) if node.certificate.exists() else []
     names = list(dict.fromkeys(present + wanted)) or [_host_name(host) for host in LOCAL_HOSTS]
     if renew or names != present or not node.key.exists():
         issuer.issue(node, NODE_NAME, x509.SubjectAlternativeName(names))
+
     for name, pair in pairs.items():
         if renew or not (pair.certificate.exists() and pair.key.exists()):
             issuer.issue(pair, name, None)
+
     return Certificates(ca.certificate, node, pairs, tuple(issuer.written))
 
 

@@ -78,7 +78,7 @@ def login_rules(settings: Settings) -> LoginRules:
 
 
 async def start_logins(settings: Settings, logins: Logins | None, opened: AsyncExitStack) -> None:
-    """Raises SettingError if settings are missing, or the file with the keys for tokens can't be used."""
+    """Start authentication. Raises SettingError if settings are missing, or the tokens' key file can't be used."""
     _refuse_incomplete_logins(settings)
     if logins is None:
         return

@@ -72,7 +72,7 @@ class StoppedMember:
     """A stopped member's data folder, locked until `close`."""
 
     def __init__(self, data_dir: str, files: Files | None = None) -> None:
-        """Raises the errors in `UNUSABLE`."""
+        """Lock and read the data folder. Raises the errors in `UNUSABLE`."""
         files = files or OsFiles()
         if not files.exists(data_dir):
             raise NotRecoverable(f"there is no data folder {data_dir}")

@@ -42,6 +42,7 @@ class Relays:
         self._serve = serve
         self._received = received
         self._relay_to: dict[int, int] = {}
+        """The relay in use for each destination. It is kept until it disconnects or reports an error."""
         self._tasks = Tasks(logger)
         self._messages_in_flight = 0
 
@@ -58,6 +59,7 @@ class Relays:
 
     def send(self, node_id: int, message: Message) -> None:
         """Send a Raft message. It may be lost."""
+        # Only control messages are relayed. The others go to the transport even if the link is down.
         is_reached = self._transport.is_up(node_id) or purpose_of(message) is not Purpose.CONTROL
         if is_reached or not self._others(node_id):
             self._transport.send(node_id, message)
@@ -77,7 +79,7 @@ class Relays:
         return [peer_id for peer_id in self._transport.peers_up if peer_id != node_id]
 
     async def _relayed(self, node_id: int, request: Any, timeout_ms: float) -> Any:
-        """Raises NotSent, OutcomeUnknown."""
+        """Send a request through a third node, and return the response. Raises NotSent, OutcomeUnknown."""
         others = self._others(node_id)
         if not others:  # the last connection has closed since the caller looked
             raise PeerUnreachable(f"there is no connection to node {node_id}, or to a node that could relay")

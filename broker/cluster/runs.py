@@ -42,12 +42,15 @@ class NodeRun:
         self.previous_id = ZERO_UUID
         self._pending_id: bytes | None = None
         self._is_marked = False
+        """Whether the last run's file has `UNSYNCED_MARK`."""
         self.loss = Loss.NONE
+        """The loss that the next registration must report for all open segments."""
         self.lost_segments: list[LostSegment] = []
-        """The data loss that the next registration must report: in all open segments, and in single ones."""
+        """The single segments whose loss the next registration must report."""
         self.has_copied_metadata = False
         """Whether the metadata may be older than it was in an earlier run."""
         self._files = Reserve(os.path.join(store.folder, METADATA_FOLDER), store.files).files
+        """Frees reserved space if the disk is full, so that the id can still be written."""
         self._background = store.background.of(0)
         self._path = os.path.join(store.folder, TOPICS_FOLDER, RUN_FILE)
 
@@ -79,7 +82,7 @@ class NodeRun:
                 remove_durably(self._files, self._path)
 
     def adopt(self, verdict: FolderVerdict) -> None:
-        """Take over what a verdict says about the registration and the vote."""
+        """Note what the startup check of the data folder found: a loss to report, or metadata too old to vote with."""
         self.has_copied_metadata = verdict.demands(Action.ABSTAIN)
         if verdict.demands(Action.REPORT_LOSS):
             self.loss = Loss.ANY
@@ -87,7 +90,10 @@ class NodeRun:
             self.loss = Loss.UNSYNCED
 
     def lose_records(self, only: LostSegment | None) -> None:
-        """Record a loss in this run, and remove the id's file, so that the loss is reported even after a crash."""
+        """Record a loss in this run, and remove the id's file, so that the loss is reported even after a crash.
+
+        ``only`` is the affected segment. None means that any segment may have lost records.
+        """
         if only is None:
             self.loss = Loss.ANY
         else:

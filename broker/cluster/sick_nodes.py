@@ -1,8 +1,10 @@
-"""The controller's view of the nodes' disks. A node is *sick* if its disk hangs or fails.
+"""The controller's view of the nodes' disks. A disk counts as failing if it hangs or returns errors.
 
-A sick node may *step aside*, which moves its partitions to other nodes, but only while a majority is healthy. Disks
-often slow down together, as on shared storage, and failovers would then only add to the delay. An idle node can't know
-that its disk hangs. So each voter must prove its health by syncing a new entry of the metadata log.
+A node with a failing disk may *step aside*, which moves its partitions to other nodes, but only while a majority is
+healthy. Disks often slow down together, as on shared storage, and failovers would then only add to the delay.
+
+An idle node can't know that its disk hangs. So each voter must prove its health by syncing a new entry of the
+metadata log.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from typing import NamedTuple
 from walrusmq.broker.node_parts import NodeParts
 
 RECENT_S = 1.0
-"""A node counts as sick for this long after its report, so disks that recover almost together cause no failover."""
+"""A disk counts as failing for this long after a report, so disks that recover almost together cause no failover."""
 PROOF_S = 2.0
 """How long a proof is valid. Until it is complete, it waits for the voters, however slow their disks are."""
 
@@ -29,7 +31,7 @@ class _Proof(NamedTuple):
 
 
 class SickNodes:
-    """Tracks which nodes report a sick disk, and whether a majority has proven healthy.
+    """Tracks which nodes report a failing disk, and whether a majority has proven healthy.
 
     It works as soon as this node is Raft's leader, because a leader whose disk hangs can't apply any entries.
     """
@@ -50,7 +52,7 @@ class SickNodes:
             self._sick[node_id] = _Report(problem, now_s)
 
     def problems(self) -> dict[int, str]:
-        """The problem that each sick node has recently reported, by node id. Empty unless this node leads."""
+        """The disk problems that nodes have recently reported, by node id. Empty unless this node leads."""
         since_s = self._awake.monotonic() - RECENT_S
         self._sick = {node_id: report for node_id, report in self._sick.items() if report.heard_s > since_s}
         return {node_id: report.problem for node_id, report in self._sick.items()}

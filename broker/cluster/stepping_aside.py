@@ -1,4 +1,4 @@
-"""A node whose disk is *sick* (it hangs or fails) *steps aside*: it stops serving until the disk works again.
+"""A node whose disk hangs or fails *steps aside*: it stops serving until the disk works again.
 
 1. The node's heartbeats report the fault. If it is the controller, it hands that role to a healthy voter.
 2. The controller gives permission only if a majority is healthy (``sick_nodes``). A lone node never gets it.
@@ -39,7 +39,7 @@ NO_REPLICATION = "its heartbeats arrive, but its batches reach no other node: ch
 
 
 class SteppingAside:
-    """Takes this node out of service while its disk is sick, and brings it back.
+    """Takes this node out of service while its disk hangs or fails, and brings it back.
 
     While ``lifecycle.is_aside``, no client has a connection to this node.
     """
@@ -74,7 +74,7 @@ class SteppingAside:
 
     @property
     def problem(self) -> str:
-        """The problem to report in heartbeats. A node counts as sick until it is about to return."""
+        """The problem to report in heartbeats. It is reported until the node is about to return."""
         if not self._fault and self._registration.is_paused:
             return f"{self._past_fault}, and must work for {max(self._rest_s, 1):g} s first"
         return self._fault

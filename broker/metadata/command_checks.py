@@ -23,7 +23,7 @@ HIGHEST_NAMED_EPOCH = 2**31 - 2**24
 
 
 def node_set(image: ImageState, node_ids: Sequence[int], what: str) -> tuple[int, ...]:
-    """Raises InvalidReplicaAssignment unless these are nodes of the cluster, at least one, each once."""
+    """Intern node ids. Raises InvalidReplicaAssignment if there are none, or one is repeated or unregistered."""
     if not node_ids or len(set(node_ids)) != len(node_ids):
         raise InvalidReplicaAssignment(f"{what} must be at least one node, each once: {list(node_ids)}")
     unknown = [node_id for node_id in node_ids if node_id not in image.nodes]

@@ -124,7 +124,7 @@ class ImageState:
         return min((node.highest_feature_level for node in self.nodes.values()), default=self.feature_level)
 
     def partition(self, topic_id: bytes, index: int) -> PartitionImage:
-        """Raises UnknownTopicId, UnknownTopicOrPartition."""
+        """Look up a partition. Raises UnknownTopicId, UnknownTopicOrPartition."""
         partitions = self.existing_topic(topic_id).partitions
         if not 0 <= index < len(partitions):
             raise UnknownTopicOrPartition(f"the topic has {len(partitions)} partitions, and no partition {index}")
@@ -156,7 +156,7 @@ class ImageState:
                 yield topic, index, partition
 
     def existing_topic(self, topic_id: bytes) -> TopicImage:
-        """Raises UnknownTopicId."""
+        """Look up a topic by its id. Raises UnknownTopicId."""
         topic = self.topics.get(topic_id)
         if topic is None:
             raise UnknownTopicId(f"there is no topic with id {topic_id.hex()}")

@@ -108,7 +108,7 @@ class Bucket(Protocol):
         """Read a byte range of an object, or fewer bytes if the object ends earlier. Raises ObjectMissing."""
 
     async def size_of(self, key: str) -> int:
-        """Raises ObjectMissing."""
+        """The size of an object, in bytes. Raises ObjectMissing."""
 
     async def put(self, key: str, data: Buffer) -> None:
         """Store an object, whole and durably, or not at all."""

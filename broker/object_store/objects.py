@@ -95,7 +95,7 @@ class Table:
 
     @classmethod
     def decode(cls, data: Buffer, segment: SealedSegment) -> Table:
-        """Raises DamagedObject."""
+        """Decode the table at the end of a segment's object. Raises DamagedObject."""
         payload = unwrap(_KIND, _VERSION, data)
         if payload is None or _HEAD.unpack_from(payload)[:2] != (segment.first_offset, segment.size_bytes):
             raise DamagedObject(f"the object {segment.stored_key} is damaged: it doesn't end with its table")
@@ -152,7 +152,7 @@ class LogBlocks:
         return read_exactly(self._files, fd, size, self._start + position)
 
     def next_block(self) -> bytes:
-        """Raises DamagedLog, OSError."""
+        """Read and verify the log's next block, and add it to the table. Raises DamagedLog, OSError."""
         files = self._files
         table = self.table
         table.written_ms = files.modified_ms(self._path)

@@ -224,7 +224,7 @@ class StoredReads:
         self._health.worked(WHAT)
 
     async def _await_block(self, segment: SealedSegment, table: Table, number: int) -> CachedBlock:
-        """Raises StoreError."""
+        """Return a block from the cache, after downloading it if necessary. Raises StoreError."""
         key = (segment.stored_key, number)
         block = table.blocks[number]
         async with self._slots:

@@ -138,7 +138,7 @@ class SnapshotDecoder:
             self._on_keys([line.decode(errors="replace") for line in lines])
 
     def end(self) -> SnapshotContent:
-        """Raises DamagedObject."""
+        """Verify the checksum after the last bytes, and return the content. Raises DamagedObject."""
         if len(self._start) < _START_BYTES or _PREFIX.unpack_from(self._start) != (_MAGIC, self._checksum):
             raise DamagedObject(f"the snapshot {self._key} is damaged: its checksum doesn't match")
         try:

@@ -213,7 +213,7 @@ class Tails:
 
 
 async def _sync(partition: Partition) -> None:
-    """Raises KafkaError."""
+    """Wait until the partition is synced up to its high watermark. Raises KafkaError."""
     synced: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
     partition.sync_soon()
     partition.when_synced(partition.high_watermark, lambda error: None if synced.done() else synced.set_result(error))

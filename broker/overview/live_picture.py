@@ -79,6 +79,7 @@ class LivePicture:
     def __init__(self, node: Services, activity: ClusterActivity, lag: LagWatch, user: Client) -> None:
         self._access = node.access_of(user.principal, user.host)
         self._sees = self._access.sees
+        """Whether the viewers may describe a topic or a group. Without arguments, it asks about the cluster."""
         self._me = node.me
         self._image = node.image
         self._config_of = node.led.log_config
@@ -95,6 +96,7 @@ class LivePicture:
         self._is_next = asyncio.Event()
         """Wakes the viewers when the next picture is ready. It is then replaced by a new event."""
         self._one_by_one = asyncio.Lock()
+        """Keeps an update from changing the picture while it is being encoded for a viewer."""
         self._ticking: asyncio.Task[None] | None = None
 
         self._topics: dict[bytes, Any] = {}
@@ -187,8 +189,10 @@ class LivePicture:
             await self._choose_topics()
             self._number += 2  # skipping a number makes each viewer get a whole picture
             return
+
         touched = self._touched
         self._touched = {}
+
         change = self._current_state()
         change["groups"] = groups
         change["chains"] = {}
@@ -197,6 +201,8 @@ class LivePicture:
             if (topic := self._topic_shown(topic_id)) is not None:
                 chain = segment_map.chain(topic, index)
                 change["chains"].setdefault(topic.name, {})[index] = chain
+
+        # Each topic gets one flat list: a partition's index, the numbers from `end_of`, the next index, and so on.
         change["ends"] = {
             topic.name: [
                 number
@@ -207,6 +213,7 @@ class LivePicture:
             for topic_id, indexes in ends.items()
             if (topic := self._topic_shown(topic_id)) is not None
         }
+
         self._change = _event("change", compact_json(change))
         self._number += 1
 
@@ -250,6 +257,8 @@ class LivePicture:
             "partitions": self._partition_count,
             "topicsLeftOut": self._topics_left_out,
         }
+
+        # The topics are JSON already, so they are spliced in before the closing brace.
         return _event("picture", f'{compact_json(details)[:-1]},"topics":{{{",".join(topics)}}}}}')
 
     def _current_state(self) -> Json:
@@ -369,13 +378,13 @@ class LivePicture:
                 "members": [[member.client_id, member.client_host] for member in group.members],
                 **self._offsets(group),
             }
-            for (
-                share
-            ) in group.shares:  # for share groups: start offsets, finished records after them, records in flight
+            # A share group has start offsets, counts of finished records after them, and records in flight.
+            for share in group.shares:
                 if self._sees(share.topic):
                     held = [in_flight.get((group.group_id, share.topic, index), 0) for index in share.indexes]
                     columns = [share.indexes, share.start_offsets, share.done_counts, held]
                     groups[group.group_id]["committed"][share.topic] = columns
+
         before = self._groups
         self._groups = groups
         gone = dict.fromkeys(before.keys() - groups.keys())
@@ -437,7 +446,7 @@ def client_address(image: ClusterImage, node_id: int) -> str:
 
 
 def _sentence(text: str) -> str:
-    """A part of a finding as a sentence. Control characters are escaped, or a name could turn the line around."""
+    """A part of a finding as a sentence. Control characters are escaped, or a name could reverse the text."""
     return printable(f"{text[0].upper()}{text[1:].removesuffix('.')}.") if text else ""
 
 

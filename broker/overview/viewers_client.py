@@ -85,6 +85,7 @@ class ViewersThread:
 
     def __init__(self) -> None:
         self._one_by_one = asyncio.Lock()
+        """Makes the calls of `run` take turns, since each starts a thread."""
 
     async def run(self, viewer: Viewer, work: Callable[[Admin], Awaitable[T]]) -> T:
         """Run ``work`` with a client for the viewer. Raises TimeoutError, ClientError or KafkaError."""

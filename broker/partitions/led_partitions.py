@@ -558,7 +558,7 @@ class LedPartitions:
         elif new != old:
             switch_holders(partition, new)
         if new != old:
-            partition.notify()  # a reader may wait for a damaged replica to be mended
+            partition.notify()  # a reader may wait for a damaged replica to be repaired
 
     def _follow_heir(self, partition: Partition, segment_id: int) -> None:
         """Update the segment before a removed segment. It may have inherited the removed one's aborted transactions."""

@@ -38,7 +38,10 @@ T = TypeVar("T")
 
 
 def source_of(shard: RegistryShard, context: str, content: Content, *, is_new: bool = False) -> Source:
-    """Gather a schema with all that it refers to. Raises Refused if a reference is missing, or there are too many."""
+    """Gather a schema with all that it refers to. Raises Refused if a reference is missing, or there are too many.
+
+    ``is_new`` marks a schema that is being registered. It is parsed more strictly, but its references aren't.
+    """
     found: dict[Version, Source] = {}
     size = links = 0
 
@@ -130,7 +133,7 @@ class Parser:
         try:
             if self._process is None:
                 self._process = WorkerProcess(Sources)
-                self._sources = Sources()
+                self._sources = Sources()  # free the thread's cache, since the process has its own
                 self._check_running()  # `stop` may just have found no process to kill
             return self._process.call(method, *arguments)
         except WorkerLost as error:
@@ -146,6 +149,7 @@ class Parser:
         return self._call_process(method, arguments, attempts - 1)
 
     def _needs_process(self, arguments: tuple[Any, ...]) -> bool:
+        """Count this call's bytes, and return whether the current second has had too many for the thread."""
         now_s = perf_counter()
         if int(now_s) != self._second:
             self._second = int(now_s)

@@ -111,7 +111,7 @@ class Mending:
         return False
 
     async def mend(self, held: LocalSegment, *, has_bytes: bool, spare_generation: int | None) -> None:
-        """Take the next step to mend a replica. Raises KafkaError, OSError.
+        """Take the next step to repair a replica. Raises KafkaError, OSError.
 
         ``spare_generation`` is another generation of the segment that has a log here, as it may after a restore.
         """

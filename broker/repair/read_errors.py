@@ -35,7 +35,7 @@ class ReadErrors:
             logger.error("%s can't be read: %s. Check the disk%s", path, reason, more)
 
     def _mend(self, path: str, reason: str) -> bool:
-        """Start the repair of an unreadable file. Returns True only for a sealed log that will be mended."""
+        """Start the repair of an unreadable file. Returns True only for a sealed log that will be repaired."""
         store = self._store
         folder_path, name = os.path.split(path)
         key = parse_folder_name(os.path.basename(folder_path))

@@ -322,7 +322,7 @@ class Reconciler:
                     wanted = [*present, *gained][: max(len(present), len(wanted))]
                 return wanted, answers
 
-            # If only one live replica will be left, verify it first: no other could mend it later.
+            # If only one live replica will be left, verify it first: no other could repair it later.
             is_last = sum(map(image.is_live, wanted)) == 1
             answers |= await self._changes.ask(current, unasked, must_verify=is_last or must_verify)
 

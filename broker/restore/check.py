@@ -61,7 +61,7 @@ async def _check_old_folder(survey: Survey, sources: Sources, downloads: Downloa
 
 
 async def check_store(url: RestoreUrl, settings: Settings) -> Checked:
-    """Raises NotRestorable, StoreError, SettingError."""
+    """Find out what a restore from this store would give. Raises NotRestorable, StoreError, SettingError."""
 
     def open_patiently(root: str) -> PatientBucket:
         # Check first, because any request would create the folder.

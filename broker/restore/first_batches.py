@@ -50,7 +50,7 @@ class StoredGroups:
         """The records of groups and members, by key."""
 
     async def load(self, partition: PartitionImage, downloads: Downloads, slicer: TimeSlicer) -> None:
-        """Raises KafkaError."""
+        """Replay the stored segments of one partition of the offsets topic. Raises KafkaError."""
         for segment in partition.sealed:
             for block in (await downloads.table(segment)).blocks:
                 async for batch in slicer.each(_batches(await downloads.block(segment, block))):

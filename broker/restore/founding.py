@@ -175,7 +175,7 @@ def _adopt(survey: Survey, parts: NodeParts, founder: NodeIdentity, url: Restore
 
 
 async def _write(plan: _Plan, files: Files, folder: str, thread: Background, now_ms: int) -> None:
-    """Raises OSError."""
+    """Write the files that the restored node starts from. Raises OSError."""
     topics = os.path.join(folder, TOPICS_FOLDER)
     await thread.run(partial(files.mkdir, topics))
 

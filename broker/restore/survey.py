@@ -94,7 +94,7 @@ class Survey:
         """The ids of the internal topics that are never restored."""
 
     async def run(self, sources: Sources) -> None:
-        """Raises StoreError."""
+        """Fit the image to what the store holds, note what is missing, and load the groups. Raises StoreError."""
         image = self._image
         self._dropped = new_image.drop_transactions(image)
         self.stale = {key: stale for key, stale in self.stale.items() if stale.topic in image.topics_by_name}

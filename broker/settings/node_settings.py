@@ -281,12 +281,14 @@ class Settings(
             for listener, values in self.of_listeners.items()
             for name in values
         }
+
         # Earlier container images ignored WALRUS_LOG_DIRS, so the data may be in the image's default folder.
         is_from_log_dirs = self.source("data.dir") is Source.ENVIRONMENT and "data.dir" in self.given_as
         if is_in_image and self.source("data.dir") is Source.FILE:
             line = f"data.dir ({self.origin('data.dir')}) has no effect in the image: set WALRUS_DATA_DIR"
             self.notes.append((logging.WARNING, line))
             del self.sources["data.dir"]
+
         translation = translate(
             properties,
             environ if reads_variables else None,
@@ -295,12 +297,14 @@ class Settings(
             is_in_image=is_in_image,
             wished_folder=self.data_dir if is_from_log_dirs else None,
         )
+
         for name, entry in translation.settings.items():
             if name not in own or (name == "data.dir" and is_from_log_dirs):
                 self._set(name, entry.text, entry.source, entry.where)
         self._blanks |= dict.fromkeys(translation.blanks - self._blanks.keys(), (Source.KAFKAS_VARIABLE, ""))
         if is_in_image:
             self._set_image_addresses(translation.addresses)
+
         self.listed_users = {name: HiddenText(password) for name, password in translation.users.items()}
         self.listed_topics = translation.topics
         self.notes += translation.notes + (unread_variables(environ, SETTINGS) if has_unread else [])

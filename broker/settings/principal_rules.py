@@ -32,7 +32,7 @@ class PrincipalRules:
     """The first rule that matches the whole subject applies. ``DEFAULT`` keeps the subject as it is."""
 
     def __init__(self, text: str) -> None:
-        """Raises ValueError."""
+        """Parse the value of ``ssl.principal.mapping.rules``. Raises ValueError."""
         self._rules: list[_Rule | None] = []
         text = text.strip() or "DEFAULT"
         position = 0
@@ -47,7 +47,7 @@ class PrincipalRules:
             position = found.end()
 
     def user_of(self, subject: str) -> str:
-        """Raises ValueError if no rule applies."""
+        """Map a certificate's subject to a user name. Raises ValueError if no rule applies."""
         for rule in self._rules:
             if rule is None:
                 return subject

@@ -84,7 +84,7 @@ def is_blank_guard(name: str, text: str) -> bool:
 
 
 def protection_of(settings: Settings) -> Protection:
-    """Raises SettingError if the listeners can't be read."""
+    """Work out how the client ports are protected. Raises SettingError if the listeners can't be read."""
     ports = [(listener.name, listener.protocol, listener.address) for listener in settings.client_listeners]
     if settings.gateway_listen is not None:
         ports.append((GATEWAY, settings.gateway_protocol, settings.gateway_listen))

@@ -5,8 +5,8 @@ A record (a *job*) becomes a dead letter in four steps. If its group has no dead
 1. A worker rejects it, or it comes back after its last allowed delivery: it was released, its lock has expired, or its
    worker has left. `SharePartition` then marks it REJECTED or EXHAUSTED, and never delivers it again.
 2. Its queue stores that state with the group's coordinator.
-3. `DeadLetters.write`, below, appends the letter. The queue retries that until it succeeds.
-4. Only then is the job done. So a crash can write a letter twice, but can't lose one.
+3. `DeadLetters.write`, below, appends the dead letter. The queue retries that until it succeeds.
+4. Only then is the job done. So a crash can write a dead letter twice, but can't lose one.
 """
 
 from __future__ import annotations
@@ -53,18 +53,18 @@ logger = logging.getLogger("walrusmq.shares")
 
 MAX_LETTERS_AT_ONCE = 200
 MAX_BATCH_BYTES = 1 << 20
-"""The limit on a batch of letters, not counting the first letter."""
+"""The limit on a batch of dead letters, not counting the first one."""
 READ_BYTES = 1 << 18
 READ_TIMEOUT_S = 10.0
 """How long another node, or the object store, has to send the records."""
 RECORD_BYTES = 80
-"""An upper bound on a letter's size without its key, its value and the text of its headers."""
+"""An upper bound on a dead letter's size without its key, its value and the text of its headers."""
 TOPIC_CONFIGS = {"errors.deadletterqueue.group.enable": "true", "message.timestamp.type": "LogAppendTime"}
 REASONS = {
     State.REJECTED: "Offset rejected by client.",
     State.EXHAUSTED: "Offset delivery count exceeded the threshold.",
 }
-"""The reason in a letter's header, in Kafka's exact wording."""
+"""The reason in a dead letter's header, in Kafka's exact wording."""
 
 Contents = dict[int, tuple[bytes | None, bytes | None]]
 """Keys and values, by offset."""
@@ -73,7 +73,7 @@ Contents = dict[int, tuple[bytes | None, bytes | None]]
 class DeadLetters:
     """Writes the dead letters of a node's queues to their groups' dead-letter topics.
 
-    `write` returns only once its letters are acknowledged. A letter may be written twice: if the outcome of a write is
+    `write` returns only once its dead letters are acknowledged. One may be written twice: if the outcome of a write is
     unknown, or the leader changes before the record is stored as done.
     """
 
@@ -87,7 +87,7 @@ class DeadLetters:
     async def write(
         self, group_id: str, source: Partition, dead: Sequence[tuple[int, int, State]], rules: Rules
     ) -> list[int]:
-        """Write letters for as many of these records as fit into one batch.
+        """Write dead letters for as many of these records as fit into one batch.
 
         Returns their offsets. Raises KafkaError.
         """

@@ -4,7 +4,7 @@ Everything below the start offset is done, and nothing from the end offset on wa
 them are covered by *runs*: ranges of offsets in the same state. The *window* limits how many of them may be unfinished.
 
 A record that is rejected, or comes back after ``delivery_limit`` deliveries (`SharePartition._give_back`), is given up.
-If the group has a dead-letter topic, it stays in the window until ``dead_letters.py`` has written its letter.
+If the group has a dead-letter topic, it stays in the window until ``dead_letters.py`` has written it there.
 """
 
 from __future__ import annotations

@@ -95,7 +95,7 @@ class ExpectedFiles:
             self._end += len(lines)
 
     def _drop_deleted(self) -> None:
-        """Raises OSError."""
+        """Rewrite the list without the files of deleted folders. Raises OSError."""
         deleted = {self._deleted.popleft().encode() for _ in range(len(self._deleted))}
         lines = _LINE.finditer(read_whole(self._files, self._path) or b"")
         content = b"".join(line[0] for line in lines if line[1].partition(b"/")[0] not in deleted)

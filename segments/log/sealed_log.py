@@ -46,7 +46,7 @@ ENTRY_OVERHEAD_BYTES = 1024
 
 
 class IndexBeingRebuilt(KafkaStorageError):
-    """The segment can be read again in a moment: its index is being rebuilt from the log, or the log is mended."""
+    """The segment can be read again in a moment: its index is being rebuilt from the log, or the log is repaired."""
 
 
 ReportDamage = Callable[[PartitionFolder, SealedSegment, str], bool]

@@ -96,7 +96,7 @@ MODULES = {name: entry.module for name, entry in COMMANDS.items()} | {"pod": "wa
 
 
 class Commands(Group):
-    """All commands."""
+    """The top-level group. It lists the commands from `SECTIONS`, and imports only the one that runs."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(COMMANDS)
@@ -112,6 +112,7 @@ class Commands(Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         args = [ALIASES.get(args[0], args[0]), *args[1:]]
         if args[0] not in MODULES:
+            # In the container image, the words may be a Compose service's `command:`, which replaces this process.
             if "WALRUS_IN_IMAGE" in os.environ and not ctx.resilient_parsing:
                 from walrusmq.kafka_images.service_command import run_program
 
@@ -177,13 +178,17 @@ def _run(words: list[str]) -> int:
         from click.shell_completion import shell_complete
 
         return shell_complete(commands, {}, PROGRAM, COMPLETION_VARIABLE, os.environ[COMPLETION_VARIABLE])
+
     if isinstance(sys.stdout, TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # paths may have characters that the terminal can't show
+
     if words[:1] == ["help"]:
         words = [*words[1:], "--help"]
     elif words == ["version"]:
         words = ["--version"]
+
     # Startup creates little garbage. Collecting it would make startup 10% slower.
+    # The collector stays off until the command ends, unless the command turns it on, as `serve` and `run` do.
     gc.disable()
     try:
         with commands.make_context(PROGRAM, words, color=colors_wanted()) as context:

@@ -223,16 +223,20 @@ def _why_useless(rule: Acl) -> str | None:
     if f"{kind}:" != USER_PREFIX:
         meant = user if kind.lower() == "user" else rule.principal
         return f"each principal begins with {USER_PREFIX}, as in {USER_PREFIX}{meant}"
+
     for text in (user, rule.name):
         if not text or text != text.strip() or not text.isprintable():
             return f"{text!r} is empty, has a control character, or begins or ends with a space"
     if rule.name != WILDCARD and rule.name.endswith(WILDCARD):
         return "only a whole name can be '*'. For all names with one beginning, give that and --prefixed"
+
     is_subject = rule.name.endswith((".proto", ".json", "/"))  # The registry keeps imported files under their paths.
     if rule.resource_type is ResourceType.TOPIC and not TOPIC_NAMES.fullmatch(rule.name) and not is_subject:
         return "a topic's name has 1 to 249 letters, digits, dots, underscores or hyphens"
+
     if rule.host != WILDCARD and network_of(rule.host) is None:
         return "--host must be an IP address, or a range such as 10.0.0.0/8"
+
     possible = OPERATIONS[rule.resource_type]
     if rule.resource_type is ResourceType.CLUSTER:
         possible += (Operation.DELETE,)  # DELETE on the cluster allows deleting any topic

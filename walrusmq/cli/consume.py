@@ -198,6 +198,7 @@ async def consume(
 
     if formats := [topic for topic in topics if "%" in topic or "{" in topic]:
         raise click.UsageError(f"{formats[0]!r} isn't a topic: -f means --follow here, and a format needs --format")
+
     is_filtered = key is not None or bool(headers)
     if (is_filtered or until is not None) and (group is not None or share_group is not None):
         raise click.UsageError("a group reads every record: --until, --key and --header work only without one")
@@ -205,11 +206,13 @@ async def consume(
         raise click.UsageError("choose one: --until or --follow")
     if until is not None and since is not None and until <= since:
         raise click.UsageError("--until must be later than --since")
+
     line = template or line or usual_line()
     if decode is not False and (decode or has_registry_options()):
         line = DecodingLine(line, bootstrap, await needed_registry(bootstrap))
     elif decode is None and line is not json_line:
         line = DecodingLine(line, bootstrap, None)
+
     if share_group is not None:
         if uncommitted or any(option is not None for option in (group, partition, last, start, since)):
             raise click.UsageError(
@@ -227,6 +230,7 @@ async def consume(
             from_beginning=from_beginning,
             unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS,
         )
+
     if group is not None and (partition is not None or last is not None or start is not None or since is not None):
         raise click.UsageError("a group resumes from its committed offsets: `walrusmq groups reset` moves them")
     starts = [name for name, given in (("--since", since), ("--last", last), ("--offset", start)) if given is not None]
@@ -234,6 +238,7 @@ async def consume(
         raise click.UsageError(f"choose one: --from-beginning or {starts[0]}")
     if len(starts) > 1:
         click.echo(f"With {' and '.join(starts)}, each partition begins at whichever comes last.", err=True)
+
     start = start or Start()
     if last is not None and (start.last is None or last < start.last):
         start = start._replace(last=last)

@@ -1,8 +1,8 @@
 """Finds the record behind a dead letter, for ``walrusmq redrive``.
 
 `Consumer.process`, ``groups skip``, Spring and Kafka Connect write a whole copy of the record, and add headers that say
-where it came from. A share group's letter has only such headers, and sometimes the key and value. So its record is read
-again from the topic.
+where it came from. A share group's dead letter has only those headers, and sometimes the key and value. So its record
+is read again from the topic.
 """
 
 from __future__ import annotations
@@ -40,22 +40,22 @@ ANY_PARTITION = -1
 CODEC = "gzip"
 """Every client reads gzip. Our usual lz4 would stop kafkajs, and the Python clients that lack their extra."""
 MAX_CLOCK_LEAD_MS = 60_000
-"""A record that is later than its letter by more than this belongs to a new topic of the same name."""
+"""A record that is later than its dead letter by more than this belongs to a new topic of the same name."""
 MAX_DIGITS = 19
 WAIT_MS = 500
 NO_TOPIC = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION)
 
 
 class Undeliverable(Exception):
-    """A letter can't be sent back. The message says why."""
+    """A dead letter can't be sent back. The message says why."""
 
 
 class NotNow(Undeliverable):
-    """Nothing is wrong with the letter, so it is never passed over."""
+    """Nothing is wrong with the dead letter, so it is never passed over."""
 
 
 class Origins:
-    """Turns letters into the records that they stand for. ``consumer`` is used only for reading those records."""
+    """Turns dead letters into their original records. ``consumer`` is used only for reading those records."""
 
     def __init__(self, admin: Admin, consumer: Consumer, *, to: str | None, may_overwrite: bool) -> None:
         self._admin = admin
@@ -66,7 +66,7 @@ class Origins:
         self._compacted: dict[str, bool] = {}
         self._partition_counts: dict[str, int] = {}
         self._read: dict[tuple[str, int, int], Record] = {}
-        """The records of the last read, by topic, partition and offset. The next letters probably name them."""
+        """The records of the last read, by topic, partition and offset. The next dead letters probably name them."""
 
     async def record_of(self, letter: Record) -> Record:
         """The record to send, with its topic and its partition or `ANY_PARTITION`. Raises Undeliverable."""
@@ -92,7 +92,7 @@ class Origins:
                 f"no header says where it came from, so {letter.topic} may be no dead-letter topic (see --to)"
             )
 
-        # If a letter was itself set aside, only the last set of headers is this letter's own.
+        # If a record was dead-lettered more than once, only the last set of headers counts.
         kind = kinds[-1]
         copy = _copy_in(letter, kind)
         if kind != OF_SHARE_GROUP:
@@ -160,7 +160,7 @@ class Origins:
 
 
 def _copy_in(letter: Record, kind: LetterKind) -> Record:
-    """A letter's key and value at the place that its headers name, without those headers."""
+    """A dead letter's key and value at the place that its headers name, without those headers."""
     first_own = max(index for index, (name, _) in enumerate(letter.headers) if name == kind.header("topic"))
     if kind == OF_SPRING:  # its headers about the exception may come first
         first_own = 0

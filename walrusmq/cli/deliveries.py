@@ -157,8 +157,10 @@ async def sending(producer: Producer, topic: str, unit: str) -> AsyncIterator[De
     deliveries = Deliveries(producer, topic, unit)
     has_more = True
     log = logging.getLogger("walrusmq.client")
+
     await producer.start()
     log.addFilter(_is_no_failure)
+
     try:
         try:
             yield deliveries

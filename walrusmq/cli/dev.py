@@ -75,10 +75,12 @@ def dev(
         raise click.UsageError("--demo keeps no data, so it takes no --data-dir")
     if is_demo and count < demo.MIN_NODES:
         raise click.UsageError(f"--demo needs at least {demo.MIN_NODES} nodes, so that one can fail")
+
     temporary = None
     signals = system.stop_signals()
     for number in signals:
         signal.signal(number, _interrupt)
+
     ready = JsonFile(ready_file) if ready_file else None
     nodes: list[DevNode] = []
     try:
@@ -86,6 +88,7 @@ def dev(
             ready.prepare()
         if is_demo:
             data_dir = temporary = tempfile.mkdtemp(prefix="walrus-demo-")
+
         folder = Path(os.path.abspath(data_dir or DEFAULT_FOLDER))
         folder.mkdir(parents=True, exist_ok=True)
         with _held(folder):
@@ -95,9 +98,11 @@ def dev(
                 for node in nodes:
                     node.defaults |= demo.NODE_SETTINGS
             _add_registry(nodes, is_asked=has_registry)
+
             notices = contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout)
             with notices:
                 details = _start(nodes, addresses, port)
+
             if ready is not None:
                 ready.write(details)
             if as_json:
@@ -107,6 +112,7 @@ def dev(
                     details,
                     "Ctrl-C stops, and removes all data" if is_demo else f"Ctrl-C stops. Data and logs are in {folder}",
                 )
+
             with notices:
                 if not is_demo:
                     _watch(nodes, addresses, ready, details)

@@ -152,6 +152,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         }
         for where in listed
     ]
+
     details: dict[str, Any] = {
         "group": name,
         "state": state,
@@ -165,13 +166,16 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         "partitions": partitions,
         "rebalances": rebalances_as_json(rebalances),
     }
+
     if as_json:
         click.echo(json.dumps(details, indent=2))
         return
+
     members = count(len(group.members), "member") if group else "members unknown"
     tell(f"{name}: {state}, {members}, lag {lag.describe()}{behind_text(details['lag_seconds'])}")
     if group:
         tell(f"protocol: {group.protocol}" + (f", assignor: {group.assignor}" if group.assignor else ""))
+
     if partitions:
         columns = ("topic", "partition", "committed", "end", "lag", "member", "host")
         rows = [[_cell(column, partition[column]) for column in columns] for partition in partitions]

@@ -43,7 +43,7 @@ class LatestValues:
         where = TopicPartition(record.topic, record.partition)
         scan = self._scans.get(where)
         if scan is None or record.offset < scan.start:
-            # If letters are out of order, one more scan serves them all.
+            # If dead letters are out of order, one more scan serves them all.
             start = record.offset if scan is None else 0
             scan = Scan(start=start, end=start)
             self._scans[where] = scan

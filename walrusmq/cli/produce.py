@@ -114,20 +114,24 @@ async def produce(
         raise click.UsageError("--schema reads one JSON value per line, and --json reads dumps: leave --json out")
     if schema is None and (message is not None or has_registry_options()):
         raise click.UsageError("--message and the registry's options need --schema SUBJECT")
+
     separator = unescaped(key_separator or "")
     given = [_from_argument(value, separator) for value in values]
     if file or tombstone:
         given = [Sent(None, await _whole(file) if file else None)]
+
     encode = None if schema is None else await json_encoder(bootstrap, schema, message)
     for index, sent in enumerate(given):
         try:
             given[index] = sent if encode is None or sent.value is None else sent._replace(value=encode(sent.value))
         except ValueError as error:
             raise Failed(f"value {index + 1} doesn't fit the schema: {error}") from None
+
     try:
         producer = Producer(bootstrap, compression_type=compression)
     except CodecMissing as error:
         raise Failed(str(error)) from None
+
     defaults = Sent(None if key is None else os.fsencode(key), None, headers, partition)
     async with Admin(bootstrap) as admin, sending(producer, topic, "value" if given else "line") as deliveries:
         target = Target(admin, topic, defaults, keeps_partitions=not repartition)
@@ -137,6 +141,7 @@ async def produce(
         if not given:
             syntax = Syntax(topic, os.fsencode(separator), as_json, missing_value, encode, content_only)
             await _send_input(syntax, target, deliveries)
+
     show_result(
         as_json, {"topic": topic, "records": deliveries.count}, f"sent {count(deliveries.count, 'record')} to {topic}"
     )

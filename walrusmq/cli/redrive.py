@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 CURSOR = REDRIVE_CURSOR
 """The consumer group whose offsets say how far each dead-letter topic has been sent back."""
 LETTERS_PER_COMMIT = 100
-"""After an interruption, at most this many letters are sent a second time."""
+"""After an interruption, at most this many dead letters are sent a second time."""
 MAX_REPORTS = 20
-"""How many letters that can't be sent are named."""
+"""The output names at most this many undeliverable dead letters."""
 COMMIT_TIMEOUT_MS = 15_000
 REFUSED_FOR_GOOD = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE, ErrorCode.INVALID_RECORD)
 EXAMPLES = """
@@ -111,7 +111,7 @@ async def redrive(
 
 
 class Redrive:
-    """One run of the command. The cursor passes a letter only once its record is stored, or it has been skipped."""
+    """One run of the command. The cursor passes a dead letter only once its record is stored, or it is skipped."""
 
     def __init__(
         self,
@@ -137,9 +137,9 @@ class Redrive:
         self.stopped_at: dict[TopicPartition, int] = {}
 
     async def send_partition(self, where: TopicPartition, start: int, end: int) -> None:
-        """Send the letters between two offsets.
+        """Send the dead letters between two offsets.
 
-        The first goes alone. If it has stopped the last run and does so again, no later letter is sent once more.
+        The first goes alone. If it has stopped the last run and does so again, no later one is sent once more.
         """
         if start >= end or self._left == 0:
             return
@@ -198,7 +198,7 @@ class Redrive:
         return await self._sending[0].enqueue(record.topic, record.value, record.key, partition, None, record.headers)
 
     def _give_up(self, where: TopicPartition, letter: Record, why: Undeliverable | BrokerError) -> None:
-        """Stop the partition at a letter, or pass over it if the letter itself is at fault."""
+        """Stop the partition at a dead letter, or skip it if it is itself at fault."""
         problem = f"offset {letter.offset} of {where} can't be sent back: {why}"
         is_for_good = why.code in REFUSED_FOR_GOOD if isinstance(why, BrokerError) else not isinstance(why, NotNow)
         if letter.offset > self.stopped_at.get(where, letter.offset):

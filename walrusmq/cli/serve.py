@@ -99,6 +99,7 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
     _stop_at_signals(settings.drain_on_stop_ms / 1000 + settings.store_stop_s)
     if wait_for_owner:
         threading.Thread(target=_stop_after, args=(wait_for_owner,), name="owner", daemon=True).start()
+
     try:
         try:
             node = await _started(Node(settings))
@@ -109,14 +110,17 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
     except Exception as error:
         _end_in_time()
         return _explain(error, settings)
+
     click.get_current_context().meta[HAS_STARTED] = True
     code = await _until_stopped(node, ready_file, as_json)
+
     _end_in_time(settings.store_stop_s)
     try:
         await node.stop()
     except Exception:
         logger.exception("the shutdown failed. Acknowledged records are safe, and the next start checks the rest")
         return FAILED
+
     if node.is_stuck:
         return FAILED
     logger.info("stopped")

@@ -14,12 +14,12 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
 
 HEADER_ROOM_BYTES = 64 * 1024
-"""How much larger than its record a letter may be."""
+"""How much larger than its record a dead letter may be."""
 MAX_BATCH_BYTES = 2**31 - 1
 """The highest value of ``max.message.bytes``."""
 MAX_COMPARED_LETTERS = 100_000
 MAX_COMPARED_AGE = timedelta(hours=1)
-"""An older letter doesn't count as a record's copy, because retention may delete it soon."""
+"""An older dead letter doesn't count as a record's copy, because retention may delete it soon."""
 ORIGIN_HEADERS = (OF_PROCESS.header("topic"), OF_PROCESS.header("partition"), OF_PROCESS.header("offset"))
 
 
@@ -32,7 +32,7 @@ class LetterWriter:
         self._producer = producer
 
     async def keep(self, where: TopicPartition, start: int, end: int, *, topic: str, reason: str) -> int:
-        """Make sure that ``topic`` has a letter for each record of a span. Returns the number of those records."""
+        """Make sure that ``topic`` has a dead letter for each record of a span. Returns the number of records."""
         await self._prepare(topic, origin=where.topic)
         waiting = await self._waiting_letters(topic)
 
@@ -45,7 +45,7 @@ class LetterWriter:
         return kept
 
     async def _send(self, topic: str, letters: list[Record]) -> None:
-        """One partition keeps the letters in order. New timestamps give them the topic's whole retention."""
+        """One partition keeps the dead letters in order. New timestamps give them the topic's whole retention."""
         deliveries = [
             await self._producer.enqueue(topic, letter.value, key=letter.key, partition=0, headers=letter.headers)
             for letter in letters
@@ -71,9 +71,9 @@ class LetterWriter:
                 raise
 
     async def _waiting_letters(self, topic: str) -> set[bytes]:
-        """The recent letters that ``redrive`` has yet to send.
+        """The recent dead letters that ``redrive`` has yet to send.
 
-        A bad record often stops several groups. With a letter from each, every group would get it several times.
+        A bad record often stops several groups. With a dead letter from each, every group would get it several times.
         """
         where = TopicPartition(topic, 0)
         sent = await self._admin.group_offsets(REDRIVE_CURSOR)

@@ -410,7 +410,7 @@ class Fetcher:
             metadata.lose_leader(*where)
 
         problem = BrokerError(data.error_code, f"reading {where} at offset {position.fetched}")
-        problem.is_retriable |= bool(response.error_code)  # a new session mends any error of the whole request
+        problem.is_retriable |= bool(response.error_code)  # a new session clears any error of the whole request
         self._leave_session(position)
         self._fail([position], problem)
 

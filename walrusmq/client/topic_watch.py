@@ -32,7 +32,9 @@ class TopicWatch:
         self._cluster = cluster
         self._fetcher = fetcher
         self._ids: dict[str, bytes] = {}
+        """Each topic's id when it was last counted. Another id means that the topic was re-created."""
         self._has_matched = False
+        """Whether the set of topics that match the pattern has changed, and that has yet to be reported."""
 
     def report_changes_to(self, on_change: Callable[[], None]) -> None:
         """Call ``on_change`` whenever a partition count or the set of matching topics changes.
@@ -62,10 +64,12 @@ class TopicWatch:
         subscription = self.subscription
         if await subscription.match(self._cluster):
             self._has_matched = True  # remembered, in case the refresh below fails
+
         matching = subscription.topics - subscription.names
         await self._cluster.refresh(self.counts.keys() | matching | {where.topic for where in positions})
         for position in filter(self._fetcher.is_outdated, positions.values()):
             self._fetcher.recheck(position)
+
         has_matched = self._has_matched
         self._has_matched = False
         if (self._count() or has_matched) and self._on_change is not None:

@@ -90,7 +90,7 @@ class Builder:
         )
 
     def build(self, value: Any) -> Any:
-        """Raises ``DoesNotFit``."""
+        """Turn a decoded value into an instance of the class. Raises ``DoesNotFit``."""
         try:
             return _Conversion().instance(self.kind, value, self.kind.__name__)
         except LimitExceeded as error:

@@ -35,7 +35,7 @@ class Budget:
         return cls(min(BASE_STEPS + STEPS_PER_BYTE * size_bytes, MAX_STEPS))
 
     def spend(self, steps: int = 1, *, depth: int = 0) -> None:
-        """Raises ``LimitExceeded`` once the steps are used up, or if ``depth`` is too great."""
+        """Count steps. Raises ``LimitExceeded`` once the steps are used up, or if ``depth`` is too great."""
         self._left -= steps
         if self._left < 0:
             raise LimitExceeded(f"it takes more than {self._steps:,} steps")

@@ -43,7 +43,7 @@ def has_fields(kind: Any) -> bool:
 
 
 def is_object(value: Any) -> bool:
-    """Whether this is an instance of such a class, and isn't a value that the formats know anyway."""
+    """Whether this is an instance of a dataclass or pydantic model, and not also a container, string or enum."""
     return has_fields(type(value)) and not isinstance(value, Mapping | list | tuple | str | Enum)
 
 
@@ -61,6 +61,7 @@ def taken_apart(value: Any, *, for_json: bool = False, depth: int = 0) -> Any:
     if is_object(value) and is_model(type(value)):
         dumped = value.model_dump(mode="json" if for_json else "python", by_alias=True, round_trip=True)
         return _with_names(inner(dumped), value)
+
     if is_object(value):
         fields = dataclasses.fields(value)
         others = {
@@ -70,12 +71,14 @@ def taken_apart(value: Any, *, for_json: bool = False, depth: int = 0) -> Any:
             or not (field.default is None or field.default is dataclasses.MISSING)
         }
         return Fields(type(value).__name__, {field.name: inner(getattr(value, field.name)) for field in fields}, others)
+
     if isinstance(value, Mapping):
         return {_as_key(key): inner(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
         return [inner(item) for item in value]
     if isinstance(value, Set):  # Equal sets must give equal bytes, or equal keys would go to different partitions.
         return sorted(map(inner, value), key=repr)
+
     if not for_json:
         return value
     return inner(value.value) if isinstance(value, Enum) else as_text(value)
@@ -105,6 +108,7 @@ def _with_names(dumped: Any, original: Any) -> Any:
 
 
 def _as_key(key: Any) -> Any:
+    """Turn a map's key into text. A bool is an int too, and becomes ``true`` or ``false``, as in JSON."""
     key = as_text(key.value if isinstance(key, Enum) else key)
     return str(key).lower() if isinstance(key, int) else key
 

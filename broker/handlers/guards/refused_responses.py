@@ -54,7 +54,7 @@ class ErrorResults:
         self._identify(result, fields, item)
         for name in self.unknown_numbers.intersection(fields):
             setattr(result, name, -1)
-        yield
+        yield  # a request may have thousands of items, so let the event loop run between them
 
         if "error_code" not in fields:
             yield from self.add_parts(result, item)
@@ -79,6 +79,7 @@ class ErrorResults:
         return bool(parts)
 
     def _identify(self, result: Any, fields: dict[str, Field], item: Any) -> None:
+        """Copy the item's identifying fields. A bare name or index goes into the result's first field of its type."""
         if isinstance(item, str | int):
             kind = String if isinstance(item, str) else Int32
             name = next(name for name, field in fields.items() if field.type is kind)
@@ -110,6 +111,7 @@ def _fields(message_class: type, version: int) -> dict[str, Field]:
 
 
 def _has_errors(element: Any, version: int) -> bool:
+    """Whether this struct has an ``error_code`` field, either itself or nested in its first list."""
     if not is_declared(element):
         return False
     inner = first_list(element, version)

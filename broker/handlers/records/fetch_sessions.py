@@ -219,7 +219,7 @@ class FetchSessions:
         return self._sessions.get(session_id)
 
     def belongs_to(self, session_id: int, principal: str) -> bool:
-        """Whether this principal has such a session."""
+        """Whether the session exists, and this principal owns it."""
         return session_id in self._sessions and self._sessions[session_id].principal == principal
 
     def close(self, session_id: int) -> None:

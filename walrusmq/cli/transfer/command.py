@@ -80,17 +80,20 @@ async def copy(
         await schemas.run()
         show_result(as_json, {"schemas": schemas.copied, "notes": list(progress.notes)}, schemas.summary())
         return FAILED if progress.has_failed and not allow_differences else 0
+
     if schemas and SCHEMAS_TOPIC in topics:
         raise click.UsageError(f"copy either the topic {SCHEMAS_TOPIC} or --from-registry, not both")
     if bool(topics) == is_all:
         raise click.UsageError("name the topics to copy, or add --all" if not topics else "--all takes no topics")
     if groups and no_groups:
         raise click.UsageError("--group and --no-groups contradict each other")
+
     source_servers, target_servers = _servers()
     source = Side("source", "from", source_servers)
     target = Side("target", "to", target_servers)
     names = () if no_groups else set(groups) or None
     transfer = Transfer(source, target, topics, names, replicas or CLUSTER_DEFAULT, progress)
+
     try:
         if schemas:  # Copy schemas first, so that no record arrives whose schema id means another schema on the target.
             transfer.left_out.add(SCHEMAS_TOPIC)
@@ -112,6 +115,7 @@ async def copy(
     finally:
         await source.close()
         await target.close()
+
     left_out = transfer.groups.left_out
     result = {
         "records": {name: progress.records[name] for name in sorted(transfer.topics)},
@@ -120,6 +124,7 @@ async def copy(
         "notes": list(progress.notes),
         **({"schemas": schemas.copied} if schemas else {}),
     }
+
     if schemas and not as_json:
         progress.say(schemas.summary())
     show_result(as_json, result, transfer.summary())

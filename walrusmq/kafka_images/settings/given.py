@@ -16,7 +16,7 @@ from walrusmq.runtime.saved_text import UnreadableText, read_password, read_text
 MAX_ENTRIES = 2000
 #: The log line at startup names at most this many entries for each `Outcome`.
 MAX_NAMED = 60
-#: Variables of the images that aren't named after their setting.
+#: Variables of Kafka's container images that aren't named after their setting.
 OTHER_NAMES = {"CLUSTER_ID": "cluster.id", "KAFKA_KRAFT_CLUSTER_ID": "cluster.id"}
 #: Bitnami's image can read each of these from a file, whose path is in the same variable with the suffix _FILE.
 FROM_FILES = (
@@ -72,6 +72,7 @@ class KafkaSetup:
         self.warnings: list[str] = []
         self.is_bitnami = False
         self.blanks: set[str] = set()
+        """The names of the settings that were given with an empty value."""
         self._outcomes: dict[str, Outcome] = {}
 
     def read_file(self, path: str) -> None:
@@ -114,6 +115,7 @@ class KafkaSetup:
 
     def add(self, name: str, entry: Entry) -> None:
         """Add an entry, which wins over an earlier one. Raises SettingError."""
+        # An empty cleanup policy is a value of its own. `GUARDS` matches the settings that affect access control.
         is_empty = not unquoted(entry.text) and name != "log.cleanup.policy"
         if name in self.entries and is_blank_guard(name, entry.text):
             is_empty = True

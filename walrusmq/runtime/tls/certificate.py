@@ -49,7 +49,7 @@ class _Element(NamedTuple):
 
 
 def read_certificate(der: bytes) -> Certificate:
-    """Raises ValueError if this isn't a certificate."""
+    """Read a certificate's subject, validity and issuer. Raises ValueError if this isn't a certificate."""
     try:
         _serial, _algorithm, issuer, validity, subject, *_ = _fields(der)
         not_before, not_after = _elements(validity.content)

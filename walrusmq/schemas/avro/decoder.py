@@ -50,7 +50,7 @@ class Decoder:
         self._budget = Budget.for_input(len(data))
 
     def read_all(self, root: Type) -> Any:
-        """Raises ``Misfit`` or ``LimitExceeded``."""
+        """Decode one value, which must use up the data. Raises ``Misfit`` or ``LimitExceeded``."""
         value = self._read(root, 0)
         if self._binary.left:
             raise Misfit(f"{self._binary.left:,} bytes are left over, so another schema wrote the data")

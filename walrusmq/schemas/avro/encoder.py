@@ -46,7 +46,7 @@ class Encoder:
         self._budget = budget
 
     def write(self, type_: Type, value: Any, depth: int = 0) -> None:
-        """Raises ``Misfit`` or ``LimitExceeded``."""
+        """Encode a value as this type. Raises ``Misfit`` or ``LimitExceeded``."""
         self._budget.spend(depth=depth)
         if type(value) not in _PLAIN_TYPES:
             value = _adapted(type_, value)

@@ -226,10 +226,12 @@ class _Linker:
         if "type" in content:
             node["type"] = [content["type"]] if isinstance(content["type"], str) else content["type"]
         node.update({key: content[key] for key in (*_PLAIN, *has(_NEWER_PLAIN)) if key in content})
+
         for key in has(_NAMED_SCHEMAS):
             node[key] = {name: self._node(schema, place) for name, schema in content[key].items()}
         for key in has(_ONE_SCHEMA):
             node[key] = self._node(content[key], place)
+
         parts = [self._node(schema, place) for schema in content.get("allOf", ())]
         for key in has({"anyOf": 4, "oneOf": 4}):
             parts.append(Node({key: [self._node(schema, place) for schema in content[key]]}))
@@ -239,6 +241,7 @@ class _Linker:
             parts.append(Node(enum=self._enum([content["const"]])))
         if parts:
             node["allOf"] = parts
+
         self._translate_items(content, node, place)
         self._translate_older_keywords(content, node, place)
         for pattern in (*node.get("patternProperties", ()), *([node["pattern"]] if "pattern" in node else ())):

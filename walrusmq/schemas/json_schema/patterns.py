@@ -51,7 +51,7 @@ def size_of(pattern: str) -> int:
 
 @lru_cache(maxsize=128)
 def compiled(pattern: str) -> regex.Pattern[str]:
-    """Raises ``ValueError``."""
+    """Check and compile a schema's regular expression. Raises ``ValueError``."""
     try:
         import regex  # Most schemas have no pattern.
     except ImportError:

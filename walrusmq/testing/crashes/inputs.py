@@ -21,7 +21,7 @@ MAX_BUSY_BACKLOG = 100
 BUSY_S = 0.5
 """A busy service has a backlog for about this long."""
 BURST_GAP_S = 1.0
-"""Results that follow such a pause count as one bulk write."""
+"""Results that follow a pause longer than this count as one bulk write."""
 
 
 class Inputs:
