@@ -188,7 +188,7 @@ def _run(words: list[str]) -> int:
         words = ["--version"]
 
     # Startup creates little garbage. Collecting it would make startup 10% slower.
-    # The collector stays off until the command ends, unless the command turns it on, as `serve` and `run` do.
+    # A command that can run for long turns the collector on again.
     gc.disable()
     try:
         with commands.make_context(PROGRAM, words, color=colors_wanted()) as context:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import inspect
 import os
 import signal
@@ -225,6 +226,7 @@ def _run(work: Coroutine[Any, Any, int | None]) -> int | None:
     path = click.get_current_context().command_path
     last_resort = logging.lastResort
     logging.lastResort = Warnings(logging.WARNING)
+    gc.enable()  # the command may run for weeks
     try:
         return asyncio.run(_until_stopped(work))
     except asyncio.CancelledError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import itertools
 import json
 import os
@@ -76,6 +77,7 @@ def dev(
     if is_demo and count < demo.MIN_NODES:
         raise click.UsageError(f"--demo needs at least {demo.MIN_NODES} nodes, so that one can fail")
 
+    gc.enable()
     temporary = None
     signals = system.stop_signals()
     for number in signals:
