@@ -4,6 +4,7 @@ import os
 import sys
 
 import pytest
+from support.systems import PROFILE
 
 from walrusmq.runtime.system.process_tree import ProcessTree
 
@@ -17,6 +18,7 @@ if "orphan" not in sys.argv:
 """
 
 
+@pytest.mark.skipif(PROFILE == "windows", reason="the imitation has no job objects: .ci/windows runs this under Wine")
 @pytest.mark.parametrize("kind", ["child", "orphan", "session"])
 def test_a_kill_ends_the_worker_of_a_command(kind, tmp_path):
     tree = ProcessTree([sys.executable, "-c", PARENT, WORKER, kind], cwd=str(tmp_path), environment=os.environ)
