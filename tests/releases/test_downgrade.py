@@ -24,6 +24,7 @@ KEYS = 40
 @pytest.mark.parametrize(
     ("release", "held_level"), [("ddd61ee9", 6), pytest.param("74f3713b", 5, marks=pytest.mark.soak)]
 )
+@pytest.mark.traceback  # the old release logs one when it refuses the new level
 def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
     tmp_path: Path, release: str, held_level: int
 ) -> None:
