@@ -109,7 +109,8 @@ def test_the_benchmarks_run(command: str, tmp_path: Path) -> None:
 
 
 def test_the_troubleshooting_commands_run(terminal: Terminal) -> None:
-    describe, clients, skip, slow_log, dump = snippets("docs/troubleshooting.md")
+    """The steps for a bad record are in a list. tests/interop/test_skipped_records.py runs those."""
+    describe, clients, slow_log, dump = snippets("docs/troubleshooting.md")
     terminal.serve("walrusmq serve")
     terminal.run("walrusmq produce logs hello")
     assert "reset slow.request.ms" in terminal.run(slow_log)
@@ -119,7 +120,7 @@ def test_the_troubleshooting_commands_run(terminal: Terminal) -> None:
     terminal.run("walrusmq groups reset billing --topic orders --to earliest")
     assert "lag 1" in terminal.run(describe)
     terminal.run(clients)
-    terminal.run(skip)
+    terminal.run("walrusmq groups skip billing --topic orders --partition 1 --offset 0")
     assert "lag 0" in terminal.run(describe)
 
 

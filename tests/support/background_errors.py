@@ -6,10 +6,12 @@ has the mark ``traceback``. Exceptions in threads fail a test through ``filterwa
 
 from __future__ import annotations
 
+import gc
 import logging
 from collections.abc import Iterator
 
 import pytest
+from support.disks.lossy_disk import PowerLoss
 
 TRACEBACK = "Traceback (most recent call last)"
 WATCHED_LOGGERS = ("walrusmq", "asyncio")
@@ -20,6 +22,9 @@ _found: list[str] = []
 
 class _Collector(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
+        if record.exc_info and isinstance(record.exc_info[1], PowerLoss):
+            return  # it stands for the end of the process, and asyncio may report it during any later test
+
         has_traceback = record.exc_info or record.exc_text  # a record from the test kit's child has only the text
         if has_traceback and record.name.startswith(WATCHED_LOGGERS):
             _found.append(self.format(record))
@@ -36,9 +41,13 @@ def no_background_errors(request: pytest.FixtureRequest) -> Iterator[None]:
     collector = _Collector(logging.ERROR)
     logging.root.addHandler(collector)
     yield
+
+    is_expected = request.node.get_closest_marker("traceback") is not None
+    if is_expected:
+        gc.collect()  # asyncio reports a task's exception when the task is freed, which mustn't hit the next test
     logging.root.removeHandler(collector)
 
     found = "\n".join(_found)
     _found.clear()
-    if found and not request.node.get_closest_marker("traceback"):
+    if found and not is_expected:
         pytest.fail(f"an exception in the background:\n{found[:MAX_SHOWN_CHARACTERS]}", pytrace=False)

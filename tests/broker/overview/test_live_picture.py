@@ -118,6 +118,7 @@ async def test_a_stop_doesnt_wait_for_open_pages(tmp_path: Path) -> None:
         assert not node.is_stuck
 
 
+@pytest.mark.traceback
 async def test_a_failure_to_update_the_picture_reaches_the_page(tmp_path, monkeypatch):
     monkeypatch.setattr(live_picture, "TICK_S", 0.01)
     async with running_node(tmp_path) as node, watching(node) as events, asyncio.timeout(10):
