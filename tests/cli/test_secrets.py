@@ -34,6 +34,8 @@ ARGUMENTS = {
     "groups describe": "g",
     "groups reset": "g --to earliest --topic t",
     "groups delete": "g --yes",
+    "groups skip": "g",
+    "groups delete-offsets": "g --topic t",
     "transactions describe": "x",
     "transactions abort": "x",
     "users add": "bob",
@@ -57,7 +59,7 @@ ARGUMENTS = {
     "bench": "--records 10",
     "completion": "bash",
     "run": "-- true",
-    **dict.fromkeys(("consume", "register", "get", "state", "rollover", "redrive"), "t"),
+    **dict.fromkeys(("consume", "register", "get", "state", "rollover", "balance", "redrive"), "t"),
 }
 
 
