@@ -32,6 +32,12 @@ NEVER_MS = "1000000000"
 CENTURY_MS = "3155760000000"
 
 
+@pytest.fixture(autouse=True)
+def no_timed_flush(monkeypatch):
+    """On a slow machine, the journal's flush of the preparations would be counted as a request's cost."""
+    monkeypatch.setattr("walrusmq.segments.sync.commit.FLUSH_S", int(NEVER_MS) / 1000)
+
+
 @asynccontextmanager
 async def counted_node(
     folder: Path, partitions: int = 1, **configs: str
