@@ -178,17 +178,16 @@ class Startup:
         assert self._cluster.internal_address is not None, "the internal listener starts first"
         me = QuorumMember(self._parts.me.node_id, *self._cluster.internal_address, is_voter=True)
         founders = Configuration() if self._parts.me.has_joined else Configuration((me,))
+        idle_heartbeat_s = IDLE_HEARTBEAT_S if self._parts.settings.lease_ms >= MIN_IDLE_LEASE_MS else 0.0
+        config = RaftConfig(node_id=self._parts.me.node_id, founders=founders, idle_heartbeat_s=idle_heartbeat_s)
+
         return MetadataLog(
             self._metadata,
             self._parts.disk.files,
             apply=self._parts.image.begin_entry,
             take_snapshot=self._parts.image.capture,
             restore=self._parts.image.load_in_steps,
-            config=RaftConfig(
-                node_id=self._parts.me.node_id,
-                founders=founders,
-                idle_heartbeat_s=IDLE_HEARTBEAT_S if self._parts.settings.lease_ms >= MIN_IDLE_LEASE_MS else 0.0,
-            ),
+            config=config,
             peers=self._cluster,
             on_failure=self._log_has_failed,
             on_change=self._cluster.on_change,

@@ -155,8 +155,7 @@ class Balance:
 
             for index, partition in enumerate(topic.partitions):
                 preferred = partition.assigned[0]
-                is_away = preferred != partition.open.leader and preferred not in self._refused
-                if is_away and can_lead_again(image, partition):
+                if preferred not in self._refused and can_lead_again(image, partition):
                     moves.append(Move(topic.id, index, preferred))
                 if len(moves) == MOVES_AT_ONCE:
                     return moves

@@ -66,8 +66,9 @@ def wanted_holders(
         usual = list(layout.replicas(segment.leader, count, draw))
     else:
         usual = members_without_move(image, partition, draw=draw)
-    takers = [node_id for node_id in (*expected, *usual) if node_id in willing] + layout.in_turn(willing, draw)
-    for candidates in ([node_id for node_id in expected if node_id in willing], takers, able):
+    expected_takers = [node_id for node_id in expected if node_id in willing]
+    takers = expected_takers + [node_id for node_id in usual if node_id in willing] + layout.in_turn(willing, draw)
+    for candidates in (expected_takers, takers, able):
         chosen = layout.extend(chosen, candidates, count)
     if is_settled and not required and layout.has_shared_racks:
         chosen = _spread(layout, chosen, takers, allowed_crowding(image, partition, config, len(chosen)))

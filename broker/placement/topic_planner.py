@@ -62,14 +62,17 @@ class TopicPlanner:
         """
         self._check_name(requested.name)
         configs = _checked_configs(requested.configs, self._settings)
-        for each in configs:
-            check_known_to_all(self._image, each.name)
+        for config in configs:
+            check_known_to_all(self._image, config.name)
+
         if requested.assignments:
             partitions = [new_partition(self._image, nodes) for nodes in self._assigned_by_hand(requested)]
             factor = len(partitions[0].assigned)
         else:
             factor, partitions = self._placed(requested, topic_id)
-        own = configs_in_effect(requested.name, {each.name: each.value or "" for each in configs}, self._settings)
+
+        given = {config.name: config.value or "" for config in configs}
+        own = configs_in_effect(requested.name, given, self._settings)
         return CreateTopic(
             topic_id=topic_id,
             name=requested.name,
