@@ -31,6 +31,7 @@ from walrusmq.protocol.messages.create_partitions import (
     CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 )
+from walrusmq.runtime.time_slicer import Steps
 
 
 @handles(CreatePartitionsRequest, needs=each_topic(ALTER))
@@ -82,7 +83,8 @@ async def _plan(topics: list[CreatePartitionsTopic], context: Context) -> dict[s
         try:
             if requested.name == SCHEMAS_TOPIC and context.node.led.is_reserved(SCHEMAS_TOPIC):
                 raise InvalidPartitions(f"the schema registry needs {SCHEMAS_TOPIC} to have one partition")
-            planned[requested.name] = command = _grown(requested, context.node.image, context.node.settings, left)
+            command = await context.slicer.run(_grown(requested, context.node.image, context.node.settings, left))
+            planned[requested.name] = command
             left -= len(command.partitions)
         except PolicyViolation:
             raise
@@ -91,7 +93,9 @@ async def _plan(topics: list[CreatePartitionsTopic], context: Context) -> dict[s
     return planned
 
 
-def _grown(requested: CreatePartitionsTopic, image: ClusterImage, settings: Settings, limit: int) -> CreatePartitions:
+def _grown(
+    requested: CreatePartitionsTopic, image: ClusterImage, settings: Settings, limit: int
+) -> Steps[CreatePartitions]:
     """The command that lets a topic grow by at most ``limit`` partitions.
 
     Raises UnknownTopicOrPartition, InvalidPartitions, InvalidReplicaAssignment or PolicyViolation, in the order in
@@ -122,21 +126,22 @@ def _grown(requested: CreatePartitionsTopic, image: ClusterImage, settings: Sett
         raise PolicyViolation(f"one request creates at most {MAX_PARTITIONS_PER_REQUEST} partitions")
 
     if requested.assignments is None:
-        nodes = places_of_more_partitions(image, topic, added)
+        partitions = yield from places_of_more_partitions(image, topic, added)
     else:
-        nodes = [
-            new_partition(image, _assigned(index, assignment.broker_ids, topic, image))
-            for index, assignment in enumerate(requested.assignments, present)
-        ]
+        partitions = []
+        for index, assignment in enumerate(requested.assignments, present):
+            nodes = _assigned(index, assignment.broker_ids, topic, image)
+            partitions.append(new_partition(image, nodes))
+            yield
 
     return CreatePartitions(
         topic_id=topic.id,
         first_partition=present,
-        partitions=nodes,
+        partitions=partitions,
         leader_epoch=topic.epoch_floor,
         first_offset=topic.offset_floor,
         copies=topic.partitions[0].copies,
-        is_synced=len(nodes[0].assigned) > 1 and syncs_each_batch(topic.configs, settings),
+        is_synced=len(partitions[0].assigned) > 1 and syncs_each_batch(topic.configs, settings),
         is_automatic=requested.assignments is None,
     )
 

@@ -73,7 +73,7 @@ async def _plan(
         try:
             if counts[topic.name] > 1:
                 raise InvalidRequest("Duplicate topic name.")
-            planned[topic.name] = planner.plan(topic, new_topic_id())
+            planned[topic.name] = await context.slicer.run(planner.plan_in_steps(topic, new_topic_id()))
         except KafkaError as error:
             planned[topic.name] = error
     return planned

@@ -404,7 +404,7 @@ async def _plan(requested: list[CreatableTopic], context: Context) -> tuple[list
     failed: dict[str, ErrorCode] = {}
     async for topic in context.slicer.each(requested):
         try:
-            commands.append(planner.plan(topic, new_topic_id()))
+            commands.append(await context.slicer.run(planner.plan_in_steps(topic, new_topic_id())))
         except KafkaError as error:
             failed[topic.name] = error.code
     return commands, failed

@@ -15,6 +15,7 @@ from walrusmq.broker.placement.leaders import willing_nodes
 from walrusmq.broker.placement.members import assignment
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
+from walrusmq.runtime.time_slicer import Steps
 
 
 def checked_replicas(image: ClusterImage, settings: Settings, factor: int) -> int:
@@ -37,7 +38,7 @@ def checked_replicas(image: ClusterImage, settings: Settings, factor: int) -> in
 
 def places_of_new_topic(
     image: ClusterImage, led_counts: Counter[int], topic_id: bytes, factor: int, partitions: int
-) -> list[NewPartition]:
+) -> Steps[list[NewPartition]]:
     """Assign nodes round-robin, starting with the node that leads the fewest partitions. The topic id breaks ties.
 
     ``led_counts`` says how many partitions each node leads, and is updated. Raises InvalidReplicationFactor.
@@ -45,14 +46,14 @@ def places_of_new_topic(
     ring = _live_ring(image)
     minimum = min(led_counts[node] for node in ring)
     starts = [place for place, node in enumerate(ring) if led_counts[node] == minimum]
-    placed = _placed(
-        image, topic_id, ring, starts[int.from_bytes(topic_id[:4]) % len(starts)], factor, range(partitions)
-    )
+    start = starts[int.from_bytes(topic_id[:4]) % len(starts)]
+
+    placed = yield from _placed(image, topic_id, ring, start, factor, range(partitions))
     led_counts.update(partition.assigned[0] for partition in placed)
     return placed
 
 
-def places_of_more_partitions(image: ClusterImage, topic: TopicImage, added: int) -> list[NewPartition]:
+def places_of_more_partitions(image: ClusterImage, topic: TopicImage, added: int) -> Steps[list[NewPartition]]:
     """Assign nodes to new partitions, continuing the topic's round-robin order. Raises InvalidReplicationFactor."""
     ring = _live_ring(image)
     first = topic.partitions[0].assigned[0]
@@ -96,7 +97,7 @@ def _live_ring(image: ClusterImage) -> list[int]:
 
 def _placed(
     image: ClusterImage, topic_id: bytes, ring: Sequence[int], start: int, factor: int, partitions: range
-) -> list[NewPartition]:
+) -> Steps[list[NewPartition]]:
     """Give partition 0 the leader ``ring[start]``, and each later partition the next."""
     layout = layout_of(image)
     count = possible_replicas(image, factor)
@@ -111,4 +112,5 @@ def _placed(
         if key not in known:
             known[key] = new_partition(image, assignment(image, leader, count, draw))
         placed.append(known[key])
+        yield
     return placed

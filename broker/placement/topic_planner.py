@@ -28,6 +28,7 @@ from walrusmq.protocol.errors import (
     InvalidTopic,
     TopicAlreadyExists,
 )
+from walrusmq.runtime.time_slicer import Steps, run_to_end
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
@@ -55,6 +56,10 @@ class TopicPlanner:
         self._names_by_metric_name: dict[str, str] | None = None
 
     def plan(self, requested: CreatableTopic, topic_id: bytes) -> CreateTopic:
+        """Like `plan_in_steps`, for a topic with few partitions."""
+        return run_to_end(self.plan_in_steps(requested, topic_id))
+
+    def plan_in_steps(self, requested: CreatableTopic, topic_id: bytes) -> Steps[CreateTopic]:
         """The command that creates the topic.
 
         Raises InvalidTopic, InvalidRequest, TopicAlreadyExists, InvalidConfig, InvalidReplicationFactor,
@@ -66,10 +71,10 @@ class TopicPlanner:
             check_known_to_all(self._image, config.name)
 
         if requested.assignments:
-            partitions = [new_partition(self._image, nodes) for nodes in self._assigned_by_hand(requested)]
+            partitions = yield from self._assigned_by_hand(requested)
             factor = len(partitions[0].assigned)
         else:
-            factor, partitions = self._placed(requested, topic_id)
+            factor, partitions = yield from self._placed(requested, topic_id)
 
         given = {config.name: config.value or "" for config in configs}
         own = configs_in_effect(requested.name, given, self._settings)
@@ -101,43 +106,51 @@ class TopicPlanner:
             self._names_by_metric_name = {_metric_name(other): other for other in self._image.topics_by_name}
         return self._names_by_metric_name.get(_metric_name(name))
 
-    def _placed(self, requested: CreatableTopic, topic_id: bytes) -> tuple[int, list[NewPartition]]:
+    def _placed(self, requested: CreatableTopic, topic_id: bytes) -> Steps[tuple[int, list[NewPartition]]]:
         """The number of replicas, and each partition's nodes."""
         replicas = requested.replication_factor
         if replicas == DEFAULT_COUNT:
             replicas = default_replicas(self._settings, COORDINATORS_FACTORS.get(requested.name, DEFAULT_FACTOR))
         elif replicas < 1:
             raise InvalidReplicationFactor("Replication factor must be larger than 0, or -1 to use the default value.")
+
         partitions = requested.num_partitions
         if partitions == DEFAULT_COUNT:
             partitions = self._settings.num_partitions
         elif partitions < 1:
             raise InvalidPartitions("Number of partitions was set to an invalid non-positive value.")
+
         if requested.name in COORDINATORS_FACTORS and requested.replication_factor == DEFAULT_COUNT:
             # Internal topics are created even if the cluster has fewer nodes than their replication factor.
             factor = replicas if self._image.supports(Feature.REPLICATION) else 1
         else:
             factor = checked_replicas(self._image, self._settings, replicas)
-        return factor, places_of_new_topic(self._image, self._led_counts, topic_id, factor, partitions)
 
-    def _assigned_by_hand(self, requested: CreatableTopic) -> list[list[int]]:
+        placed = yield from places_of_new_topic(self._image, self._led_counts, topic_id, factor, partitions)
+        return factor, placed
+
+    def _assigned_by_hand(self, requested: CreatableTopic) -> Steps[list[NewPartition]]:
         if requested.replication_factor != DEFAULT_COUNT:
             raise InvalidRequest(
                 "A manual partition assignment was specified, but replication factor was not set to -1."
             )
         if requested.num_partitions != DEFAULT_COUNT:
             raise InvalidRequest("A manual partition assignment was specified, but numPartitions was not set to -1.")
-        by_index: dict[int, list[int]] = {}
+
+        by_index: dict[int, NewPartition] = {}
         for assignment in requested.assignments:
             if assignment.partition_index in by_index:
                 raise InvalidReplicaAssignment(f"partition {assignment.partition_index} is assigned twice")
-            by_index[assignment.partition_index] = checked_nodes(assignment.broker_ids, self._image)
+            nodes = checked_nodes(assignment.broker_ids, self._image)
+            by_index[assignment.partition_index] = new_partition(self._image, nodes)
+            yield
+
         if set(by_index) != set(range(len(by_index))):
             raise InvalidReplicaAssignment("partitions should be a consecutive 0-based integer sequence")
-        assigned = [by_index[index] for index in range(len(by_index))]
-        if any(len(nodes) != len(assigned[0]) for nodes in assigned):
+        partitions = [by_index[index] for index in range(len(by_index))]
+        if len({len(partition.assigned) for partition in partitions}) > 1:
             raise InvalidReplicaAssignment("all partitions must have as many replicas as the first")
-        return assigned
+        return partitions
 
 
 def _checked_configs(configs: Iterable[CreatableTopicConfig], settings: Settings) -> list[NamedValue]:

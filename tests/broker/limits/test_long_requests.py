@@ -24,6 +24,12 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import MAX_RECORDS_PER_REQUEST
 from walrusmq.broker.server.request_memory import MAX_OTHER_REQUEST_BYTES
 from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.protocol.messages.create_partitions import (
+    CreatePartitionsAssignment,
+    CreatePartitionsRequest,
+    CreatePartitionsTopic,
+)
+from walrusmq.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
@@ -170,6 +176,34 @@ def test_creating_and_deleting_the_largest_topic_does_not_block_the_event_loop(t
                 request = DeleteTopicsRequest(topic_names=[f"t{each}"], timeout_ms=10_000)
                 deleted.append(await longest_iteration_s(wire.ask(request, 5)))
             return [min(created[1:]), min(deleted[1:])]
+
+    with asyncio.Runner(loop_factory=MeasuredLoop) as runner:
+        assert max(runner.run(scenario())) <= LONGEST_ITERATION_S
+
+
+@pytest.mark.parametrize("is_by_hand", [False, True])
+def test_placing_the_most_partitions_does_not_block_the_event_loop(tmp_path: Path, is_by_hand: bool) -> None:
+    new = CreatableTopic(name="new", num_partitions=MOST_PARTITIONS, replication_factor=-1)
+    grown = CreatePartitionsTopic(name="t", count=1 + MOST_PARTITIONS, assignments=None)
+    if is_by_hand:
+        new.num_partitions = -1
+        new.assignments = [
+            CreatableReplicaAssignment(partition_index=index, broker_ids=[1]) for index in range(MOST_PARTITIONS)
+        ]
+        grown.assignments = [CreatePartitionsAssignment(broker_ids=[1])] * MOST_PARTITIONS
+    create = CreateTopicsRequest(topics=[new], timeout_ms=10_000, validate_only=True)
+    grow = CreatePartitionsRequest(topics=[grown], timeout_ms=10_000, validate_only=True)
+
+    async def scenario() -> list[float]:
+        async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+            await create_topic(wire, "t")
+            assert (await wire.ask(create, 5)).topics[0].num_partitions == MOST_PARTITIONS
+            assert (await wire.ask(grow, 3)).results[0].error_code == 0
+
+            frames = [wire.frame(create, 5), wire.frame(grow, 3)]
+            return [
+                await usual_iteration_s(partial(asyncio.to_thread, ask, node.listen_address, frame)) for frame in frames
+            ]
 
     with asyncio.Runner(loop_factory=MeasuredLoop) as runner:
         assert max(runner.run(scenario())) <= LONGEST_ITERATION_S

@@ -45,7 +45,7 @@ class Cluster(Applied):
         self.apply(SetFeatureLevel(level=FEATURE_LEVEL))
 
         command = create(1, **configs)
-        command.partitions = places_of_new_topic(self.image, Counter(), command.topic_id, 3, partitions)
+        command.partitions = run_to_end(places_of_new_topic(self.image, Counter(), command.topic_id, 3, partitions))
         command.copies = 3
         command.is_automatic = True
         self.partitions = self.apply(command).partitions
