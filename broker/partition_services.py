@@ -86,6 +86,7 @@ class PartitionServices:
             led=self.led,
             rollovers=self.rollovers,
             call_peer=cluster.call,
+            unreachable_nodes=cluster.unreachable_nodes,
             failover=lambda: self.replication.failover,
         )
 

@@ -36,7 +36,7 @@ logger = logging.getLogger("walrusmq.partitions")
 
 SHORTEST_RETRY_S = 1.0
 LONGEST_RETRY_S = 600.0
-"""The pause before a failed move is tried again. It doubles each time, because every attempt seals a segment."""
+"""The pause before a failed move is tried again. It doubles each time, because an attempt may seal a segment."""
 REPORT_TIMEOUT_MS = 2_000
 
 

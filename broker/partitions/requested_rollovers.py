@@ -54,6 +54,7 @@ class RequestedRollovers:
         led: LedPartitions,
         rollovers: Rollovers,
         call_peer: CallPeer,
+        unreachable_nodes: Callable[[], Sequence[int]],
         failover: Callable[[], UncleanFailover],
     ) -> None:
         self._me = parts.me
@@ -63,6 +64,7 @@ class RequestedRollovers:
         self._led = led
         self._rollovers = rollovers
         self._call_peer = call_peer
+        self._unreachable_nodes = unreachable_nodes
         self._failover = failover
 
     def peer_handlers(self) -> Mapping[type, PeerHandler]:
@@ -142,7 +144,10 @@ class RequestedRollovers:
         return partition.open.id == segment_id and self._image.is_fenced(partition)
 
     def _check_balancing(self, partition: Partition, request: RollOverRequest) -> None:
-        """Raise PolicyViolation if the balancer mustn't make this move. Its plan may be outdated."""
+        """Raise PolicyViolation if the balancer mustn't make this move. Its plan may be outdated.
+
+        Raise ReplicaNotAvailable if the next leader can't be reached, so that no segment is sealed in vain.
+        """
         from walrusmq.broker.placement.pools import may_move, pool_of
 
         if partition.share_groups and request.next_leader != self._me.node_id:
@@ -153,6 +158,9 @@ class RequestedRollovers:
         goes_home = request.next_leader == known.assigned[0] and not request.assigned
         if not (goes_home or may_move(self._image, pool_of(topic, self._settings), known)):
             raise PolicyViolation(f"{partition} stays where it is: it is pinned, or was assigned by hand")
+
+        if request.next_leader in self._unreachable_nodes():
+            raise ReplicaNotAvailable(f"node {self._me.node_id} can't reach node {request.next_leader}")
 
     async def _roll_over_here(self, request: RollOverRequest, reason: RolloverReason) -> None:
         topic_id = request.topic_id

@@ -16,6 +16,9 @@ from simulation.brokers.wire import Wire
 from simulation.events import US_PER_S
 from simulation.violations import Violation
 
+from walrusmq.protocol.errors import ReplicaNotAvailable
+from walrusmq.segments.rollover_reason import RolloverReason
+
 THREE = {"nodes": 3, "assigned": (3, 1, 2), "patience_us": 60 * US_PER_S}
 """Node 3 leads, and node 1 is the controller."""
 PATIENCE_S = 100
@@ -109,6 +112,21 @@ def no_segment_is_sealed_to_add_a_follower_whose_link_flaps_or_is_down(scene: Sc
         scene.wait(1_500)
 
     expect(rollovers(scene) == {"replica_lost": 1}, f"there were {rollovers(scene)}")
+
+
+@scenario(**THREE)
+def no_segment_is_sealed_to_give_a_share_to_a_node_whose_link_is_down(scene: Scene) -> None:
+    scene.network.cut += ways_between([scene.leader], [scene.machines[1]])
+    scene.wait(8_000)
+
+    controller = scene.machines[0]
+    topic = scene.checks.image.topics_by_name[ROTATING]
+    requested = controller.node.partitions.requested_rollovers
+    move = controller.process.create_task(requested.roll_over(topic.id, 0, 2, RolloverReason.REBALANCE))
+    scene.until(move.done)
+
+    expect(isinstance(move.exception(), ReplicaNotAvailable), f"the move has ended with {move.exception()!r}")
+    expect("rebalance" not in rollovers(scene), f"there were {rollovers(scene)}")
 
 
 @scenario(patience_us=40 * US_PER_S)
