@@ -21,7 +21,7 @@ from typing import NamedTuple
 from benchmarks.report import machine
 from walrusmq.broker.node import Node
 from walrusmq.broker.object_store import assembly
-from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, Listed, open_bucket
+from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, ListedObject, open_bucket
 from walrusmq.broker.settings import Settings
 from walrusmq.client import Admin, Producer
 from walrusmq.runtime.files import Buffer
@@ -102,7 +102,7 @@ class CountingBucket:
     async def delete(self, keys: Sequence[str]) -> None:
         await self._bucket.delete(keys)
 
-    async def list(self, prefix: str) -> AsyncIterator[Sequence[Listed]]:
+    async def list(self, prefix: str) -> AsyncIterator[Sequence[ListedObject]]:
         count = 0
         async for listed in self._bucket.list(prefix):
             count += len(listed)

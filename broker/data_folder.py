@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from walrusmq.consensus.reserve import NO_SPACE
-from walrusmq.consensus.transport.made_secret import SECRET_NAME
+from walrusmq.consensus.transport.generated_secret import SECRET_NAME
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.saved_text import decode
 from walrusmq.runtime.system import PLAIN, native, system
@@ -105,7 +105,7 @@ class NodeIdentity:
     lost_nodes: tuple[int, ...] = ()
     """The nodes that ``node recover`` dropped from the cluster. Their machines may return with the same id."""
     marks_gaps: bool = field(default=True, compare=False)
-    """Whether open logs mark deliberately skipped offsets, which otherwise look like damage. False before 0.5.0."""
+    """Whether open logs mark deliberately skipped offsets, which otherwise look like corruption. False before 0.5.0."""
     incarnation: int = field(default=-1, compare=False)
     """The index in the metadata log at which this start of the node was registered; -1 before that."""
 

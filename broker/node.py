@@ -23,7 +23,7 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.assembly import entrances, logins
+from walrusmq.broker.assembly import logins, port_security
 from walrusmq.broker.assembly.client_ports import ClientPorts, buffered_bytes
 from walrusmq.broker.assembly.coordinators import Coordinators
 from walrusmq.broker.assembly.schema_registry import SchemaRegistry
@@ -50,14 +50,14 @@ from walrusmq.broker.monitoring.node_metrics import (
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.partitions.leases import Leases
-from walrusmq.broker.partitions.partition_sizes import holdings
+from walrusmq.broker.partitions.partition_sizes import total_replica_size
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.server.handling import Route
 from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.consensus.metadata_log import MetadataLog
-from walrusmq.protocol.messages.describe_cluster import Entrance
+from walrusmq.protocol.messages.describe_cluster import PortSecurity
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.awake_clock import AwakeClock
 from walrusmq.runtime.clock import Clock, SystemClock
@@ -177,11 +177,11 @@ class Node:
         leases = Leases(self.me, self.image, self.store.resources.lease, self.metrics, self.lifecycle)
         # A cycle: replication sends batches through the cluster, and the cluster hands it those that arrive.
         callbacks = ClusterCallbacks(
-            holdings=partial(holdings, self.image, self.store, self.slicer),
+            total_replica_size=partial(total_replica_size, self.image, self.store, self.slicer),
             live_until=leases.lasts_until,
             withdraw=self._withdraw,
-            expelled=self._expelled,
-            turn_clients_away=self._turn_clients_away,
+            removal_confirmed=self._removal_confirmed,
+            reject_clients=self._reject_clients,
             stream_handler=lambda: self.partitions.replication.streamed,
         )
         self.cluster: Cluster = Cluster(parts, run, callbacks)
@@ -238,7 +238,7 @@ class Node:
             # A cycle: the ports serve the handlers, and a handler forwards reads with the ports' addresses and limits.
             reads=lambda: self._ports.reads(),
             logins=logins.new_logins(settings, self.image, self.metrics),
-            entrances=self._entrances,
+            port_security=self._describe_ports,
             store_problems=lambda: self.object_store.health.problems() if self.object_store else partitions.lacks_store,
             unstored_age_ms=lambda: int(self.object_store.backlog.age_s * 1000) if self.object_store else -1,
             # A cycle: monitoring watches the handlers, and one of them reports what monitoring has seen.
@@ -396,7 +396,9 @@ class Node:
         self.monitoring.catching_up.start()
         self._opened.push_async_callback(self.monitoring.catching_up.stop)
 
-        entrances.report_open_ports([port for port in self._entrances() if port.name != settings.hosts_listener])
+        port_security.report_open_ports(
+            [port for port in self._describe_ports() if port.name != settings.hosts_listener]
+        )
         logins.report_unused_settings(settings, self.image)
         self.lifecycle.is_serving = True
 
@@ -502,7 +504,7 @@ class Node:
         return self.lifecycle.has_failed
 
     def _withdraw(self) -> None:
-        """Stop serving clients, because the cluster has removed this node. It still votes in Raft until `_expelled`."""
+        """Stop serving clients, because this node was removed. It still votes in Raft until `_removal_confirmed`."""
         if not self.lifecycle.is_serving:
             return
         logger.warning("%s", RemovedFromCluster(self.node_id))
@@ -511,20 +513,20 @@ class Node:
         self.services.end_waits()
         self._withdrawing = asyncio.gather(*(listener.stop(STOP_GRACE_S) for listener in self._ports.listeners))
 
-    def hang_up_without_lease(self) -> None:
+    def disconnect_without_lease(self) -> None:
         """Disconnect all clients if the lease has expired, so that they look for the new leaders.
 
         A watchdog thread calls this while the disk blocks the event loop.
         """
         if not self.store.resources.lease.is_valid:
             for listener in self._ports.listeners:
-                listener.hang_up_all()
+                listener.disconnect_all()
 
-    def _turn_clients_away(self, is_aside: bool) -> None:
+    def _reject_clients(self, is_aside: bool) -> None:
         for listener in self._ports.listeners:
-            listener.turn_all_away(is_aside)
+            listener.reject_all(is_aside)
 
-    def _expelled(self) -> None:
+    def _removal_confirmed(self) -> None:
         """Signal that the node is no longer a member, so that its owner stops it."""
         error = RemovedFromCluster(self.node_id)
         if self.lifecycle.is_serving:
@@ -546,15 +548,15 @@ class Node:
         """The group coordinator. It starts with the node if there have been groups, and otherwise on first use."""
         return self.services.groups()
 
-    def _entrances(self) -> list[Entrance]:
+    def _describe_ports(self) -> list[PortSecurity]:
         others = {
             GATEWAY: self.gateway_address,
-            entrances.HTTP: self.http_address,
-            entrances.INTERNAL: self.internal_address,
-            entrances.REGISTRY: None if self.registry.port is None else self.registry.port.address,
+            port_security.HTTP: self.http_address,
+            port_security.INTERNAL: self.internal_address,
+            port_security.REGISTRY: None if self.registry.port is None else self.registry.port.address,
         }
-        return entrances.entrances(
-            self.settings, {**self.addresses, **others}, needs_secret=self.cluster.secrecy.is_required
+        return port_security.describe_ports(
+            self.settings, {**self.addresses, **others}, needs_secret=self.cluster.cluster_secret.is_required
         )
 
     def _follow_settings(self, change: MetadataChange) -> None:

@@ -38,15 +38,15 @@ class NodeParts(NamedTuple):
 class ClusterCallbacks(NamedTuple):
     """The functions through which the ``cluster`` package calls the layers above it, which it may not import."""
 
-    holdings: Callable[[], Coroutine[Any, Any, tuple[int, int]]]
+    total_replica_size: Callable[[], Coroutine[Any, Any, tuple[int, int]]]
     """Counts the entries and bytes that this node holds."""
     live_until: Callable[[float], None]
     """Called with the time (``clock.monotonic``) at which the node's lease expires, or ``inf`` on a single node."""
     withdraw: Callable[[], None]
     """Called when the cluster has removed this node: it must stop serving clients."""
-    expelled: Callable[[], None]
+    removal_confirmed: Callable[[], None]
     """Called after ``withdraw``, when Raft no longer needs the node's vote. The node can then exit."""
-    turn_clients_away: Callable[[bool], None]
+    reject_clients: Callable[[bool], None]
     """Called with True when the node must refuse clients for a while, as with a failing disk, and then with False."""
     stream_handler: Callable[[], Callable[[Any, Any, Callable[[Any], None]], None]]
     """Returns the `StreamHandler` for replicated batches. Called at the first batch, as replication loads lazily."""

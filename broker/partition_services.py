@@ -15,9 +15,9 @@ from walrusmq.broker.compaction.cleaner import Cleaner
 from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import is_compacted
+from walrusmq.broker.partitions.batch_forwarder import BatchForwarder, IsFailingOver
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import StartupRepair
-from walrusmq.broker.partitions.hand_overs import BatchForwarder, IsFailingOver
 from walrusmq.broker.partitions.leases import Leases
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.monitor import Monitor
@@ -66,7 +66,7 @@ class PartitionServices:
 
         self.rollovers = Rollovers(parts, store.appends, cluster.call, seals=lambda: self.replication.seals)
         earlier = EarlierBatches(parts.image, parts.settings, parts.clock, cluster.request, parts.awake)
-        self.hand_overs = BatchForwarder(parts.image, cluster.request, earlier, is_failing_over, parts.awake)
+        self.batch_forwarder = BatchForwarder(parts.image, cluster.request, earlier, is_failing_over, parts.awake)
         self.led = LedPartitions(
             me=parts.me,
             image=parts.image,
@@ -74,7 +74,7 @@ class PartitionServices:
             store=store,
             rollovers=self.rollovers,
             slicer=parts.slicer,
-            hand_overs=self.hand_overs,
+            batch_forwarder=self.batch_forwarder,
             replicate=self._replicate,
         )
 
@@ -107,7 +107,7 @@ class PartitionServices:
         store.appends.ask_about_earlier = earlier.ask_nodes
         store.resources.callbacks = NodeCallbacks(
             remote_reader=self.remote_reads,
-            mender=self._report_damage,
+            on_corruption=self._report_corruption,
             journals_starts=lambda: parts.image.supports(Feature.JOURNALED_STARTS),
             report_loss=cluster.report_loss,
             on_failed_sync=lambda: self.replication.report_failed_sync(),
@@ -118,7 +118,12 @@ class PartitionServices:
         self.led.defer_opening()
         self._store.node_id = self._parts.me.node_id
         has_lost_journal = self._store.opener.start(self._store.folder, verdict)
-        for stop in (self._store.stop, self.remote_reads.stop, self.hand_overs.finish, self._stop_replication_parts):
+        for stop in (
+            self._store.stop,
+            self.remote_reads.stop,
+            self.batch_forwarder.finish,
+            self._stop_replication_parts,
+        ):
             opened.push_async_callback(stop)
         return has_lost_journal
 
@@ -188,7 +193,7 @@ class PartitionServices:
             await self._replication.stop()
 
     def start_background_work(self, opened: AsyncExitStack) -> None:
-        """Start the periodic checks. Repair starts as soon as there is another node, an object store or damage."""
+        """Start the periodic checks. Repair starts as soon as there is another node, an object store or corruption."""
         self._parts.image.subscribe(self._start_repair)
         opened.push_async_callback(self._stop_repair)
         self._may_repair = True
@@ -207,12 +212,12 @@ class PartitionServices:
         segments = (segment for topic in topics for partition in topic.partitions for segment in partition.sealed)
         return any(segment.generation and segment.size_bytes for segment in segments)
 
-    def _report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
-        """See `StoreResources.report_damage`. While the node starts, readers wait, and then report it again."""
+    def _report_corruption(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
+        """See `StoreResources.report_corruption`. While the node starts, readers wait, and then report it again."""
         if not self._may_repair:
             return True
         self.repair.start()
-        return self.repair.inventory.report_damage(folder, segment, why)
+        return self.repair.inventory.report_corruption(folder, segment, why)
 
     def _check_store_setting(self) -> None:
         image = self._parts.image

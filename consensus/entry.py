@@ -64,9 +64,9 @@ def encode_entries(entries: Iterable[Entry]) -> bytes:
 
 
 def scan_entries(data: bytes, position: int, next_index: int, term: int, limit_index: int | None = None) -> Scan:
-    """Read intact entries starting at byte ``position``. Stop at damage, or before the entry ``limit_index``.
+    """Read intact entries starting at byte ``position``. Stop at corruption, or before the entry ``limit_index``.
 
-    ``next_index`` is the expected index of the first entry, and ``term`` is the term of the entry before it. Damaged
+    ``next_index`` is the expected index of the first entry, and ``term`` is the term of the entry before it. Corrupt
     input never raises an exception.
     """
     entries: list[Entry] = []

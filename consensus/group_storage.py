@@ -127,7 +127,7 @@ class GroupStorage:
         """Move all files into a new subfolder, and return its path. Raises OSError.
 
         The sync mark preserves the term and the vote. The hard state is moved first, so that after a crash halfway the
-        remaining files count as damaged.
+        remaining files count as corrupt.
         """
         files = self._files
         if self._mark is not None:

@@ -98,7 +98,7 @@ class DurableLog:
         """
         indexes = first_indexes(self._files.listdir(self._folder))
 
-        # Only a log from before the snapshot may be replaced. A later log that lacks its beginning is damaged.
+        # Only a log from before the snapshot may be replaced. A later log that lacks its beginning is corrupt.
         may_begin = is_installed and indexes and indexes[0] <= after_index
         if may_begin and not self._continues_from(indexes, after_index, after_term):
             logger.warning("%s: the log restarts after entry %d, which came in a snapshot", self._folder, after_index)
@@ -110,7 +110,7 @@ class DurableLog:
             first = self._path(indexes[0]) if indexes else self._folder
             raise MetadataDamaged(first, f"the entries from {after_index + 1} on are missing before it")
 
-        # Files that the snapshot fully covers aren't read. They are kept in case the snapshot gets damaged.
+        # Files that the snapshot fully covers aren't read. They are kept in case the snapshot gets corrupt.
         needed = [index for index, following in pairwise(indexes) if following > after_index + 1] + indexes[-1:]
         self._first_indexes = indexes
         files = self._without_void(self._read(index) for index in needed)

@@ -99,7 +99,7 @@ def decode_header(data: bytes, path: str) -> LogFileHeader:
 
 
 def decode_mark(data: bytes, header: LogFileHeader) -> int | None:
-    """How far the file was synced. None if the mark is damaged."""
+    """How far the file was synced. None if the mark is corrupt."""
     end = MARK_POSITION + _MARK.size + _CRC.size
     (synced_end,) = _MARK.unpack_from(data, MARK_POSITION)
     if data[MARK_POSITION:end] != encode_mark(header.first_index, synced_end):

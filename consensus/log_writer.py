@@ -39,7 +39,7 @@ REPLAY_COST = 4
 """A byte of the log takes up to this many times as long to replay as a byte of a snapshot takes to load."""
 
 
-class Written(NamedTuple):
+class WriteResult(NamedTuple):
     """The outcome of one write."""
 
     batch: PersistBatch
@@ -64,7 +64,7 @@ class LogWriter:
         self._executor = ThreadPoolExecutor(THREADS, thread_name_prefix="metadata-log")
         self._queue = PersistQueue()
         """The work that no write has begun on yet, in the order in which the core handed it out."""
-        self._writing: asyncio.Future[Written] | None = None
+        self._writing: asyncio.Future[WriteResult] | None = None
         """Set until `pop_written` returns the outcome. So a later batch can never overtake a failed batch."""
         self._retry_at_s = 0.0
         self._purge_index = 0
@@ -75,7 +75,7 @@ class LogWriter:
         self._snapshot_at_bytes = 0
         self._snapshot_allowed_bytes = 0
 
-        self._upkeep: asyncio.Future[None] | None = None
+        self._maintenance: asyncio.Future[None] | None = None
         self._reserved_snapshot_bytes = -1
         """The snapshot size for which the reserve was last grown, or -1."""
 
@@ -95,7 +95,7 @@ class LogWriter:
 
     async def wait(self) -> None:
         """Wait for the jobs that are running."""
-        if running := [job for job in (self._writing, self._upkeep) if job is not None]:
+        if running := [job for job in (self._writing, self._maintenance) if job is not None]:
             await asyncio.wait(running)
         if self._saving_snapshot is not None:
             await self._saving_snapshot
@@ -130,7 +130,7 @@ class LogWriter:
         self._writing.add_done_callback(lambda _: self._wake())
         return []
 
-    def _write(self, batch: PersistBatch, previous_term: int, purge_index: int) -> Written:
+    def _write(self, batch: PersistBatch, previous_term: int, purge_index: int) -> WriteResult:
         """Runs on a thread. It also removes old files, because only one thread may use the log at a time."""
         if purge_index:
             try:
@@ -141,10 +141,10 @@ class LogWriter:
             if batch.must_persist:
                 self._storage.persist(batch.hard_state, batch.snapshot, batch.entries, previous_term)
         except (EntriesRefused, EntriesUncertain, OSError) as error:
-            return Written(batch, error)
-        return Written(batch, None)
+            return WriteResult(batch, error)
+        return WriteResult(batch, None)
 
-    def pop_written(self) -> Written | None:
+    def pop_written(self) -> WriteResult | None:
         """Return the outcome of the last write. None if the write is still running, or was already collected."""
         if self._writing is None or not self._writing.done():
             return None
@@ -200,13 +200,13 @@ class LogWriter:
             self._saving_snapshot = None
             self._wake()
 
-    def start_upkeep(self, guard: HistoryGuard, snapshot_bytes: int, now_s: float) -> None:
+    def start_maintenance(self, guard: HistoryGuard, snapshot_bytes: int, now_s: float) -> None:
         """Store the history or grow the reserve, if either is due. No proposal waits for them."""
-        if self._upkeep is not None:
-            if not self._upkeep.done():
+        if self._maintenance is not None:
+            if not self._maintenance.done():
                 return
-            done = self._upkeep
-            self._upkeep = None
+            done = self._maintenance
+            self._maintenance = None
             done.result()  # upkeep handles disk errors itself, so this raises only for a bug
 
         work = guard.next_write(now_s)
@@ -215,5 +215,5 @@ class LogWriter:
             self._reserved_snapshot_bytes = snapshot_bytes
 
         if work is not None:
-            self._upkeep = self.in_thread(work)
-            self._upkeep.add_done_callback(lambda _: self._wake())
+            self._maintenance = self.in_thread(work)
+            self._maintenance.add_done_callback(lambda _: self._wake())

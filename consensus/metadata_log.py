@@ -38,12 +38,12 @@ from walrusmq.consensus.group_storage import FIRST_TERM, GroupStorage
 from walrusmq.consensus.history import LEADER_ID_BYTES, HistoryFile
 from walrusmq.consensus.history_guard import HistoryGuard
 from walrusmq.consensus.log import LOG_FILE_BYTES
-from walrusmq.consensus.log_writer import LogWriter, Written
+from walrusmq.consensus.log_writer import LogWriter, WriteResult
 from walrusmq.consensus.persistence import NOTHING, PersistBatch
 from walrusmq.consensus.proposals import Place, Proposal, Proposals, fail
 from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import Change, Configuration, QuorumMember
-from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader, TooMuchUncommitted, UnsoundMessage
+from walrusmq.consensus.raft.errors import ChangeRefused, InvalidRaftMessage, NotLeader, TooMuchUncommitted
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import NOBODY, Message, Role, Snapshot
@@ -300,11 +300,11 @@ class MetadataLog:
     def received(self, message: Message) -> None:
         """Handle a message from another node. The caller must check that the sender is a member.
 
-        Raises UnsoundMessage for one that no healthy member sends.
+        Raises InvalidRaftMessage for one that no healthy member sends.
         """
         fault = fault_in(message)
         if fault is not None:
-            raise UnsoundMessage(fault)
+            raise InvalidRaftMessage(fault)
         if len(self._inbox) < MAX_INBOX_MESSAGES:
             self._inbox.append(message)
             self._wake.set()
@@ -469,7 +469,7 @@ class MetadataLog:
             for message in self._writer.start_write(self.core.log, now_s):
                 self._send(message)
             if not self.is_alone:
-                self._writer.start_upkeep(self._guard, len(self.core.snapshot.data), now_s)
+                self._writer.start_maintenance(self._guard, len(self.core.snapshot.data), now_s)
 
             if self._on_change is not None:
                 self._on_change(now_s)
@@ -528,7 +528,7 @@ class MetadataLog:
         if self._peers is not None:
             self._peers.send(message.to, self._guard.stamped(message))
 
-    def _finish_write(self, written: Written, now_s: float) -> None:
+    def _finish_write(self, written: WriteResult, now_s: float) -> None:
         """Tell the core what is synced, and send the votes and acknowledgements that had to wait for the sync."""
         batch, error = written
         if error is not None:

@@ -89,18 +89,18 @@ class SnapshotStore:
     def load(self) -> Snapshot:
         """Load the newest undamaged snapshot. NO_SNAPSHOT if there is none.
 
-        A damaged one is logged and skipped if an older one exists. The log then checks that it reaches back that far.
-        Raises MetadataDamaged if all are damaged, NewerFormat.
+        A corrupt one is logged and skipped if an older one exists. The log then checks that it reaches back that far.
+        Raises MetadataDamaged if all are corrupt, NewerFormat.
         """
         indexes = self._indexes()
-        damage: MetadataDamaged | None = None
+        corruption: MetadataDamaged | None = None
         for position in range(len(indexes) - 1, -1, -1):
             path = self._path(indexes[position])
             try:
                 snapshot, self.is_installed = decode_snapshot(read_file(self._files, path), path)
             except MetadataDamaged as error:
                 logger.error("%s: %s; going back to an older snapshot", error.path, error.finding)
-                damage = error
+                corruption = error
                 continue
 
             if snapshot.last_index != indexes[position]:
@@ -108,8 +108,8 @@ class SnapshotStore:
             self._valid = indexes[: position + 1]
             return snapshot
 
-        if damage is not None:
-            raise damage
+        if corruption is not None:
+            raise corruption
         return NO_SNAPSHOT
 
     def save(self, snapshot: Snapshot) -> None:

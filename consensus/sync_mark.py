@@ -35,7 +35,7 @@ class SyncMark:
         self.last_index = 0
 
     def load(self) -> None:
-        """Read the mark. A missing or damaged file is ignored. Raises OSError."""
+        """Read the mark. A missing or corrupt file is ignored. Raises OSError."""
         data = read_whole(self._files, self.path) or b""
         body = data[: _LAYOUT.size]
         if len(body) == _LAYOUT.size and data.startswith(_CRC.pack(crc32c(body)), _LAYOUT.size):

@@ -108,7 +108,7 @@ class Chain:
         return pieces
 
     def remove(self, place: int) -> None:
-        """Remove the segment at an index, because compaction or damage has left it without records."""
+        """Remove the segment at an index, because compaction or corruption has left it without records."""
         self._let_go(self.sealed[place].id)
         del self.sealed[place]
         del self._first_offsets[place]

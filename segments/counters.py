@@ -60,7 +60,7 @@ class StoreCounters:
         self.recent_syncs: RecentSyncs | None = None
         """Collects each sync for the histograms. None until monitoring sets it."""
         self.damaged_replicas = 0
-        """Sealed logs that were found missing or damaged."""
+        """Sealed logs that were found missing or corrupt."""
         self.failed_syncs = 0
         self.failed_writes = 0
         self.slow_writes = 0

@@ -273,9 +273,9 @@ class LogOpener:
 
         log.folder.remove_leftovers(sealed, log.segment.id, is_settled)
         may_have_lost = log.position > 0 and config.effective_durability is not Durability.BATCH
-        recovery.needs_rollover |= may_have_lost or recovery.damaged_bytes > 0 or recovery.verdict.is_loss
+        recovery.needs_rollover |= may_have_lost or recovery.corrupt_bytes > 0 or recovery.verdict.is_loss
         if recovery.scanned_bytes or recovery.rebuilt:
-            was_repaired = recovery.cut_bytes or recovery.damaged_bytes or recovery.rebuilt
+            was_repaired = recovery.cut_bytes or recovery.corrupt_bytes or recovery.rebuilt
             level = logging.WARNING if was_repaired else logging.INFO
             text = "%s (%s) recovered after an unclean stop: ends at offset %d; %s"
             logger.log(level, text, log.file.path, log.folder.topic, log.end_offset, recovery)

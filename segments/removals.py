@@ -13,7 +13,7 @@ logger = logging.getLogger("walrusmq.segments")
 
 MAX_REMOVAL_DELAY_S = 86_400.0
 """A cap on ``file.delete.delay.ms``, because a timer can't be set for hundreds of years."""
-AT_ONCE = 100
+MAX_CONCURRENT_REMOVALS = 100
 """How many removals are handed to the thread at once, so that it needn't wait for the event loop."""
 
 
@@ -34,7 +34,7 @@ class Removals:
         """Work that is pending on ``writes`` runs first, because it may touch the files to be removed."""
         self._writes = writes
         self._background = Background("walrus-removals")
-        self._queue = WorkQueue(self._remove, AT_ONCE, logger, "removing files")
+        self._queue = WorkQueue(self._remove, MAX_CONCURRENT_REMOVALS, logger, "removing files")
 
     def add(self, what: str, work: Callable[[], None], delay_ms: int = 0) -> None:
         """Run `work` after the delay. It must be safe to repeat. Called on the event loop's thread."""

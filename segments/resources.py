@@ -18,7 +18,7 @@ from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log.producers import DEFAULT_EXPIRATION_MS
-from walrusmq.segments.log.sealed_log import IndexCache, ReportDamage, SealedLog
+from walrusmq.segments.log.sealed_log import IndexCache, ReportCorruption, SealedLog
 from walrusmq.segments.log.verification import ReadVerifier
 from walrusmq.segments.removals import Removals
 from walrusmq.segments.segment import OpenSegment, SealedSegment
@@ -81,8 +81,8 @@ class NodeCallbacks(NamedTuple):
     """The calls that a store makes to the layers above it. The defaults suit a store that runs without a node."""
 
     remote_reader: RemoteReader | None = None
-    mender: ReportDamage = lambda *_: False
-    """Requests the repair of a damaged sealed log."""
+    on_corruption: ReportCorruption = lambda *_: False
+    """Requests the repair of a corrupt sealed log."""
     journals_starts: Callable[[], bool] = lambda: False
     """Says whether the journal may hold a segment's first files, which earlier releases can't replay."""
     report_loss: Callable[[tuple[bytes, int, int] | None], Awaitable[bool]] = _report_nowhere
@@ -131,7 +131,7 @@ class StoreResources:
         self.uploaded_ends: dict[str, RecoveryPoint] = {}
         """By path, how much of each unreplicated open log the object store had at the start. See `LogRecovery`."""
         self.salvaged_logs: set[str] = set()
-        """The paths of damaged logs whose salvage is being recorded. They are set aside then, and not removed."""
+        """The paths of corrupt logs whose salvage is being recorded. They are set aside then, and not removed."""
 
         self.index_cache = IndexCache()
         self.slow_writes = slow_writes
@@ -170,13 +170,13 @@ class StoreResources:
             self.files,
             self.index_cache,
             self.file_thread(folder),
-            self.report_damage,
+            self.report_corruption,
             must_verify=is_suspect,
         )
 
-    def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
-        """Report a missing or damaged sealed log. Returns True if it will be repaired, so that readers should wait."""
-        return self.callbacks.mender(folder, segment, why)
+    def report_corruption(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
+        """Report a missing or corrupt sealed log. Returns True if it will be repaired, so that readers should wait."""
+        return self.callbacks.on_corruption(folder, segment, why)
 
     async def stop(self) -> None:
         """Stop the threads once their work is done, and close all files. Call this after `commit.stop`."""

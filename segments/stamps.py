@@ -30,7 +30,7 @@ class Stamp(Enum):
     VOID = b""
     """An operator or an earlier start has marked the folder as a copy."""
     LOST_JOURNAL = b"lost journal"
-    """An earlier start has found the journal damaged, and hasn't finished."""
+    """An earlier start has found the journal corrupt, and hasn't finished."""
 
 
 def read_stamp(files: Files, folder: str) -> Stamp:

@@ -3,7 +3,7 @@
 - ``startup`` opens the data folder and the metadata log, and registers the node.
 - ``client_ports`` opens the listeners and the gateway.
 - ``logins`` sets up authentication, and creates the first user.
-- ``entrances`` describes the authentication that each port requires, and warns about unprotected ports.
+- ``port_security`` describes the authentication that each port requires, and warns about unprotected ports.
 - ``coordinators`` starts the coordinators of groups and transactions.
 - ``schema_registry`` starts the schema registry and its HTTP port.
 - ``draining`` moves the node's work to other nodes before a shutdown.

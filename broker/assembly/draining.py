@@ -34,7 +34,7 @@ logger = logging.getLogger("walrusmq.node")
 CHECK_EVERY_S = 0.25
 NO_MAJORITY_S = 5.0
 """A node stops draining after this long without a lease, since it can't serve anyway. An election takes less."""
-MOVE_PATIENCE_S = 20.0
+MOVE_TIMEOUT_S = 20.0
 """If no partition has moved for this long, the remaining ones fail over when the node stops."""
 LONGEST_PAUSE_S = 4.0
 """The longest pause between two attempts to move a partition, while the other nodes take none."""
@@ -94,7 +94,7 @@ class Drain:
             self._note_draining_nodes()
 
         self._image.subscribe(self._follow)
-        tasks = [asyncio.create_task(self._drain(limit_s)), asyncio.create_task(self._wait_until_pointless())]
+        tasks = [asyncio.create_task(self._drain(limit_s)), asyncio.create_task(self._wait_until_out_of_service())]
         try:
             async with self._parts.awake.timeout(limit_s):
                 done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -116,7 +116,7 @@ class Drain:
         draining = {node_id for node_id in self._image.nodes if is_draining(self._image, node_id)}
         self._ahead = self._ahead & draining if self._node_id in draining else draining
 
-    async def _wait_until_pointless(self) -> None:
+    async def _wait_until_out_of_service(self) -> None:
         lifecycle = self._parts.lifecycle
         clock = self._parts.awake
         image = self._image
@@ -141,7 +141,7 @@ class Drain:
         await self._mark_draining()
         await self._move_partitions()
 
-        while obstacle := await self._find_obstacle():
+        while obstacle := await self._why_still_needed():
             self._obstacle = obstacle
             if warnings.admit(clock.monotonic()):
                 logger.warning(
@@ -188,7 +188,7 @@ class Drain:
                 fewest = len(led)
                 progress_s = clock.monotonic()
                 backoff.reset()
-            elif clock.monotonic() - progress_s > rollovers.patience_s(MOVE_PATIENCE_S):
+            elif clock.monotonic() - progress_s > rollovers.scaled_timeout_s(MOVE_TIMEOUT_S):
                 return
             else:
                 led = [led[attempt % len(led)]]
@@ -200,13 +200,13 @@ class Drain:
                     for partition in partitions
                     if partition is not None
                 ]:
-                    await asyncio.wait(begun, timeout=MOVE_PATIENCE_S)
+                    await asyncio.wait(begun, timeout=MOVE_TIMEOUT_S)
 
             await asyncio.sleep(
                 backoff.advance_s() if self._image.led_counts[self._node_id] >= fewest else CHECK_EVERY_S
             )
 
-    async def _find_obstacle(self) -> str:
+    async def _why_still_needed(self) -> str:
         """Say why the cluster needs this node, or return an empty string if it doesn't."""
         image = self._image
         me = self._node_id

@@ -12,11 +12,11 @@ from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.cluster.cluster_secret import ClusterSecret
 from walrusmq.broker.cluster.errors import NoClusterYet
 from walrusmq.broker.cluster.founding import listening_time_s, wait_for_cluster, wait_for_member
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.runs import NodeRun
-from walrusmq.broker.cluster.secrecy import Secrecy
 from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster, founder
 from walrusmq.broker.metadata.commands import LostSegment
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
@@ -31,7 +31,7 @@ from walrusmq.runtime.tasks import shielded
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.multi_node import MultiNode
-    from walrusmq.broker.cluster.node_status import Described
+    from walrusmq.broker.cluster.node_status import DescribedNodes
     from walrusmq.broker.cluster.peer_handlers import AnswerHere, PeerHandler, StreamHandler
     from walrusmq.broker.cluster.removal import Outcome
     from walrusmq.consensus.transport.dialed_connection import DialedConnection
@@ -70,7 +70,7 @@ class Cluster:
         """The address for other nodes."""
         self.registration = Registration(parts, run, self._reached_at, self._update_lease)
         self.counters = TransportCounters()
-        self.secrecy = Secrecy(parts)
+        self.cluster_secret = ClusterSecret(parts)
         self._callbacks = callbacks
         self._parts = parts
         self._run = run
@@ -123,7 +123,7 @@ class Cluster:
             if caller is None:
                 return founder(settings.node_id, settings.cluster_id)
             settings.join = (caller,)
-            self.secrecy.distrust_caller()
+            self.cluster_secret.distrust_caller()
 
         peers = (await self._ensure_multi_node()).peers
         try:
@@ -185,7 +185,7 @@ class Cluster:
 
         self.registration.listen_addresses = listen_addresses
         await self.registration.register()
-        self.secrecy.require_if_proven(self._drop_unproven)
+        self.cluster_secret.require_if_proven(self._drop_unproven)
         if self._multi_node is not None:
             await self._multi_node.wait_for_promotion()
 
@@ -264,7 +264,7 @@ class Cluster:
             registration=self.registration,
             run=self._run,
             counters=self.counters,
-            secrecy=self.secrecy,
+            cluster_secret=self.cluster_secret,
             streamed=lambda *arguments: self.streamed(*arguments),
         )
         for load in self._handler_loaders:
@@ -367,13 +367,13 @@ class Cluster:
         if self._multi_node is not None:
             await self._multi_node.applied_here.reached(index)
 
-    async def describe_nodes(self, address_of: Callable[[int], HostPort | None]) -> Described:
+    async def describe_nodes(self, address_of: Callable[[int], HostPort | None]) -> DescribedNodes:
         """Describe all nodes, live or not, with their own reports and the addresses from ``address_of``."""
         return await (await self._ensure_multi_node()).status.describe_nodes(address_of)
 
-    def sick_disks(self) -> dict[int, str]:
+    def failing_disks(self) -> dict[int, str]:
         """The disk problems that nodes have reported, by node id. Only the controller knows them."""
-        return {} if self._multi_node is None else self._multi_node.controller.sick_nodes.problems()
+        return {} if self._multi_node is None else self._multi_node.controller.disk_failures.problems()
 
     async def describe_members(self) -> DescribeMembersResponse:
         """Each member's position in the metadata log, from the controller or, failing that, from this node."""
@@ -393,7 +393,7 @@ class Cluster:
         """Called when the metadata log advances."""
         if self._multi_node is not None:
             self._multi_node.on_change(now_s)
-            self.secrecy.require_if_proven(self._drop_unproven)
+            self.cluster_secret.require_if_proven(self._drop_unproven)
 
     def _drop_unproven(self) -> None:
         if self._multi_node is not None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 
+from walrusmq.broker.cluster.disk_failures import DiskFailures
 from walrusmq.broker.cluster.liveness import Dead, Refusal, SessionWatch
-from walrusmq.broker.cluster.sick_nodes import SickNodes
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.image import ImageReplaced, StaleIncarnation
@@ -38,7 +38,7 @@ class Controller:
         self._image = parts.image
         self._proposer = parts.proposer
         self._watch = SessionWatch(parts.settings.lease_ms / 1000, parts.settings.lease_margin_ms / 1000)
-        self.sick_nodes = SickNodes(parts)
+        self.disk_failures = DiskFailures(parts)
         self._tasks = Tasks(logger)
         self._was_alone = True
         self._reserves_used: dict[int, int] = {}
@@ -117,14 +117,14 @@ class Controller:
             raise InvalidRequest(f"node {peer.node_id} can't send a heartbeat for node {request.node_id}")
 
         response: asyncio.Future[NodeHeartbeatResponse] = asyncio.get_running_loop().create_future()
-        self.sick_nodes.heard(request.node_id, request.disk_problem)
+        self.disk_failures.heard(request.node_id, request.disk_problem)
         if request.disk_problem:
             self._proposer.log.end_idle()
         refusal = self._watch.heard(request.node_id, request.incarnation, self._awake.monotonic(), response)
         answer = await response if refusal is None else self._refused(refusal)
 
         if request.disk_problem and not request.is_aside and request.node_id != self._me.node_id:
-            answer.may_step_aside = bool(self.sick_nodes.healthy_majority())
+            answer.may_step_aside = bool(self.disk_failures.healthy_majority())
         if request.disk_problem and self._image.is_live(request.node_id):
             answer.live_incarnation = self._image.nodes[request.node_id].incarnation
         answer.reserve_used_percent = self._majoritys_reserve_used(request)

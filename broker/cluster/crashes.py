@@ -32,7 +32,7 @@ PROBE_TIMEOUT_MS = 3_000
 """How long another node may take for a probe. It is above `TransportTimes.probe_ms`."""
 
 
-class Crashes:
+class CrashDetector:
     """Probes each node that isn't connected, for as long as this node would act on its crash."""
 
     def __init__(self, parts: NodeParts, transport: Transport, controller: Controller) -> None:

@@ -21,7 +21,7 @@ from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
-from walrusmq.runtime.tasks import Tasks, in_step
+from walrusmq.runtime.tasks import Tasks, aligned_delay_s
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -78,7 +78,7 @@ class Heartbeats:
 
     def wake_if_needed(self) -> None:
         """End a long pause early if a heartbeat has failed, or the controller, session or disk health has changed."""
-        if self._is_resting and not self._is_calm():
+        if self._is_resting and not self._is_stable():
             self._beat_in(0.0)
 
     async def stop(self) -> None:
@@ -93,7 +93,7 @@ class Heartbeats:
         if self._me.incarnation >= 0:
             self._live_until(inf if self._proposer.log.is_alone else self._registration.session.valid_until_s)
 
-    def _is_calm(self) -> bool:
+    def _is_stable(self) -> bool:
         log = self._proposer.log
         is_renewed = self._renewed == (log.leader, self._registration.session.incarnation)
         return is_renewed and not (log.is_alone or self._aside.problem or self._lifecycle.is_aside)
@@ -107,8 +107,8 @@ class Heartbeats:
     def _beat(self) -> None:
         rest_s = self._proposer.log.core.config.idle_heartbeat_s
         # One unanswered heartbeat is normal, because the controller answers only after Raft's next heartbeat.
-        may_rest = rest_s > HEARTBEAT_S and self._is_calm() and len(self._outstanding) <= 1
-        self._beat_in(in_step(rest_s) if may_rest else HEARTBEAT_S)
+        may_rest = rest_s > HEARTBEAT_S and self._is_stable() and len(self._outstanding) <= 1
+        self._beat_in(aligned_delay_s(rest_s) if may_rest else HEARTBEAT_S)
         self._send()
 
     def _send(self) -> None:

@@ -7,7 +7,7 @@ import logging
 from itertools import count
 
 from walrusmq.broker.cluster.errors import NEEDS_MAJORITY, RemovedFromCluster
-from walrusmq.broker.cluster.replacement import namesakes, predecessor
+from walrusmq.broker.cluster.replacement import nodes_with_same_address, predecessor
 from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.node_parts import NodeParts
@@ -56,7 +56,9 @@ class Joins:
     async def admit(self, request: JoinClusterRequest) -> JoinClusterResponse:
         """Admit a node as a learner, or update the address of a returning member."""
         log = self._proposer.log
-        if log.core.may_serve and any(node.id in self._running() for node in namesakes(request, self._image)):
+        if log.core.may_serve and any(
+            node.id in self._running() for node in nodes_with_same_address(request, self._image)
+        ):
             # A node with the same advertised address seems to be running. It may have just died, and be rejoining with
             # an empty folder. So ask for frequent heartbeats, and wait to see whether that node still answers.
             log.end_idle()

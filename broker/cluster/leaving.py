@@ -25,7 +25,7 @@ MAX_LISTED_RANGES = 3
 """How many partitions a refusal lists, and how many ranges of offsets for each. The rest are only counted."""
 
 
-class Held(NamedTuple):
+class SegmentCounts(NamedTuple):
     """How many open segments a node leads and follows, and the number and size of its sealed segments."""
 
     led: int
@@ -41,7 +41,7 @@ class Held(NamedTuple):
         )
 
 
-def held_by(image: ClusterImage, node_id: int) -> Steps[Held]:
+def held_by(image: ClusterImage, node_id: int) -> Steps[SegmentCounts]:
     """Count the partitions and segments that a live node must move away before it is removed."""
     led = followed = sealed = size_bytes = 0
     for _, _, partition in list(image.partitions()):
@@ -54,7 +54,7 @@ def held_by(image: ClusterImage, node_id: int) -> Steps[Held]:
         sealed += sum(tally.segments for tally in held)
         size_bytes += sum(tally.size_bytes for tally in held)
         yield
-    return Held(led, followed, sealed, size_bytes)
+    return SegmentCounts(led, followed, sealed, size_bytes)
 
 
 def lost_with(image: ClusterImage, node_id: int) -> Steps[str]:

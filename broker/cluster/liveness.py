@@ -96,7 +96,7 @@ class Dead(NamedTuple):
     incarnation: int
 
 
-class Waiting(NamedTuple):
+class PendingHeartbeat(NamedTuple):
     """A heartbeat that waits until a majority confirms that this node still led Raft at ``heard_s`` or later."""
 
     node_id: int
@@ -128,7 +128,7 @@ class SessionWatch:
         self._timeout_s = lease_s + margin_s
         self._sessions: dict[int, _NodeSession] = {}
         self._heard_s: dict[int, float] = {}
-        self._waiting: deque[Waiting] = deque()
+        self._waiting: deque[PendingHeartbeat] = deque()
         self._elected_s: float | None = None
 
     @property
@@ -164,7 +164,7 @@ class SessionWatch:
             session.dies_s = now_s + self._timeout_s
             session.is_ending = False
 
-    def deposed(self) -> list[Waiting]:
+    def deposed(self) -> list[PendingHeartbeat]:
         """Stop being the controller. Returns the unanswered heartbeats."""
         self._elected_s = None
         self._heard_s.clear()  # the next controller hears them now
@@ -183,10 +183,10 @@ class SessionWatch:
 
         self._sessions[node_id].dies_s = now_s + self._timeout_s
         self._heard_s[node_id] = now_s
-        self._waiting.append(Waiting(node_id, incarnation, now_s, answer_to))
+        self._waiting.append(PendingHeartbeat(node_id, incarnation, now_s, answer_to))
         return None
 
-    def confirmed(self, round_began_s: float) -> list[tuple[Waiting, Refusal | None]]:
+    def confirmed(self, round_began_s: float) -> list[tuple[PendingHeartbeat, Refusal | None]]:
         """Return the heartbeats to answer, now that a majority has confirmed the round that began at this time.
 
         A heartbeat comes with a refusal if its session has ended while it waited.

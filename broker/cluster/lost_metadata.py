@@ -1,6 +1,6 @@
 """Lets a member with an unusable metadata log get a new log from the other nodes, at startup.
 
-The log may be damaged, rolled back or missing, or may conflict with the cluster's log (see ``outvoted``). The node
+The log may be corrupted, rolled back or missing, or may conflict with the cluster's log (see ``outvoted``). The node
 keeps its id and its records. It discards even the intact part of its log, which may list too few members. The folder is
 then treated like a restored backup: the node reports a possible loss of records, and doesn't vote until it has caught
 up (see ``abstention``). It keeps its term and its vote, so that it never follows a deposed controller.
@@ -53,14 +53,14 @@ async def rejoin_if_lost(
         mark_path=os.path.join(folder.path, MARK_FILE),
         is_copy=read_stamp(files, metadata) is not Stamp.OWN,
     )
-    damage = MetadataDamaged(metadata, "it has entries that the cluster has forgotten") if is_outvoted else None
+    corruption = MetadataDamaged(metadata, "it has entries that the cluster has forgotten") if is_outvoted else None
     try:
         if not is_outvoted and (storage.has_entries() or (me.has_joined and settings.join)):
             return
     except MetadataDamaged as error:
-        damage = error
+        corruption = error
 
-    what = f"{metadata} is empty" if damage is None else f"{damage.path}: {damage.finding}"
+    what = f"{metadata} is empty" if corruption is None else f"{corruption.path}: {corruption.finding}"
     if not settings.join:
         logger.warning("%s. Waiting %g s for another node of this cluster to call", what, CALL_WAIT_S)
         if (caller := await wait_for_call(CALL_WAIT_S)) is None:
@@ -73,7 +73,7 @@ async def rejoin_if_lost(
     folder.keep(me)
     files.mkdir(metadata)
     folder.stamps.mark_as_restored()
-    kept = "" if damage is None else storage.set_aside()
+    kept = "" if corruption is None else storage.set_aside()
     if is_outvoted:
         flag.write(kept)
 

@@ -30,7 +30,7 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.runtime.address import Address, HostPort
 from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.tasks import in_step
+from walrusmq.runtime.tasks import aligned_delay_s
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -39,7 +39,7 @@ LEADERLESS_CHECKS = 3
 """How many checks must find no leader before the others are asked. An election takes less time."""
 MAX_CHECKS_BETWEEN = 10
 """While nobody knows a controller, the node backs off, until it asks only once in this many checks."""
-CHECKS_PER_GREETING = 2
+CHECKS_PER_ANNOUNCEMENT = 2
 """The nodes in ``join`` are greeted once in this many checks.
 
 A founder that has lost its data folder listens for longer than that, so it hears a greeting (see ``founding``).
@@ -59,7 +59,7 @@ FINAL = (
 FINAL_HELLOS = (WrongSecret, SecretNeeded, NoCommonVersion)
 
 
-class Joined(NamedTuple):
+class JoinResult(NamedTuple):
     """The result of joining a cluster."""
 
     node_id: int
@@ -88,7 +88,7 @@ class Joining:
         self._unjoined: set[Address] = set()
         """The nodes that have answered in this round that they belong to no cluster."""
 
-    async def join(self, *, may_found: bool = False) -> Joined:
+    async def join(self, *, may_found: bool = False) -> JoinResult:
         """Join, however long that takes. Raises JoinRefused, and NoClusterYet if this node ``may_found`` one."""
         reported: dict[Address, str] = {}
         backoff = Backoff(RETRY_S, MAX_RETRY_S)
@@ -113,7 +113,7 @@ class Joining:
                 raise NoClusterYet
             await backoff.sleep()
 
-    async def _ask(self, address: Address) -> tuple[Joined | None, str]:
+    async def _ask(self, address: Address) -> tuple[JoinResult | None, str]:
         """Ask one member, then the controller that it names. Returns the outcome, or why there is none yet."""
         request = await self._request_for(address)
         asked: set[Address] = set()
@@ -140,11 +140,11 @@ class Joining:
         return None, f"{address} doesn't know a reachable controller"
 
 
-def _joined(response: JoinClusterResponse) -> Joined:
+def _joined(response: JoinClusterResponse) -> JoinResult:
     replaces = (response.replaced_node_id, response.replaced_incarnation) if response.replaced_node_id >= 0 else None
     members = members_in(response)
     names = {member.node_id: member.name for member in response.members}
-    return Joined(
+    return JoinResult(
         node_id=response.node_id,
         cluster_id=response.cluster_id or "",
         members=members,
@@ -179,12 +179,13 @@ class Membership:
         admit: Callable[[JoinClusterRequest], Awaitable[JoinClusterResponse]],
         introduce: Callable[[dict[int, Address]], None],
         withdraw: Callable[[], None],
-        expelled: Callable[[], None],
+        removal_confirmed: Callable[[], None],
     ) -> None:
         """``request`` is this node's own join request. ``admit`` handles it locally.
 
         ``introduce`` receives the controller's member list, which may be ahead of the local log. ``withdraw`` is called
-        when the log says that the node was removed, ``expelled`` when a controller does: the node may then exit.
+        when the log says that the node was removed, ``removal_confirmed`` when a controller does: the node may then
+        exit.
         """
         self._me = parts.me
         self._settings = parts.settings
@@ -196,7 +197,7 @@ class Membership:
         self._admit = admit
         self._introduce = introduce
         self._withdraw = withdraw
-        self._expelled = expelled
+        self._removal_confirmed = removal_confirmed
 
     @property
     def is_removed(self) -> bool:
@@ -220,12 +221,12 @@ class Membership:
         leaderless = 0
         wait = 1
         for check in count(1):
-            await asyncio.sleep(in_step(CHECK_EVERY_S))
+            await asyncio.sleep(aligned_delay_s(CHECK_EVERY_S))
             leaderless = leaderless + 1 if self._proposer.log.leader == NOBODY else 0
             if not leaderless:
                 wait = 1
-                if check % CHECKS_PER_GREETING == 0:
-                    await self._greet_seeds()
+                if check % CHECKS_PER_ANNOUNCEMENT == 0:
+                    await self._announce_to_seeds()
 
             is_due = leaderless >= LEADERLESS_CHECKS and (leaderless - LEADERLESS_CHECKS) % wait == 0
             has_moved = (check == 1 or not leaderless) and not self._proposer.log.is_alone and self.is_elsewhere
@@ -235,7 +236,7 @@ class Membership:
             wait = min(wait + 1, MAX_CHECKS_BETWEEN)
             try:
                 if await self._is_no_member():
-                    self._expelled()
+                    self._removal_confirmed()
                     return
             except JoinRefused as refusal:
                 if self._lifecycle.is_serving:
@@ -243,7 +244,7 @@ class Membership:
                 self._lifecycle.fail(refusal)
                 return
 
-    async def _greet_seeds(self) -> None:
+    async def _announce_to_seeds(self) -> None:
         """While any node is dead, tell the nodes in ``join`` where this one is.
 
         The founder has no ``join``. If all addresses changed while it was down, it can't find the others by itself.

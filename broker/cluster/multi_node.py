@@ -9,8 +9,9 @@ from typing import Any
 
 from walrusmq.broker.cluster.abstention import Abstention
 from walrusmq.broker.cluster.applied_everywhere import AppliedElsewhere, AppliedHere
+from walrusmq.broker.cluster.cluster_secret import ClusterSecret
 from walrusmq.broker.cluster.controller import Controller
-from walrusmq.broker.cluster.crashes import Crashes
+from walrusmq.broker.cluster.crashes import CrashDetector
 from walrusmq.broker.cluster.errors import DuplicateBrokerRegistration
 from walrusmq.broker.cluster.heartbeats import Heartbeats
 from walrusmq.broker.cluster.joins import Joins
@@ -22,7 +23,6 @@ from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.removal import Removal
 from walrusmq.broker.cluster.replacement import remove_predecessor
 from walrusmq.broker.cluster.runs import NodeRun
-from walrusmq.broker.cluster.secrecy import Secrecy
 from walrusmq.broker.cluster.stepping_aside import SteppingAside
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand
@@ -67,7 +67,7 @@ class MultiNode:
         registration: Registration,
         run: NodeRun,
         counters: TransportCounters,
-        secrecy: Secrecy,
+        cluster_secret: ClusterSecret,
         streamed: StreamHandler,
     ) -> None:
         self._parts = parts
@@ -92,11 +92,11 @@ class MultiNode:
             when_lost=self._lost,
             when_connected=self._connected,
             drops=abstention.drops,
-            secret=secrecy.secret,
+            secret=cluster_secret.secret,
         )
 
         self.controller = Controller(parts)
-        self._crashes = Crashes(parts, self.peers.transport, self.controller)
+        self._crashes = CrashDetector(parts, self.peers.transport, self.controller)
         self.admission = Joins(parts)
         self.removal = Removal(parts, self.request, self.controller.has_no_lease)
         self.membership = Membership(
@@ -106,13 +106,13 @@ class MultiNode:
             admit=self._answer_join,
             introduce=self.peers.introduce,
             withdraw=callbacks.withdraw,
-            expelled=callbacks.expelled,
+            removal_confirmed=callbacks.removal_confirmed,
         )
 
         self.status = NodeStatus(
             parts,
             send_request=self.request,
-            holdings=callbacks.holdings,
+            total_replica_size=callbacks.total_replica_size,
             heard_ms_ago=self.controller.heard_ms_ago,
             is_copy=lambda: abstention.is_behind,
             disk_problem=lambda: self._aside.problem,
@@ -122,8 +122,8 @@ class MultiNode:
         self._aside = SteppingAside(
             parts=parts,
             registration=registration,
-            sick_nodes=self.controller.sick_nodes,
-            turn_clients_away=callbacks.turn_clients_away,
+            disk_failures=self.controller.disk_failures,
+            reject_clients=callbacks.reject_clients,
             cannot_replicate=self.peers.cannot_replicate,
         )
 

@@ -48,7 +48,7 @@ class State(Enum):
     """Removed, but still a Raft member until the controller drops it."""
 
 
-class Described(NamedTuple):
+class DescribedNodes(NamedTuple):
     """The nodes by id, and the reasons for any missing information."""
 
     nodes: list[NodeDetails]
@@ -63,14 +63,14 @@ class NodeStatus:
         parts: NodeParts,
         *,
         send_request: SendRequest,
-        holdings: Callable[[], Coroutine[Any, Any, tuple[int, int]]],
+        total_replica_size: Callable[[], Coroutine[Any, Any, tuple[int, int]]],
         heard_ms_ago: Callable[[], dict[int, int]],
         is_copy: Callable[[], bool],
         disk_problem: Callable[[], str],
         internal_address: Callable[[], HostPort],
         unreachable: Callable[[], list[int]],
     ) -> None:
-        """``holdings`` counts the entries and bytes held here.
+        """``total_replica_size`` counts the entries and bytes held here.
 
         ``heard_ms_ago`` returns the time since each node's last heartbeat. It is empty unless this node is the
         controller.
@@ -80,7 +80,7 @@ class NodeStatus:
         self._image = parts.image
         self._proposer = parts.proposer
         self._send_request = send_request
-        self._holdings = holdings
+        self._total_replica_size = total_replica_size
         self._heard_ms_ago = heard_ms_ago
         self._is_copy = is_copy
         self._disk = parts.disk
@@ -95,7 +95,7 @@ class NodeStatus:
         return await self._shared_work.outcome(DescribeNodeRequest, self._own_details)
 
     async def _own_details(self) -> DescribeNodeResponse:
-        entries, size_bytes = await self._holdings()
+        entries, size_bytes = await self._total_replica_size()
         space = self._disk.space()
         sync_s = self._disk.usual_sync_s
 
@@ -169,7 +169,7 @@ class NodeStatus:
             return own
         return own if reported.error_code else reported
 
-    async def describe_nodes(self, address_of: Callable[[int], HostPort | None]) -> Described:
+    async def describe_nodes(self, address_of: Callable[[int], HostPort | None]) -> DescribedNodes:
         """All nodes of the cluster, live or not, with the reports that arrive within `TIMEOUT_MS`.
 
         ``address_of`` returns a node's address for the requesting client.
@@ -198,7 +198,7 @@ class NodeStatus:
         details = [self._details(node_id, info.get(node_id), heard) for node_id in ids]
         for row in details:
             row.host, row.port = address_of(row.node_id) or ("", 0)
-        return Described(details, problems)
+        return DescribedNodes(details, problems)
 
     async def _details_of(self, node_id: int) -> DescribeNodeResponse | str:
         """A node's own report, or the reason why it is missing."""

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 import walrusmq
-from walrusmq.broker.cluster.membership import Joined, Joining
+from walrusmq.broker.cluster.membership import Joining, JoinResult
 from walrusmq.broker.cluster.peer_handlers import PeerHandlers
 from walrusmq.broker.cluster.peer_names import PeerNames, is_name
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
@@ -21,7 +21,7 @@ from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.configuration import Configuration
-from walrusmq.consensus.raft.errors import NotLeader, UnsoundMessage
+from walrusmq.consensus.raft.errors import InvalidRaftMessage, NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
@@ -117,7 +117,7 @@ class Peers:
         """The address on which this node listens for other nodes."""
         return self._bound
 
-    async def join(self, node_id: int | None, seeds: Sequence[HostPort]) -> Joined:
+    async def join(self, node_id: int | None, seeds: Sequence[HostPort]) -> JoinResult:
         """Join with an empty data folder. Waits until the cluster is available. Raises JoinRefused, NoClusterYet."""
         joined = await self._ask_to_join(-1 if node_id is None else node_id, None, seeds)
         self.set_ids(joined.node_id, joined.cluster_id)
@@ -133,7 +133,7 @@ class Peers:
         """Ask for the other members' addresses, if the log doesn't have them yet. Raises JoinRefused."""
         self._introduced = (await self._ask_to_join(self._me.node_id, self._me.cluster_id, seeds)).members
 
-    async def _ask_to_join(self, node_id: int, cluster_id: str | None, seeds: Sequence[HostPort]) -> Joined:
+    async def _ask_to_join(self, node_id: int, cluster_id: str | None, seeds: Sequence[HostPort]) -> JoinResult:
         async def request_for(seed: HostPort) -> JoinClusterRequest:
             # This node finds its own address from the route to a seed. A container's name resolves only once it runs.
             if is_wildcard(self._bound):
@@ -275,7 +275,7 @@ class Peers:
 
         try:
             self._proposer.log.received(message)
-        except UnsoundMessage as error:
+        except InvalidRaftMessage as error:
             self._ignore(node_id, str(error))
 
     def _ignore(self, node_id: int, why: str) -> None:

@@ -127,7 +127,7 @@ class Registration:
             except FeatureLevelRefused as error:
                 raise FeatureLevelTooLow(self._settings.feature_level_max, self._image.feature_level) from error
             except NodeRemoved:
-                # the others may still need its vote, so wait until a controller expels it
+                # the others may still need its vote, so wait until a controller confirms the removal
                 await self._lifecycle.unless_failed(asyncio.get_running_loop().create_future())
             except (NoController, ProposalUncertain, ProposalRefused, TooManyProposals) as error:
                 if self._proposer.log.is_alone and self._known_at is None:

@@ -33,7 +33,7 @@ def predecessor(
     if request.cluster_id is not None:
         return None
 
-    found = namesakes(request, image)
+    found = nodes_with_same_address(request, image)
     advertised = _advertised(request)
     if not found or any(node.id in running for node in found):
         here = {
@@ -43,7 +43,7 @@ def predecessor(
     return max(found, key=lambda node: node.incarnation, default=None)
 
 
-def namesakes(request: JoinClusterRequest, image: ClusterImage) -> list[NodeImage]:
+def nodes_with_same_address(request: JoinClusterRequest, image: ClusterImage) -> list[NodeImage]:
     """The registered nodes that have the same ``advertised.listener`` as a joining node with an empty folder."""
     advertised = _advertised(request) if request.cluster_id is None else None
     return [node for node in image.nodes.values() if advertised in _main_address(node)]

@@ -1,7 +1,7 @@
 """A node whose disk hangs or fails *steps aside*: it stops serving until the disk works again.
 
 1. The node's heartbeats report the fault. If it is the controller, it hands that role to a healthy voter.
-2. The controller gives permission only if a majority is healthy (``sick_nodes``). A lone node never gets it.
+2. The controller gives permission only if a majority is healthy (``disk_failures``). A lone node never gets it.
 3. The node gives up its lease, closes its clients' connections, and only then asks for its session to end.
 4. Once the disk has been healthy for a while, the node registers again, catches up with the metadata, and serves.
 
@@ -14,8 +14,8 @@ import logging
 from collections.abc import Callable
 from math import inf
 
+from walrusmq.broker.cluster.disk_failures import DiskFailures
 from walrusmq.broker.cluster.registration import Registration
-from walrusmq.broker.cluster.sick_nodes import SickNodes
 from walrusmq.broker.metadata.commands import EndSession
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import KafkaError
@@ -48,8 +48,8 @@ class SteppingAside:
         self,
         parts: NodeParts,
         registration: Registration,
-        sick_nodes: SickNodes,
-        turn_clients_away: Callable[[bool], None],
+        disk_failures: DiskFailures,
+        reject_clients: Callable[[bool], None],
         cannot_replicate: Callable[[], bool],
     ) -> None:
         self._cannot_replicate = cannot_replicate
@@ -60,13 +60,13 @@ class SteppingAside:
         self._disk = parts.disk
         self._lifecycle = parts.lifecycle
         self._registration = registration
-        self._sick_nodes = sick_nodes
-        self._turn_clients_away = turn_clients_away
+        self._disk_failures = disk_failures
+        self._reject_clients = reject_clients
         self._tasks = Tasks(logger)
         self._rests = Backoff(FIRST_REST_S, LONGEST_REST_S)
         self._rest_s = 0.0
         self._ended_incarnation = -1
-        self._last_sick_s = self._returned_s = -inf
+        self._last_failure_s = self._returned_s = -inf
 
     async def stop(self) -> None:
         """Stop waiting for the controller."""
@@ -98,12 +98,12 @@ class SteppingAside:
 
         now_s = self._parts.clock.monotonic()
         if self._fault:
-            self._last_sick_s = now_s
+            self._last_failure_s = now_s
             self._transfer_leadership()
 
         if not self._lifecycle.is_aside:
             return
-        if now_s <= self._last_sick_s + self._rest_s or self._fault:
+        if now_s <= self._last_failure_s + self._rest_s or self._fault:
             self._registration.pause()  # the disk may have relapsed during a return
         elif self._registration.is_paused:
             self._registration.resume()
@@ -111,7 +111,7 @@ class SteppingAside:
             logger.warning("this node is back, and serves clients again")
             self._lifecycle.is_aside = False
             self._returned_s = now_s
-            self._turn_clients_away(False)
+            self._reject_clients(False)
 
     def answered(self, response: NodeHeartbeatResponse) -> None:
         """Act on the controller's answer to a heartbeat."""
@@ -142,13 +142,13 @@ class SteppingAside:
         self._past_fault = f"the disk of {self._disk.folder} failed" if self._disk.fault else "its network failed"
         lifecycle.is_aside = True
         self._registration.pause()
-        self._turn_clients_away(True)
+        self._reject_clients(True)
 
     def _transfer_leadership(self) -> None:
         log = self._parts.proposer.log
         if log.core.leadership is not None:
-            self._sick_nodes.heard(self._parts.me.node_id, self._fault)
-            log.give_way(self._sick_nodes.healthy_majority())
+            self._disk_failures.heard(self._parts.me.node_id, self._fault)
+            log.give_way(self._disk_failures.healthy_majority())
 
     async def _propose_end(self, incarnation: int) -> None:
         """Propose the end of this node's session. If the command is lost, the session expires anyway."""

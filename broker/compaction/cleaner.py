@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.compaction.store_limit import NO_LIMIT, StoreLimit
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
@@ -193,5 +193,5 @@ class Cleaner:
                 partition,
                 pause_s,
                 error,
-                exc_info=None if isinstance(error, KafkaError | OSError | DamagedLog) else error,
+                exc_info=None if isinstance(error, KafkaError | OSError | CorruptLog) else error,
             )

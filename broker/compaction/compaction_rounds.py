@@ -27,7 +27,7 @@ from walrusmq.broker.placement.holders import wanted_holders
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, UnknownTopicId
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.clock import is_ahead, is_dated
 from walrusmq.runtime.files import Files
@@ -91,7 +91,7 @@ class _WhileLed(Pace):
 
 
 class CompactionRounds:
-    """Runs rounds for `Cleaner`. Each call may raise KafkaError, OSError, DamagedLog, or WorkStopped after `stop`."""
+    """Runs rounds for `Cleaner`. Each call may raise KafkaError, OSError, CorruptLog, or WorkStopped after `stop`."""
 
     def __init__(self, parts: NodeParts, changes: HolderChanges, store: SegmentStore) -> None:
         self._parts = parts
@@ -462,10 +462,10 @@ class CompactionRounds:
         """
         try:
             return await self._background.run(work)
-        except (FileNotFoundError, DamagedLog) as error:
+        except (FileNotFoundError, CorruptLog) as error:
             for segment in segments:
                 current = find_sealed(self._image, SegmentName(partition.topic_id, partition.index, segment.id))
-                if current is None or current.segment != segment or await self._changes.transfers.is_mended(current):
+                if current is None or current.segment != segment or await self._changes.transfers.was_repaired(current):
                     raise _SegmentsGone from error
                 if await self._is_lost(partition, segment):
                     logger.error("%s is compacted without segment %d, whose only log is gone", partition, segment.id)

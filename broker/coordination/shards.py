@@ -46,16 +46,16 @@ LOAD_WAIT_S = 1.0
 S = TypeVar("S", bound=Shard)
 
 
-class Sending(Protocol):
+class PendingMarkers(Protocol):
     """A transaction marker that is being sent to its partitions."""
 
     def cancel(self) -> None: ...
 
 
-SendMarker = Callable[[Marker, Iterable[tuple[str, int]], Callable[[], None]], Sending]
+SendMarker = Callable[[Marker, Iterable[tuple[str, int]], Callable[[], None]], PendingMarkers]
 
 
-class _Tenure(Generic[S]):
+class _Ownership(Generic[S]):
     """One period in which this node coordinates a partition, from the start of the load until the shard is dropped."""
 
     __slots__ = ("is_acting", "is_over", "is_writing_snapshot", "sendings", "shard", "snapshots", "waiting")
@@ -67,7 +67,7 @@ class _Tenure(Generic[S]):
         """None while the shard is loading."""
         self.waiting: dict[Deferred, Any] = {}
         """The unanswered requests, each with its answer in case the shard is dropped."""
-        self.sendings: dict[int, Sending] = {}
+        self.sendings: dict[int, PendingMarkers] = {}
         self.is_acting = False
         self.is_over = False
 
@@ -108,8 +108,8 @@ class Shards(Generic[S]):
 
         self._topic_id = b""
         self._segments: dict[int, OpenSegment] = {}
-        """The open segment of each partition that has a tenure."""
-        self._tenures: dict[int, _Tenure[S]] = {}
+        """The open segment of each partition that this node coordinates."""
+        self._ownerships: dict[int, _Ownership[S]] = {}
         self._one_loaded = asyncio.Event()
 
         self._ahead_ms = self._clock.now_ms() - int(self._clock.monotonic() * 1000)
@@ -123,8 +123,8 @@ class Shards(Generic[S]):
         self._segments = self.log.led_segments
         for index in self._segments:
             if self.log.is_empty(index):
-                tenure = self._tenures[index] = _Tenure(Snapshots(self.log, index, self._slicer))
-                tenure.shard = self._new_shard(index)
+                ownership = self._ownerships[index] = _Ownership(Snapshots(self.log, index, self._slicer))
+                ownership.shard = self._new_shard(index)
             else:
                 self._begin(index)
 
@@ -132,8 +132,8 @@ class Shards(Generic[S]):
         """Answer all waiting requests, and stop."""
         self._is_stopped = True
         self._alarms.stop()
-        for tenure in list(self._tenures.values()):
-            self._end(tenure)
+        for ownership in list(self._ownerships.values()):
+            self._end(ownership)
         await self._tasks.end()
 
     def now_ms(self) -> int:
@@ -166,16 +166,16 @@ class Shards(Generic[S]):
     @property
     def is_loading(self) -> bool:
         """Whether any shard is still loading."""
-        return any(tenure.shard is None for tenure in self._tenures.values())
+        return any(ownership.shard is None for ownership in self._ownerships.values())
 
     @property
     def loaded(self) -> list[S]:
         """The shards that aren't loading."""
-        return [tenure.shard for tenure in self._tenures.values() if tenure.shard is not None]
+        return [ownership.shard for ownership in self._ownerships.values() if ownership.shard is not None]
 
     def is_current(self, shard: S) -> bool:
         """Whether a shard is still in use."""
-        return self._tenure_of(shard) is not None
+        return self._ownership_of(shard) is not None
 
     def of(self, key: str) -> S:
         """The shard that stores a key. Raises CoordinatorLoadInProgress, NotCoordinator."""
@@ -184,22 +184,22 @@ class Shards(Generic[S]):
     def at(self, index: int) -> S:
         """A partition's shard. Raises as `of` does."""
         self.log.check_led(index)
-        tenure = self._tenures.get(index)
-        if tenure is None or tenure.is_over:
+        ownership = self._ownerships.get(index)
+        if ownership is None or ownership.is_over:
             raise NotCoordinator(f"this node doesn't coordinate {self.log.name}/{index}")
-        if tenure.shard is None:
+        if ownership.shard is None:
             raise CoordinatorLoadInProgress(f"{self.log.name}/{index} is still loading")
-        return tenure.shard
+        return ownership.shard
 
     def find(self, key: str) -> S | None:
         """Return a key's shard if it is loaded. Unlike `of`, this doesn't check that the node is still the leader."""
-        tenure = self._tenures.get(self.log.index_of(key))
-        return None if tenure is None else tenure.shard
+        ownership = self._ownerships.get(self.log.index_of(key))
+        return None if ownership is None else ownership.shard
 
     def is_loading_key(self, key: str) -> bool:
         """Whether the shard that stores a key is loading."""
-        tenure = self._tenures.get(self.log.index_of(key))
-        return tenure is not None and tenure.shard is None
+        ownership = self._ownerships.get(self.log.index_of(key))
+        return ownership is not None and ownership.shard is None
 
     async def wait_for_load(self, key: str) -> None:
         """Wait briefly if a key's shard is still loading, as it is right after it has moved here."""
@@ -213,24 +213,24 @@ class Shards(Generic[S]):
     def waiting(self, shard: S, answer_if_dropped: Any) -> Deferred:
         """Create the Deferred for a shard's reply. It gets ``answer_if_dropped`` if the shard is dropped first."""
         deferred = Deferred()
-        tenure = self._tenure_of(shard)
-        if tenure is None:
+        ownership = self._ownership_of(shard)
+        if ownership is None:
             deferred.resolve(answer_if_dropped)
         else:
-            tenure.waiting[deferred] = answer_if_dropped
+            ownership.waiting[deferred] = answer_if_dropped
         return deferred
 
     def act(self, shard: S) -> None:
         """Carry out a shard's queued effects, including any that are queued meanwhile."""
-        tenure = self._tenure_of(shard)
-        if tenure is None or tenure.is_acting:
+        ownership = self._ownership_of(shard)
+        if ownership is None or ownership.is_acting:
             return
-        tenure.is_acting = True
+        ownership.is_acting = True
         try:
-            while shard.effects and not tenure.is_over:
-                self._carry_out(shard.effects.popleft(), shard, tenure)
+            while shard.effects and not ownership.is_over:
+                self._carry_out(shard.effects.popleft(), shard, ownership)
         finally:
-            tenure.is_acting = False
+            ownership.is_acting = False
 
     def follow(self, change: MetadataChange) -> None:
         """Load or drop shards as needed after a change of the cluster's metadata."""
@@ -246,11 +246,11 @@ class Shards(Generic[S]):
             # Reload after any change of segment: the old segment may have been sealed with unacknowledged writes.
             self._follow_leadership(lambda old, new: old == new)
 
-    def _tenure_of(self, shard: S) -> _Tenure[S] | None:
-        tenure = self._tenures.get(shard.index)
-        return tenure if tenure is not None and tenure.shard is shard and not tenure.is_over else None
+    def _ownership_of(self, shard: S) -> _Ownership[S] | None:
+        ownership = self._ownerships.get(shard.index)
+        return ownership if ownership is not None and ownership.shard is shard and not ownership.is_over else None
 
-    def _carry_out(self, effect: Effect, shard: S, tenure: _Tenure[S]) -> None:
+    def _carry_out(self, effect: Effect, shard: S, ownership: _Ownership[S]) -> None:
         match effect:
             case Alarm(key, None):
                 self._alarms.forget(key)
@@ -261,17 +261,17 @@ class Shards(Generic[S]):
                     self._paused_before_s[key] = self._awake.paused_s()
             case Reply(to, response):
                 assert isinstance(to, Deferred), "a shard replies to what `waiting` returned"
-                if to in tenure.waiting:
-                    answer_if_dropped = tenure.waiting.pop(to)
+                if to in ownership.waiting:
+                    answer_if_dropped = ownership.waiting.pop(to)
                     to.resolve(answer_if_dropped if self.log.may_be_deposed(shard.index) else response)
             case Write():
-                self._write(effect, shard, tenure)
+                self._write(effect, shard, ownership)
             case Send():
-                self._send(effect, shard, tenure)
+                self._send(effect, shard, ownership)
             case Work():
                 self._slicer.work_off(partial(self._step, effect, shard))
 
-    def _write(self, write: Write, shard: S, tenure: _Tenure[S]) -> None:
+    def _write(self, write: Write, shard: S, ownership: _Ownership[S]) -> None:
         token = object()
         bucket = -1
         is_settled = False
@@ -293,7 +293,7 @@ class Shards(Generic[S]):
                 write.written(outcome, self.now_ms())
                 self.act(shard)
                 if not isinstance(outcome, KafkaError):
-                    self._snapshot_if_due(tenure)
+                    self._snapshot_if_due(ownership)
 
         def timed_out() -> None:
             if write.timed_out is not None and self.is_current(shard):
@@ -303,26 +303,26 @@ class Shards(Generic[S]):
 
         self.log.append(shard.index, write, settled)
         if not is_settled:
-            timeout_s = self._disk.patience_s(self._settings.offsets_commit_timeout_ms / 1000)
+            timeout_s = self._disk.scaled_timeout_s(self._settings.offsets_commit_timeout_ms / 1000)
             bucket = self._deadlines.add(token, self._clock.monotonic() + timeout_s, timed_out)
 
-    def _send(self, send: Send, shard: S, tenure: _Tenure[S]) -> None:
+    def _send(self, send: Send, shard: S, ownership: _Ownership[S]) -> None:
         assert self._send_marker is not None, "only the shards of transactions send markers"
         is_sent = False
 
         def sent() -> None:
             nonlocal is_sent
             is_sent = True
-            tenure.sendings.pop(id(send), None)
-            if not tenure.is_over:
+            ownership.sendings.pop(id(send), None)
+            if not ownership.is_over:
                 send.sent(self.now_ms())
                 self.act(shard)
 
         sending = self._send_marker(send.marker, send.partitions, sent)
-        if tenure.is_over:
+        if ownership.is_over:
             sending.cancel()
         elif not is_sent:
-            tenure.sendings[id(send)] = sending
+            ownership.sendings[id(send)] = sending
 
     def _step(self, work: Work, shard: S) -> bool:
         if not self.is_current(shard):
@@ -364,31 +364,31 @@ class Shards(Generic[S]):
         for index in after.keys() - kept:
             self._begin(index)
         for index in kept:
-            if before[index].id != after[index].id and index in self._tenures:
-                self._slicer.schedule(partial(self._snapshot_if_due, self._tenures[index]))
+            if before[index].id != after[index].id and index in self._ownerships:
+                self._slicer.schedule(partial(self._snapshot_if_due, self._ownerships[index]))
 
     def _begin(self, index: int) -> None:
         if not self._is_stopped:
-            tenure = self._tenures[index] = _Tenure(Snapshots(self.log, index, self._slicer))
-            self._tasks.run(self._load(index, tenure), f"loading {self.log.name}/{index}")
+            ownership = self._ownerships[index] = _Ownership(Snapshots(self.log, index, self._slicer))
+            self._tasks.run(self._load(index, ownership), f"loading {self.log.name}/{index}")
 
     def _drop(self, index: int) -> None:
-        tenure = self._tenures.pop(index, None)
-        if tenure is None:
+        ownership = self._ownerships.pop(index, None)
+        if ownership is None:
             return
-        self._end(tenure)
+        self._end(ownership)
         self._wake_waiters()
-        if tenure.shard is not None and not self._is_stopped:
-            self._tasks.run(self._slicer.run(tenure.shard.unload()), f"unloading {self.log.name}/{index}")
+        if ownership.shard is not None and not self._is_stopped:
+            self._tasks.run(self._slicer.run(ownership.shard.unload()), f"unloading {self.log.name}/{index}")
 
-    def _end(self, tenure: _Tenure[S]) -> None:
-        tenure.is_over = True
-        sendings = tenure.sendings
-        tenure.sendings = {}
+    def _end(self, ownership: _Ownership[S]) -> None:
+        ownership.is_over = True
+        sendings = ownership.sendings
+        ownership.sendings = {}
         for sending in sendings.values():
             sending.cancel()
-        waiting = tenure.waiting
-        tenure.waiting = {}
+        waiting = ownership.waiting
+        ownership.waiting = {}
         for deferred, response in waiting.items():
             deferred.resolve(response)
 
@@ -396,36 +396,36 @@ class Shards(Generic[S]):
         self._one_loaded.set()
         self._one_loaded.clear()
 
-    async def _load(self, index: int, tenure: _Tenure[S]) -> None:
+    async def _load(self, index: int, ownership: _Ownership[S]) -> None:
         """Try until the partition can be read, or is dropped."""
         backoff = Backoff(LOAD_AGAIN_S, LONGEST_LOAD_PAUSE_S)
         level = logging.INFO  # a first failure is normal: the previous leader may still be sending a segment
-        while not tenure.is_over:
+        while not ownership.is_over:
             shard = self._new_shard(index)
             try:
-                await self._read_into(shard, tenure)
+                await self._read_into(shard, ownership)
             except KafkaError as error:
-                if not tenure.is_over:
+                if not ownership.is_over:
                     name = f"{self.log.name}/{index}"
                     self.log.logger.log(
                         level, "%s can't be read, so what it stores is unavailable (%s): retrying", name, error
                     )
             else:
-                if not tenure.is_over:
-                    tenure.shard = shard
+                if not ownership.is_over:
+                    ownership.shard = shard
                     self.act(shard)
                     self._on_loaded(shard)
                     self._wake_waiters()
-                    self._snapshot_if_due(tenure)
+                    self._snapshot_if_due(ownership)
                     return
 
             await self._slicer.run(shard.unload())
-            await asyncio.sleep(0 if tenure.is_over else backoff.advance_s())
+            await asyncio.sleep(0 if ownership.is_over else backoff.advance_s())
             level = logging.ERROR
 
-    async def _read_into(self, shard: S, tenure: _Tenure[S]) -> None:
-        async for offset, key, value, producer_id in await self._records(shard.index, tenure):
-            if tenure.is_over:
+    async def _read_into(self, shard: S, ownership: _Ownership[S]) -> None:
+        async for offset, key, value, producer_id in await self._records(shard.index, ownership):
+            if ownership.is_over:
                 return
             try:
                 shard.replay(self.log.records.decode(Record(offset, NO_TIMESTAMP, key, value)), offset, producer_id)
@@ -434,32 +434,36 @@ class Shards(Generic[S]):
                 self.log.logger.warning("%s has an unknown record at offset %d: %s", name, offset, error)
         await self._slicer.run(shard.loaded(self.now_ms()))
 
-    async def _records(self, index: int, tenure: _Tenure[S]) -> AsyncIterator[tuple[int, Any, Any, int]]:
+    async def _records(self, index: int, ownership: _Ownership[S]) -> AsyncIterator[tuple[int, Any, Any, int]]:
         """The offset, key, value and producer id of each record to replay."""
-        return self._slicer.each(await tenure.snapshots.load()) if self.log.has_snapshots else self._whole_log(index)
+        return self._slicer.each(await ownership.snapshots.load()) if self.log.has_snapshots else self._whole_log(index)
 
     async def _whole_log(self, index: int) -> AsyncIterator[tuple[int, Any, Any, int]]:
         async for batch in self.log.read(index, 0, None):
             async for record in self._slicer.each(() if batch.header.is_control else batch.records):
                 yield record.offset, record.key, record.value, NO_PRODUCER_ID
 
-    def _snapshot_if_due(self, tenure: _Tenure[S]) -> None:
-        if tenure.is_writing_snapshot or tenure.is_over or not self._image.supports(Feature.COORDINATOR_SNAPSHOTS):
+    def _snapshot_if_due(self, ownership: _Ownership[S]) -> None:
+        if (
+            ownership.is_writing_snapshot
+            or ownership.is_over
+            or not self._image.supports(Feature.COORDINATOR_SNAPSHOTS)
+        ):
             return
-        if tenure.shard is not None and self.log.has_snapshots and tenure.snapshots.is_due:
-            tenure.is_writing_snapshot = True
-            name = f"{self.log.name}/{tenure.shard.index}"
-            self._tasks.run(self._write_snapshot(name, tenure), f"writing a snapshot of {name}")
+        if ownership.shard is not None and self.log.has_snapshots and ownership.snapshots.is_due:
+            ownership.is_writing_snapshot = True
+            name = f"{self.log.name}/{ownership.shard.index}"
+            self._tasks.run(self._write_snapshot(name, ownership), f"writing a snapshot of {name}")
 
-    async def _write_snapshot(self, name: str, tenure: _Tenure[S]) -> None:
+    async def _write_snapshot(self, name: str, ownership: _Ownership[S]) -> None:
         try:
-            await tenure.snapshots.write()
+            await ownership.snapshots.write()
         except KafkaError as error:
-            if not tenure.is_over:
+            if not ownership.is_over:
                 self.log.logger.info("%s gets its snapshot later, and loads more slowly until then: %s", name, error)
         finally:
-            tenure.is_writing_snapshot = False
-        self._snapshot_if_due(tenure)
+            ownership.is_writing_snapshot = False
+        self._snapshot_if_due(ownership)
 
 
 def _keeps_writes(old: OpenSegment, new: OpenSegment) -> bool:

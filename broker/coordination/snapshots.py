@@ -52,7 +52,7 @@ class _Snapshot(NamedTuple):
 
 
 @dataclass(slots=True)
-class Stored:
+class LoadedState:
     """The result of reading a partition: its live records, and how many bytes had to be read."""
 
     records: LiveRecords = field(default_factory=LiveRecords)
@@ -139,11 +139,11 @@ class Snapshots:
             raise error
         await self._slicer.next()
 
-    async def _read(self, end_offset: int | None) -> Stored:
+    async def _read(self, end_offset: int | None) -> LoadedState:
         snapshot = await self._find(self._log.open(self._index).high_watermark if end_offset is None else end_offset)
         stored = None if snapshot is None else await self._read_from(snapshot, end_offset)
         if stored is None:
-            stored = Stored()
+            stored = LoadedState()
             async for batch in self._log.read(self._index, 0, end_offset):
                 await self._add(batch, stored)
         return stored
@@ -160,9 +160,9 @@ class Snapshots:
             span *= 2
         return found
 
-    async def _read_from(self, snapshot: _Snapshot, end_offset: int | None) -> Stored | None:
+    async def _read_from(self, snapshot: _Snapshot, end_offset: int | None) -> LoadedState | None:
         """Read a snapshot and its tail. None if any record is missing, since it may have been a tombstone or marker."""
-        stored = Stored(start_offset=snapshot.start_offset)
+        stored = LoadedState(start_offset=snapshot.start_offset)
         next_offset = snapshot.start_offset
         parts: list[bytes] = []
         early: list[RecordBatch] | None = []
@@ -189,7 +189,7 @@ class Snapshots:
 
         return stored if early is None else None
 
-    async def _add(self, batch: RecordBatch, stored: Stored) -> None:
+    async def _add(self, batch: RecordBatch, stored: LoadedState) -> None:
         header = batch.header
         records = batch.records
         if records and (number := _part_number(records[0])) is not None and not header.is_control:

@@ -303,7 +303,7 @@ def _batches(partition: Partition, offset: int, data: bytes) -> Iterator[RecordB
             raise CorruptMessage(f"{partition} has a batch with the wrong offset {batch.header.base_offset}")
         next_offset = batch.header.last_offset + 1
         yield batch
-    if next_offset <= offset:  # a damaged length looks like a batch that was cut off, and would be read for ever
+    if next_offset <= offset:  # a corrupt length looks like a batch that was cut off, and would be read for ever
         raise CorruptMessage(f"{partition} has no whole batch at offset {offset}")
 
 

@@ -11,7 +11,7 @@ from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.handlers.cluster_view.partition_placement import NO_EPOCH
 from walrusmq.broker.handlers.records.stale_clients import Entry
 from walrusmq.broker.handlers.records.subscription import PartitionKey, TopicKey
-from walrusmq.broker.partitions.hand_overs import MOVED, RETRY_PAUSES_S
+from walrusmq.broker.partitions.batch_forwarder import MOVED, RETRY_PAUSES_S
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import delete_records, describe_producers, list_offsets, offset_for_leader_epoch
 from walrusmq.runtime.time_slicer import Steps

@@ -37,7 +37,7 @@ class NodeSession:
 
 
 @dataclass(slots=True)
-class Relayed:
+class RelayedSessions:
     """The gateway's sessions with the nodes, for one client's share session.
 
     ``shift`` rotates which node is asked first.
@@ -102,7 +102,7 @@ class ForwardingContext(Context):
 class GatewayContext(ForwardingContext):
     """The context of a request that came in through the gateway."""
 
-    share_sessions: Sessions[Relayed]
+    share_sessions: Sessions[RelayedSessions]
     newest_connections: NewestConnections
     is_gateway = True
 

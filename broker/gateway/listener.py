@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from walrusmq.broker.gateway import by_name, by_partition, share_fetch, transactions
-from walrusmq.broker.gateway.context import GatewayContext, Relayed
+from walrusmq.broker.gateway.context import GatewayContext, RelayedSessions
 from walrusmq.broker.gateway.fetch import encode_in_slices, fetch
 from walrusmq.broker.gateway.forwarder import Forwarder, collect
 from walrusmq.broker.gateway.newest_connections import NewestConnections
@@ -104,7 +104,7 @@ class Gateway(Listener):
         self.upstreams = self._forwarder.upstreams
         self.response_memory = self._forwarder.response_memory
         self._all_limits = limits
-        self._share_sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, Relayed)
+        self._share_sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, RelayedSessions)
         self._newest_connections = NewestConnections()
 
         new_route = partial(checked_route, node, _route)
@@ -168,7 +168,7 @@ class Gateway(Listener):
         """The values of the gateway's metrics."""
         own = self.metrics
         nodes = self.upstreams.by_id.values()
-        batches = self._node.led.hand_overs
+        batches = self._node.led.batch_forwarder
         forwarded = batches.requests.copy()
         failures = batches.failures.copy()
         forwarded.update({upstream.node_id: upstream.forwarded for upstream in nodes})

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from walrusmq.broker.gateway.by_partition import by_topic
-from walrusmq.broker.gateway.context import GatewayContext, NodeSession, Relayed, changed
+from walrusmq.broker.gateway.context import GatewayContext, NodeSession, RelayedSessions, changed
 from walrusmq.broker.gateway.fetch import MAX_RESPONSE_BYTES
 from walrusmq.broker.gateway.link import NoResponse, header
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS
@@ -69,7 +69,7 @@ async def forward(request: ShareRequest, context: GatewayContext) -> Any:
     return await _Relay(request, session, context).answer()
 
 
-def _close_all(sessions: Sessions[Relayed], connection: object) -> None:
+def _close_all(sessions: Sessions[RelayedSessions], connection: object) -> None:
     """Close a connection's share sessions. The leaders release its records when the gateway disconnects from them."""
     for session in sessions.of_connection(connection):
         sessions.close(session)
@@ -78,7 +78,7 @@ def _close_all(sessions: Sessions[Relayed], connection: object) -> None:
 class _Relay:
     """Splits one request of a client among the leaders, and merges their responses."""
 
-    def __init__(self, request: Any, session: MemberSession[Relayed], context: GatewayContext) -> None:
+    def __init__(self, request: Any, session: MemberSession[RelayedSessions], context: GatewayContext) -> None:
         self._request = request
         self._session = session
         self._context = context

@@ -23,9 +23,9 @@ MAX_GROUPS = 2000
 KEPT_PER_GROUP = 10
 #: The limit on explanations that wait for their change, and on a group's remembered newcomers.
 MAX_NOTES = MAX_NEWCOMERS = 100
-#: A group is restless after this many *rounds*, in each of which a member has come and gone again. A start, a rolling
+#: A group is flapping after this many *rounds*, in each of which a member has come and gone again. A start, a rolling
 #: restart or a shutdown is one round, however many members it has.
-RESTLESS_ROUNDS = 5
+FLAPPING_ROUNDS = 5
 #: The longest time between two rounds if the member leaves of its own accord. A job that runs each minute is healthy.
 ROUND_MS = 45_000
 #: The same if the member has timed out, which takes five minutes with the default of ``max.poll.interval.ms``.
@@ -54,11 +54,11 @@ class History:
     @property
     def last_cause(self) -> str:
         """What ended the last round."""
-        return "" if self.last_round is None else sentence(self.last_round)
+        return "" if self.last_round is None else describe_cause(self.last_round)
 
-    def is_restless(self, now_ms: int) -> bool:
+    def is_flapping(self, now_ms: int) -> bool:
         """Whether members keep coming and going. That ends when three rounds in a row haven't come."""
-        if self.last_round is None or self.rounds < RESTLESS_ROUNDS:
+        if self.last_round is None or self.rounds < FLAPPING_ROUNDS:
             return False
         usual_ms = (self.last_round.time_ms - self.first_round_ms) // (self.rounds - 1)
         return now_ms - self.last_round.time_ms <= max(ROUND_MS, 3 * usual_ms)
@@ -79,7 +79,7 @@ class History:
             self.newcomers[event.member_id] = note == CAME_BACK
 
 
-def sentence(event: Rebalance) -> str:
+def describe_cause(event: Rebalance) -> str:
     """Say who caused a rebalance, and how."""
     if not event.member_id:
         return event.reason
@@ -146,7 +146,7 @@ class Rebalances:
             fields: dict[str, object] = {"members": members}
             if member is not None:
                 fields["member"] = event.member_id
-            logger.log(level, "group %s rebalances: %s", name, sentence(event), extra=fields)
+            logger.log(level, "group %s rebalances: %s", name, describe_cause(event), extra=fields)
 
     def _history_for(self, change: Change, now_ms: int) -> History:
         history = self._living.pop(change.group_id, None)

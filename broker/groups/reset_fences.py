@@ -88,7 +88,7 @@ class ResetFences:
         if group_id in self.under_way:
             raise UnknownMemberId(f"group {group_id} is being reset")
 
-    def check_outsider(self, group_id: str, client_id: str | None, now_ms: int) -> None:
+    def check_non_member(self, group_id: str, client_id: str | None, now_ms: int) -> None:
         """Raise UnknownMemberId if a commit that names no member may be from a removed one. None is any client."""
         if self.stands(group_id, now_ms):
             client_ids = self._fences[group_id].client_ids

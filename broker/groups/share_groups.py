@@ -14,7 +14,7 @@ from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.groups.assigned.assignors import PartitionId
 from walrusmq.broker.groups.assigned.rounds import Request
 from walrusmq.broker.groups.shard import GroupShard
-from walrusmq.broker.groups.share.share_group import Removed, ShareGroup
+from walrusmq.broker.groups.share.share_group import RemovedStates, ShareGroup
 from walrusmq.broker.groups.share.share_state import Claim, ShareState, Update
 from walrusmq.protocol.errors import GroupIdNotFound, KafkaError, NotCoordinator
 from walrusmq.runtime.tasks import Tasks
@@ -107,7 +107,7 @@ class ShareGroups:
         group.submit(Request(steps, to), self._shards.now_ms())
         return to
 
-    async def _remove(self, group_id: str, remove_some: Callable[[ShareGroup], Steps[Removed]]) -> bool:
+    async def _remove(self, group_id: str, remove_some: Callable[[ShareGroup], Steps[RemovedStates]]) -> bool:
         had_any = is_complete = False
         while not is_complete:
             group = self.group(group_id)

@@ -103,7 +103,7 @@ class ShareStore:
         self._me = parts.me
         self._image = parts.image
         self._slicer = parts.slicer
-        self._change_timeout_s = partial(parts.disk.patience_s, CHANGE_TIMEOUT_S, steps=2)
+        self._change_timeout_s = partial(parts.disk.scaled_timeout_s, CHANGE_TIMEOUT_S, steps=2)
         self._led = led
         self._cluster = cluster
         self._coordinator = coordinator

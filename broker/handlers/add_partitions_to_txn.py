@@ -61,8 +61,8 @@ def _check(
     requested: AddPartitionsToTxnTransaction, added: dict[str, set[int]], context: Context
 ) -> Steps[Code | None]:
     """Collect the partitions in ``added``. Returns their error codes if any is unauthorized or unknown, else None."""
-    needs_rights = context.api_version < FIRST_VERSION_WITH_SEVERAL
-    if needs_rights and context.access.refusal(WRITE, TRANSACTIONAL_ID, requested.transactional_id):
+    needs_authorization = context.api_version < FIRST_VERSION_WITH_SEVERAL
+    if needs_authorization and context.access.refusal(WRITE, TRANSACTIONAL_ID, requested.transactional_id):
         return lambda *_: ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     for topic in requested.topics:
         if topic.partitions:
@@ -81,7 +81,7 @@ def _check(
     hidden: set[str] = set()
     do_all_exist = True
     for name, indexes in added.items():
-        if needs_rights and context.access.refusal(WRITE, TOPIC, name):
+        if needs_authorization and context.access.refusal(WRITE, TOPIC, name):
             hidden.add(name)
         do_all_exist = do_all_exist and exists(name, min(indexes)) and exists(name, max(indexes))
         yield

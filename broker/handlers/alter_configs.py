@@ -13,7 +13,7 @@ from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation, check_change_total
 from walrusmq.broker.metadata.proposer import propose_each
-from walrusmq.broker.security.dead_letter_rights import TOPIC_CONFIG, refusal_of_topic
+from walrusmq.broker.security.dead_letter_acls import TOPIC_CONFIG, refusal_of_topic
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError, PolicyViolation
 from walrusmq.protocol.messages.alter_configs import (

@@ -43,7 +43,7 @@ The single node in its request means the next leader, and doesn't reduce the par
 """
 
 
-class NothingMoves(KafkaError):
+class NoReassignmentInProgress(KafkaError):
     """A move that has finished, or never began, can't be cancelled."""
 
     code = ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
@@ -164,7 +164,7 @@ async def _cancel(node: Services, topic_id: bytes, index: int) -> None:
     """Restore the former assignment. Sealed segments that have already moved may stay where they are."""
     partition = node.image.partition(topic_id, index)
     if not partition.is_reassigning:
-        raise NothingMoves("No partition reassignment is in progress.")
+        raise NoReassignmentInProgress("No partition reassignment is in progress.")
     former = [node_id for node_id in partition.former_assigned if node_id in node.image.nodes]
     command = AssignPartition(topic_id=topic_id, partition=index, copies=partition.former_copies, assigned=former)
     await node.proposer.propose_batched(command)

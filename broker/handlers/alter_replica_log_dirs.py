@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import ALTER, CLUSTER, in_handler
-from walrusmq.broker.partitions.partition_sizes import held_of
+from walrusmq.broker.partitions.partition_sizes import replica_size_of
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.alter_replica_log_dirs import (
@@ -49,4 +49,4 @@ def _outcome(path: str, name: str, index: int, node: Services) -> ErrorCode:
     topic = node.image.topics_by_name.get(name)
     if topic is None or not 0 <= index < len(topic.partitions):
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    return ErrorCode.REPLICA_NOT_AVAILABLE if held_of(topic, index, node.store) is None else ErrorCode.NONE
+    return ErrorCode.REPLICA_NOT_AVAILABLE if replica_size_of(topic, index, node.store) is None else ErrorCode.NONE

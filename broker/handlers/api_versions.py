@@ -6,7 +6,7 @@ import re
 
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.guards.needs import NO_RIGHTS
+from walrusmq.broker.handlers.guards.needs import NO_PERMISSIONS
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.security.gateway_tokens import TOKEN_BYTES, Client
 from walrusmq.broker.server.handling import EncodedResponse, Outcome, handles
@@ -58,7 +58,7 @@ def _offered(api_key: int) -> ApiVersion:
 OFFERED = [_offered(api_key) for api_key in sorted(HANDLER_MODULES)]
 
 
-@handles(ApiVersionsRequest, needs=NO_RIGHTS)
+@handles(ApiVersionsRequest, needs=NO_PERMISSIONS)
 def api_versions(request: ApiVersionsRequest, context: Context) -> Outcome:
     """List each API's versions. Refuse invalid software names, and clients that expect another cluster or node."""
     if context.api_version >= FIRST_VERSION_WITH_SOFTWARE:
@@ -80,14 +80,14 @@ def api_versions(request: ApiVersionsRequest, context: Context) -> Outcome:
             return ApiVersionsResponse(error_code=error)
 
     if request.gateway_token and context.only_broker() is None:
-        return _greet_gateway(request, context)
+        return _authenticate_gateway(request, context)
 
     responses = context.node.encoded_responses
     key = (ApiVersionsRequest, context.api_version)
     return responses.get(key) or responses.keep(key, _encoded(context))
 
 
-async def _greet_gateway(request: ApiVersionsRequest, context: Context) -> ApiVersionsResponse:
+async def _authenticate_gateway(request: ApiVersionsRequest, context: Context) -> ApiVersionsResponse:
     """Find out which client a gateway has connected for, and give the connection that client's identity.
 
     If the gateway doesn't confirm its token, the request fails, unless the node has neither authentication nor ACLs.

@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.shares.deliveries import Deliveries
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.broker.transactions.traffic import TransactionPeers
-    from walrusmq.protocol.messages.describe_cluster import Entrance, ReportedWarning
+    from walrusmq.protocol.messages.describe_cluster import PortSecurity, ReportedWarning
     from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
     from walrusmq.protocol.messages.metadata import MetadataResponseTopic
     from walrusmq.runtime.disk_health import DiskHealth
@@ -178,7 +178,7 @@ class Services:
     """Returns how many files and folders this node has set aside."""
     unstored_age_ms: Callable[[], int] = lambda: -1
     """The age of the oldest record that isn't in the object store: 0 if there is none, and -1 without a store."""
-    entrances: Callable[[], list[Entrance]] = list
+    port_security: Callable[[], list[PortSecurity]] = list
     """Returns a description of each port, and of the authentication that it requires."""
     describe_clients: Callable[[Any], Awaitable[Any]] | None = None
     """Answers a DescribeClients request for this node."""

@@ -99,7 +99,7 @@ async def _with_details(
 
     response.store_problems = context.node.store_problems()
     response.unstored_age_ms = context.node.unstored_age_ms()
-    response.entrances = context.node.entrances()
+    response.port_security = context.node.port_security()
     response.clock_ms = context.node.clock.now_ms()
     return response
 

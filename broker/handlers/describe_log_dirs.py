@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, on_cluster
-from walrusmq.broker.partitions.partition_sizes import held_of
+from walrusmq.broker.partitions.partition_sizes import replica_size_of
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_log_dirs import (
@@ -60,7 +60,7 @@ async def _sizes(requested: dict[str, Iterable[int]], context: Context) -> list[
         sizes = []
         async for index in context.slicer.each(indexes):
             topic = node.image.topics_by_name.get(name)  # the topic may have been deleted meanwhile
-            held = held_of(topic, index, node.store) if topic and 0 <= index < len(topic.partitions) else None
+            held = replica_size_of(topic, index, node.store) if topic and 0 <= index < len(topic.partitions) else None
             if held is not None:
                 sizes.append(DescribeLogDirsPartition(partition_index=index, partition_size=held.size_bytes))
         if sizes:

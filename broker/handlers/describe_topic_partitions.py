@@ -47,7 +47,7 @@ async def describe_topic_partitions(
 
     if request.cursor is not None:
         names = names[bisect_left(names, request.cursor.topic_name) :]
-    names, hidden = await _split_by_rights(names, bool(request.topics), context)
+    names, hidden = await _split_by_permission(names, bool(request.topics), context)
     start = request.cursor if request.cursor and names[:1] == [request.cursor.topic_name] else Cursor()
     limit = min(max(request.response_partition_limit, 1), MAX_PAGE_PARTITIONS)
 
@@ -65,7 +65,7 @@ async def describe_topic_partitions(
     return response
 
 
-async def _split_by_rights(
+async def _split_by_permission(
     names: list[str], were_named: bool, context: Context
 ) -> tuple[list[str], list[DescribeTopicPartitionsResponseTopic]]:
     """Return the topics that the client may describe, and an error for each forbidden topic that it named."""

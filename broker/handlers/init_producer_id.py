@@ -6,7 +6,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.guards.needs import Whole, producer_refusal
+from walrusmq.broker.handlers.guards.needs import RequestPermission, producer_refusal
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
@@ -16,7 +16,7 @@ NO_ID = -1
 NO_EPOCH = -1
 
 
-@handles(InitProducerIdRequest, needs=Whole(producer_refusal, lambda _, error, __: _failed(error.code)))
+@handles(InitProducerIdRequest, needs=RequestPermission(producer_refusal, lambda _, error, __: _failed(error.code)))
 def init_producer_id(
     request: InitProducerIdRequest, context: Context
 ) -> InitProducerIdResponse | Coroutine[Any, Any, InitProducerIdResponse]:

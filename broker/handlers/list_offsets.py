@@ -43,7 +43,7 @@ CONSUMER = -1
 ISOLATION_LEVELS = READ_UNCOMMITTED, READ_COMMITTED = 0, 1
 
 
-class Found(NamedTuple):
+class OffsetResult(NamedTuple):
     """An offset, its leader epoch, and its timestamp if the lookup was by time. -1 means none."""
 
     timestamp: int
@@ -51,7 +51,7 @@ class Found(NamedTuple):
     leader_epoch: int
 
 
-NOTHING = Found(-1, -1, -1)
+NOTHING = OffsetResult(-1, -1, -1)
 
 
 @handles(ListOffsetsRequest, needs=each_topic(DESCRIBE))
@@ -99,7 +99,9 @@ def _fail(answer: ListOffsetsPartitionResponse, error: KafkaError) -> None:
     answer.timestamp, answer.offset, answer.leader_epoch = NOTHING
 
 
-async def _find(request: ListOffsetsRequest, topic: str, requested: ListOffsetsPartition, context: Context) -> Found:
+async def _find(
+    request: ListOffsetsRequest, topic: str, requested: ListOffsetsPartition, context: Context
+) -> OffsetResult:
     if request.isolation_level not in ISOLATION_LEVELS:
         raise InvalidRequest(f"unknown isolation level {request.isolation_level}")
     timestamp = requested.timestamp
@@ -115,14 +117,14 @@ async def _find(request: ListOffsetsRequest, topic: str, requested: ListOffsetsP
     if request.replica_id != CONSUMER:
         end = partition.log_end_offset
     if timestamp == LATEST:
-        return Found(-1, end, partition.leader_epoch)
+        return OffsetResult(-1, end, partition.leader_epoch)
 
     image = context.node.image.topics_by_name[topic].partitions[requested.partition_index]
     if timestamp == EARLIEST:
-        return Found(-1, partition.log_start_offset, _leader_epoch_at(partition.log_start_offset, image))
+        return OffsetResult(-1, partition.log_start_offset, _leader_epoch_at(partition.log_start_offset, image))
     if timestamp in (EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
         offset = await context.slicer.run(_tiered_offset(partition, timestamp, image))
-        return NOTHING if offset < 0 else Found(-1, offset, _leader_epoch_at(offset, image))
+        return NOTHING if offset < 0 else OffsetResult(-1, offset, _leader_epoch_at(offset, image))
     return await _find_record(partition, timestamp, end, image)
 
 
@@ -151,7 +153,7 @@ def _tiered_offset(partition: Partition, timestamp: int, image: PartitionImage) 
     return stored_end if partition.config.is_stored else -1
 
 
-async def _find_record(partition: Partition, timestamp: int, end: int, image: PartitionImage) -> Found:
+async def _find_record(partition: Partition, timestamp: int, end: int, image: PartitionImage) -> OffsetResult:
     """The first record at or after that time, or the first with the largest timestamp, if it is below ``end``."""
     search = (
         offset_of_max_timestamp(partition) if timestamp == MAX_TIMESTAMP else offset_for_timestamp(partition, timestamp)
@@ -162,7 +164,7 @@ async def _find_record(partition: Partition, timestamp: int, end: int, image: Pa
     record_timestamp, offset = found
     if offset >= end:
         return NOTHING
-    return Found(record_timestamp, offset, _leader_epoch_at(offset, image))
+    return OffsetResult(record_timestamp, offset, _leader_epoch_at(offset, image))
 
 
 def _leader_epoch_at(offset: int, image: PartitionImage) -> int:

@@ -17,7 +17,7 @@ from walrusmq.broker.groups.live_reset import check_live_reset, reset_live
 from walrusmq.broker.groups.members import MAX_NAME_LENGTH
 from walrusmq.broker.groups.offsets import NO_EXPIRY_MS, CommittedOffset, TopicPartition
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.guards.needs import GROUP, READ, Whole, each_topic, on_group, topic_refusal
+from walrusmq.broker.handlers.guards.needs import GROUP, READ, RequestPermission, each_topic, on_group, topic_refusal
 from walrusmq.broker.handlers.steps.audit import audit, who
 from walrusmq.broker.handlers.steps.removed_members import code_for_commit
 from walrusmq.broker.metadata.features import Feature
@@ -64,7 +64,7 @@ MAX_TIME_MS = 2**63 - 1
 OFFSETS_PER_BATCH = 500
 #: How many of a reset's offsets its line in the log names.
 MAX_LOGGED_OFFSETS = 5
-#: The rights on the topics of a live reset are checked in one step, which takes a few milliseconds for this many.
+#: The permissions on the topics of a live reset are checked in one step, which takes a few milliseconds for this many.
 MAX_LIVE_TOPICS = 2000
 
 
@@ -72,7 +72,7 @@ AnyCommit = OffsetCommitRequest | TxnOffsetCommitRequest
 AnyPartition = OffsetCommitRequestPartition | TxnOffsetCommitRequestPartition
 
 
-class Accepted(NamedTuple):
+class AcceptedOffset(NamedTuple):
     """A valid offset, and its place in the response."""
 
     part: OffsetCommitResponsePartition
@@ -95,7 +95,7 @@ def _refused_live(_: OffsetCommitRequest, error: KafkaError, __: Context) -> Off
     return OffsetCommitResponse(live_error_code=error.code, live_error_message=str(error))
 
 
-@handles(OffsetCommitRequest, needs=(Whole(_live_refusal, _refused_live), on_group(READ), each_topic(READ)))
+@handles(OffsetCommitRequest, needs=(RequestPermission(_live_refusal, _refused_live), on_group(READ), each_topic(READ)))
 async def offset_commit(request: OffsetCommitRequest, context: Context) -> OffsetCommitResponse:
     """Handle each partition independently. If the member is refused, all of them fail."""
     topics, accepted = await check_offsets(request, context, by_id=context.api_version >= FIRST_VERSION_WITH_IDS)
@@ -110,11 +110,11 @@ async def offset_commit(request: OffsetCommitRequest, context: Context) -> Offse
         else:
             await store(request.group_id, accepted, context)
             if request.generation_id_or_member_epoch < 0:
-                _note_outsider(request, accepted, context)
+                _log_non_member_commit(request, accepted, context)
     return OffsetCommitResponse(topics=topics)
 
 
-def _note_outsider(request: OffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
+def _log_non_member_commit(request: OffsetCommitRequest, accepted: list[AcceptedOffset], context: Context) -> None:
     """Log a commit from outside the group as a reset, unless it seems to be a consumer's that assigns its partitions.
 
     Kafka's tools send the same request as such a consumer. But its group has never had members.
@@ -127,7 +127,7 @@ def _note_outsider(request: OffsetCommitRequest, accepted: list[Accepted], conte
         context.connection.activity.note_group(request.group_id)
 
 
-def _audit_reset(did: str, group_id: str, accepted: list[Accepted], context: Context) -> None:
+def _audit_reset(did: str, group_id: str, accepted: list[AcceptedOffset], context: Context) -> None:
     if stored := [commit for commit in accepted if not commit.part.error_code]:
         moves = [f"{key[0]}-{key[1]} to {offset.offset}" for _, key, offset in stored[:MAX_LOGGED_OFFSETS]]
         more = [f"{len(stored) - len(moves)} more"] if len(stored) > len(moves) else []
@@ -135,7 +135,7 @@ def _audit_reset(did: str, group_id: str, accepted: list[Accepted], context: Con
 
 
 async def _reset_live(
-    group_id: str, response: OffsetCommitResponse, accepted: list[Accepted], context: Context
+    group_id: str, response: OffsetCommitResponse, accepted: list[AcceptedOffset], context: Context
 ) -> OffsetCommitResponse:
     """Reset a group whose members run. Nothing changes unless all offsets are valid."""
     shards = context.node.groups().shards
@@ -171,7 +171,7 @@ async def _reset_live(
 
 async def check_offsets(
     request: AnyCommit, context: Context, *, by_id: bool
-) -> tuple[list[OffsetCommitResponseTopic], list[Accepted]]:
+) -> tuple[list[OffsetCommitResponseTopic], list[AcceptedOffset]]:
     """Wait until the group's coordinator is ready. Return the response's topics, and the offsets that are valid."""
     node = context.node
     await node.failovers.wait_for(state_partition(node.image, OFFSETS_TOPIC, request.group_id))
@@ -183,7 +183,7 @@ async def check_offsets(
     unknown = ErrorCode.UNKNOWN_TOPIC_ID if by_id else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     topics: list[OffsetCommitResponseTopic] = []
-    accepted: list[Accepted] = []
+    accepted: list[AcceptedOffset] = []
     requested_topics: Sequence[OffsetCommitRequestTopic | TxnOffsetCommitRequestTopic] = request.topics
     async for requested in context.slicer.each(requested_topics):
         topic = node.image.topic(requested.topic_id if by_id else requested.name)
@@ -199,12 +199,14 @@ async def check_offsets(
             part.error_code = _refusal(partition, topic, node)
             if not part.error_code:
                 key = topic.name, partition.partition_index
-                accepted.append(Accepted(part, key, _committed(partition, request, topic, node, owner, unchecked)))
+                accepted.append(
+                    AcceptedOffset(part, key, _committed(partition, request, topic, node, owner, unchecked))
+                )
 
     return topics, accepted
 
 
-async def store(group_id: str, accepted: list[Accepted], context: Context, origin: Origin | None = None) -> None:
+async def store(group_id: str, accepted: list[AcceptedOffset], context: Context, origin: Origin | None = None) -> None:
     """Store the valid offsets. Many offsets go into several batches, each of which succeeds or fails.
 
     The caller must have checked the member just now, without waiting in between.
@@ -233,7 +235,7 @@ async def store(group_id: str, accepted: list[Accepted], context: Context, origi
             fail(batch, refusal.code)
 
 
-def fail(refused: Sequence[Accepted], code: ErrorCode) -> None:
+def fail(refused: Sequence[AcceptedOffset], code: ErrorCode) -> None:
     """Put an error into the response."""
     for commit in refused:
         commit.part.error_code = code
@@ -246,12 +248,12 @@ def names_member(request: AnyCommit) -> bool:
     )
 
 
-def _check_member(request: OffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
+def _check_member(request: OffsetCommitRequest, accepted: list[AcceptedOffset], context: Context) -> None:
     coordinator = context.node.groups()
     fences = coordinator.shard(request.group_id).fences
     fences.check_commit(request.group_id)
     if request.generation_id_or_member_epoch < 0 and not request.is_reset:
-        fences.check_outsider(request.group_id, context.client_id or "", coordinator.now_ms())
+        fences.check_non_member(request.group_id, context.client_id or "", coordinator.now_ms())
 
     group = coordinator.group(request.group_id)
     generation = request.generation_id_or_member_epoch

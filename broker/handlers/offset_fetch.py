@@ -32,7 +32,7 @@ FIRST_VERSION_WITH_ERROR = 2
 STABLE_WAIT_S = 0.2
 COORDINATOR_IS_ELSEWHERE = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 NO_OFFSET = -1
-NOTHING = CommittedOffset(NO_OFFSET)
+NOT_COMMITTED = CommittedOffset(NO_OFFSET)
 
 
 @handles(OffsetFetchRequest, needs=in_handler("DESCRIBE on each group and each topic"))
@@ -43,10 +43,10 @@ async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetF
     if context.api_version >= FIRST_VERSION_WITH_GROUPS:
         groups = context.slicer.each(request.groups)
         response = OffsetFetchResponse(
-            groups=[await _group(group, context, size, stable_by_s) async for group in groups]
+            groups=[await _group_response(group, context, size, stable_by_s) async for group in groups]
         )
     else:
-        response = await _only_group(request, context, size, stable_by_s)
+        response = await _single_group_response(request, context, size, stable_by_s)
     return response_or_close(request, response, context)
 
 
@@ -65,7 +65,7 @@ def response_or_close(
     return response
 
 
-async def _only_group(
+async def _single_group_response(
     request: OffsetFetchRequest, context: Context, size: ResponseSize, stable_by_s: float | None
 ) -> OffsetFetchResponse:
     names = None
@@ -75,21 +75,23 @@ async def _only_group(
             for topic in request.topics
         ]
 
-    found = await _group(OffsetFetchRequestGroup(group_id=request.group_id, topics=names), context, size, stable_by_s)
+    found = await _group_response(
+        OffsetFetchRequestGroup(group_id=request.group_id, topics=names), context, size, stable_by_s
+    )
     if not found.error_code:
-        topics = [await _old_topic(topic, context) async for topic in context.slicer.each(found.topics)]
+        topics = [await _in_old_format(topic, context) async for topic in context.slicer.each(found.topics)]
         return OffsetFetchResponse(topics=topics)
 
     if context.api_version >= FIRST_VERSION_WITH_ERROR:
         return OffsetFetchResponse(error_code=found.error_code)
     failed = [
-        await _old_topic(await _answered(topic, context, {}, found.error_code), context)
+        await _in_old_format(await _topic_response(topic, context, {}, found.error_code), context)
         async for topic in context.slicer.each(names or ())
     ]
     return OffsetFetchResponse(topics=failed)
 
 
-async def _group(
+async def _group_response(
     requested: OffsetFetchRequestGroup, context: Context, size: ResponseSize, stable_by_s: float | None
 ) -> OffsetFetchResponseGroup:
     """Fetch one group's offsets.
@@ -110,15 +112,17 @@ async def _group(
         committed = context.node.groups().committed
         unstable: Collection[TopicPartition] = ()
         if stable_by_s is not None and committed.pending(requested.group_id):
-            await committed.wait_for_markers(requested.group_id, await _keys(requested, context), stable_by_s)
+            await committed.wait_for_markers(
+                requested.group_id, await _requested_partitions(requested, context), stable_by_s
+            )
             unstable = set(committed.pending(requested.group_id))
 
         offsets = committed.of(requested.group_id)
-        topics = _all_of(offsets, context) if requested.topics is None else requested.topics
+        topics = _all_committed_topics(offsets, context) if requested.topics is None else requested.topics
         async for topic in size.each(topics, context.slicer):
-            answered = await _answered(topic, context, offsets)
+            answered = await _topic_response(topic, context, offsets)
             if unstable:
-                await _hide(answered, unstable, context)
+                await _mark_unstable(answered, unstable, context)
             size.grow(len(answered.partitions), sum(len(part.metadata or "") for part in answered.partitions))
             response.topics.append(answered)
     except KafkaError as error:
@@ -127,7 +131,7 @@ async def _group(
     return response
 
 
-async def _keys(requested: OffsetFetchRequestGroup, context: Context) -> set[TopicPartition] | None:
+async def _requested_partitions(requested: OffsetFetchRequestGroup, context: Context) -> set[TopicPartition] | None:
     """The partitions that a request names, or None if it asks for all."""
     if requested.topics is None:
         return None
@@ -139,14 +143,16 @@ async def _keys(requested: OffsetFetchRequestGroup, context: Context) -> set[Top
     return keys
 
 
-async def _hide(topic: OffsetFetchResponseTopics, unstable: Collection[TopicPartition], context: Context) -> None:
+async def _mark_unstable(
+    topic: OffsetFetchResponseTopics, unstable: Collection[TopicPartition], context: Context
+) -> None:
     """Report UNSTABLE_OFFSET_COMMIT for the offsets that an open transaction is about to change (KIP-447)."""
     async for at, part in context.slicer.each(enumerate(topic.partitions)):
         if (topic.name, part.partition_index) in unstable:
-            topic.partitions[at] = _partition(part.partition_index, NOTHING, ErrorCode.UNSTABLE_OFFSET_COMMIT)
+            topic.partitions[at] = _partition(part.partition_index, NOT_COMMITTED, ErrorCode.UNSTABLE_OFFSET_COMMIT)
 
 
-def _all_of(offsets: OffsetsByTopic, context: Context) -> list[OffsetFetchRequestTopics]:
+def _all_committed_topics(offsets: OffsetsByTopic, context: Context) -> list[OffsetFetchRequestTopics]:
     """List every partition that has an offset, as if the request had named it."""
     image = context.node.image
     return [
@@ -156,7 +162,7 @@ def _all_of(offsets: OffsetsByTopic, context: Context) -> list[OffsetFetchReques
     ]
 
 
-async def _answered(
+async def _topic_response(
     requested: OffsetFetchRequestTopics,
     context: Context,
     offsets: OffsetsByTopic,
@@ -174,12 +180,12 @@ async def _answered(
         offsets = {}
         error_code = refusal.code
 
-    held = offsets.get(name, {})
+    by_partition = offsets.get(name, {})
     return OffsetFetchResponseTopics(
         name=name,
         topic_id=requested.topic_id,
         partitions=[
-            _partition(index, held.get(index, NOTHING), error_code)
+            _partition(index, by_partition.get(index, NOT_COMMITTED), error_code)
             async for index in context.slicer.each(requested.partition_indexes)
         ],
     )
@@ -195,7 +201,7 @@ def _partition(index: int, committed: CommittedOffset, error_code: int) -> Offse
     )
 
 
-async def _old_topic(topic: OffsetFetchResponseTopics, context: Context) -> OffsetFetchResponseTopic:
+async def _in_old_format(topic: OffsetFetchResponseTopics, context: Context) -> OffsetFetchResponseTopic:
     return OffsetFetchResponseTopic(
         name=topic.name,
         partitions=[

@@ -36,7 +36,7 @@ from walrusmq.broker.handlers.records.stale_clients import (
     stands_in,
 )
 from walrusmq.broker.metadata.image import TopicKey
-from walrusmq.broker.partitions.hand_overs import BATCH_OVERHEAD_BYTES
+from walrusmq.broker.partitions.batch_forwarder import BATCH_OVERHEAD_BYTES
 from walrusmq.broker.server.client_activity import Writing
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
@@ -92,7 +92,7 @@ ProduceOutcome = ProduceResponse | Unanswered | Deferred
 def produce(request: ProduceRequest, context: Context) -> ProduceOutcome | Coroutine[Any, Any, ProduceOutcome]:
     """Append each batch whose partition this node leads. The others are forwarded, or get an error."""
     led = context.node.led
-    if led.hand_overs.forwarded and led.must_wait(context.connection.sender):
+    if led.batch_forwarder.forwarded and led.must_wait(context.connection.sender):
         copy_batches(request)  # the batches must wait, so that they don't overtake earlier, forwarded ones
         return produce_in_slices(request, context)
     response = PendingProduce(request, context)
@@ -107,7 +107,7 @@ async def produce_in_slices(request: ProduceRequest, context: Context) -> Produc
     led = context.node.led
     sender = context.connection.sender
     if led.must_wait(sender):
-        await led.hand_overs.forwarded[sender].settled.wait()
+        await led.batch_forwarder.forwarded[sender].settled.wait()
     response = PendingProduce(request, context)
     await context.slicer.run(append_each(request, response, context))
     return response.outcome(request.timeout_ms)
@@ -130,7 +130,7 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
     has_ids = context.api_version >= FIRST_VERSION_WITH_IDS
     has_legal_acks = request.acks in LEGAL_ACKS
     led = context.node.led
-    forwarded = led.hand_overs.forwarded
+    forwarded = led.batch_forwarder.forwarded
     activity = context.connection.activity
 
     for topic in topics:
@@ -269,7 +269,7 @@ class PendingProduce:
 
     def has_forwarded(self, partition: Partition) -> bool:
         """Whether an earlier batch of this connection is still on its way to the partition."""
-        forwarded = self._context.node.led.hand_overs.forwarded.get(self._context.connection.sender)
+        forwarded = self._context.node.led.batch_forwarder.forwarded.get(self._context.connection.sender)
         return forwarded is not None and (partition.topic_id, partition.index) in forwarded.counts
 
     def forward_or_refuse(self, topic: TopicKey, data: PartitionProduceData, part: PartitionProduceResponse) -> None:
@@ -301,7 +301,7 @@ class PendingProduce:
         connection.memory.kept_bytes += len(batch) + BATCH_OVERHEAD_BYTES
         node.metrics.forwarded["Produce",] += 1
         self._waits[id(part)] = part, queued
-        node.led.hand_overs.forward((topic_id, data.index), queued)
+        node.led.batch_forwarder.forward((topic_id, data.index), queued)
 
     def _forwarded(
         self, topic_id: bytes, batch: memoryview, part: PartitionProduceResponse, outcome: Appended | KafkaError

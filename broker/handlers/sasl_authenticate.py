@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.guards.needs import NO_RIGHTS
+from walrusmq.broker.handlers.guards.needs import NO_PERMISSIONS
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered, handles
 from walrusmq.broker.server.logins import TooManyLogins
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 
 
-@handles(SaslAuthenticateRequest, needs=NO_RIGHTS)
+@handles(SaslAuthenticateRequest, needs=NO_PERMISSIONS)
 async def sasl_authenticate(
     request: SaslAuthenticateRequest, context: Context
 ) -> SaslAuthenticateResponse | Unanswered:

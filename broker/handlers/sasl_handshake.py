@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.guards.needs import NO_RIGHTS
+from walrusmq.broker.handlers.guards.needs import NO_PERMISSIONS
 from walrusmq.broker.server.handling import Outcome, Route, fast_path, handles
 from walrusmq.broker.server.login import BareMessages
 from walrusmq.protocol.errors import ErrorCode, KafkaError
@@ -12,7 +12,7 @@ from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest, Sasl
 VERSION_WITH_BARE_MESSAGES = 0
 
 
-@handles(SaslHandshakeRequest, needs=NO_RIGHTS)
+@handles(SaslHandshakeRequest, needs=NO_PERMISSIONS)
 def sasl_handshake(request: SaslHandshakeRequest, context: Context) -> Outcome:
     """Begin a login, and list the enabled mechanisms. A port without SASL answers ILLEGAL_SASL_STATE."""
     login = context.connection.login

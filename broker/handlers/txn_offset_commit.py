@@ -6,7 +6,7 @@ from walrusmq.broker.coordination.effects import OldConnection
 from walrusmq.broker.coordination.state_log import coordinator_error
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, WRITE, each_topic, on_group, on_transactional_id
-from walrusmq.broker.handlers.offset_commit import Accepted, check_offsets, fail, names_member, store
+from walrusmq.broker.handlers.offset_commit import AcceptedOffset, check_offsets, fail, names_member, store
 from walrusmq.broker.handlers.steps.transaction_requests import recoverable_code
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
@@ -61,7 +61,7 @@ async def txn_offset_commit(request: TxnOffsetCommitRequest, context: Context) -
     return TxnOffsetCommitResponse(topics=answered)
 
 
-async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
+async def _commit(request: TxnOffsetCommitRequest, accepted: list[AcceptedOffset], context: Context) -> None:
     """Get a *ticket*, the coordinator's confirmation that the transaction is open, and then store the offsets.
 
     The member is checked only after the wait for the ticket, so that no rebalance can come between check and write.
@@ -88,7 +88,7 @@ async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], con
     await store(request.group_id, accepted, context, Origin(request.transactional_id, adds, ticket))
 
 
-def _check_member(request: TxnOffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
+def _check_member(request: TxnOffsetCommitRequest, accepted: list[AcceptedOffset], context: Context) -> None:
     """Check the group member, if the request names one. Unlike in OffsetCommit, naming one is optional."""
     generation = request.generation_id_or_member_epoch
     coordinator = context.node.groups()
@@ -96,7 +96,7 @@ def _check_member(request: TxnOffsetCommitRequest, accepted: list[Accepted], con
     fences = coordinator.shard(request.group_id).fences
     fences.check_commit(request.group_id)
     if generation < 0:
-        fences.check_outsider(request.group_id, None, coordinator.now_ms())
+        fences.check_non_member(request.group_id, None, coordinator.now_ms())
 
     if group is None and generation >= 0:
         raise GroupIdNotFound(f"there is no group {request.group_id}")

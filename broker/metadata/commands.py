@@ -57,7 +57,7 @@ class Loss(IntEnum):
     UNSYNCED = 1
     """Records that weren't synced, because the machine may have lost power."""
     ANY = 2
-    """A disk was replaced, the folder is a copy, a log is damaged, or a sync has failed."""
+    """A disk was replaced, the folder is a copy, a log is corrupt, or a sync has failed."""
 
 
 class ResourceType(IntEnum):

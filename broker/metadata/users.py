@@ -31,7 +31,7 @@ MAX_USERS = 50_000
 MAX_NAME_CHARACTERS = 1000
 MAX_SALT_BYTES = 1024
 DECOY_KEY_BYTES = 32
-# A decoy imitates the `Shape` of a real credential. At most this many shapes are considered.
+# A decoy imitates the `ScramParameters` of a real credential. At most this many shapes are considered.
 MAX_SHAPES = 32
 
 #: Kafka's Java client writes a salt as a number in base 36. Other clients use random bytes.
@@ -80,14 +80,14 @@ class DeleteCredential:
     mechanism: int = field(Int8, "0+")
 
 
-class Shape(NamedTuple):
+class ScramParameters(NamedTuple):
     """A credential's parameters, as a SCRAM challenge reveals them. ``salt_bytes`` is 0 for a salt in Java's form."""
 
     iterations: int
     salt_bytes: int
 
     @classmethod
-    def of(cls, credential: Credential) -> Shape:
+    def of(cls, credential: Credential) -> ScramParameters:
         return cls(credential.iterations, 0 if _JAVA_SALT.fullmatch(credential.salt) else len(credential.salt))
 
 
@@ -98,7 +98,9 @@ class Users:
         self.by_name: dict[str, dict[ScramMechanism, Credential]] = {}
         self.decoy_key = decoy_key
         """The secret from which decoys' salts are derived. Like a real salt, a decoy's is the same on all nodes."""
-        self._shapes: dict[ScramMechanism, Counter[Shape]] = {mechanism: Counter() for mechanism in ScramMechanism}
+        self._shapes: dict[ScramMechanism, Counter[ScramParameters]] = {
+            mechanism: Counter() for mechanism in ScramMechanism
+        }
 
     def credential(self, name: str, mechanism: ScramMechanism) -> Credential | None:
         """The user's credential, if there is one."""
@@ -111,7 +113,7 @@ class Users:
     def decoy(self, name: str, mechanism: ScramMechanism) -> Credential:
         """A fake credential for an unknown user. It looks like a real credential, but no password matches it."""
         seed = hmac.digest(self.decoy_key, bytes([mechanism]) + name.encode(errors="surrogatepass"), "sha256")
-        shapes = list(islice(self._shapes[mechanism], MAX_SHAPES)) or [Shape(MIN_ITERATIONS, SALT_BYTES)]
+        shapes = list(islice(self._shapes[mechanism], MAX_SHAPES)) or [ScramParameters(MIN_ITERATIONS, SALT_BYTES)]
         # Rendezvous hashing, so that most names keep their shape when another shape is added or removed.
         shape = max(shapes, key=lambda candidate: hashlib.sha256(seed + b"%d,%d" % candidate).digest())
         salt = hashlib.shake_256(seed).digest(shape.salt_bytes) or _java_salt(seed)
@@ -121,13 +123,13 @@ class Users:
         """Add or replace a credential."""
         self.remove(name, credential.mechanism)
         self.by_name.setdefault(name, {})[credential.mechanism] = credential
-        self._shapes[credential.mechanism][Shape.of(credential)] += 1
+        self._shapes[credential.mechanism][ScramParameters.of(credential)] += 1
 
     def remove(self, name: str, mechanism: ScramMechanism) -> None:
         """Remove a credential, if it exists."""
         credential = self.by_name.get(name, {}).pop(mechanism, None)
         if credential is not None:
-            self._shapes[mechanism] -= Counter([Shape.of(credential)])
+            self._shapes[mechanism] -= Counter([ScramParameters.of(credential)])
             if not self.by_name[name]:
                 del self.by_name[name]
 

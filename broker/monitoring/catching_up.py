@@ -29,13 +29,13 @@ logger = logging.getLogger("walrusmq.node")
 LOOK_AGAIN_S = 0.1
 PAUSE_FACTOR = 10
 """The pause between two checks is at least this many times the duration of a check, which grows with the cluster."""
-PATIENCE_S = 120.0
+NO_PROGRESS_TIMEOUT_S = 120.0
 """After ``replica.rejoin.ms`` plus this time without progress, the node reports ready although it lacks replicas."""
 CHECKING = "checking its copies of segments"
 
 
 @dataclass(slots=True)
-class Lacking:
+class MissingReplicas:
     """The replicas that a node should have, and can get."""
 
     open_segments: int = 0
@@ -44,13 +44,13 @@ class Lacking:
     """The total size of the missing sealed segments."""
 
 
-def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[Lacking]:
+def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[MissingReplicas]:
     """Count the under-replicated segments of which this node should get a replica."""
-    lacking = Lacking()
+    lacking = MissingReplicas()
     replicas = Replicas(image)
     for topic in list(image.topics.values()):
         config = config_of(topic)
-        debts = _Debts(node_id, image, topic.id, config)
+        expected_replicas = _ExpectedReplicas(node_id, image, topic.id, config)
         for index, partition in enumerate(topic.partitions):
             yield
             opened = replicas.of_open(partition, config)
@@ -58,21 +58,23 @@ def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[
                 continue
 
             has_a_place = opened.is_under_replicated and node_id not in opened.in_sync
-            if not opened.has_leader or (has_a_place and debts.is_wanted(index, partition)):
+            if not opened.has_leader or (has_a_place and expected_replicas.is_wanted(index, partition)):
                 lacking.open_segments += 1
 
-            short = {holders for holders in partition.summary.holder_sets if debts.may_owe(partition, holders)}
+            short = {
+                holders for holders in partition.summary.holder_sets if expected_replicas.may_owe(partition, holders)
+            }
             if not short:
                 continue
             for segment in partition.sealed[:]:
-                if segment.holders in short and debts.is_owed(index, partition, segment):
+                if segment.holders in short and expected_replicas.is_owed(index, partition, segment):
                     lacking.sealed_segments += 1
                     lacking.size_bytes += segment.size_bytes
                 yield
     return lacking
 
 
-class _Debts:
+class _ExpectedReplicas:
     """Says which of a topic's replicas a node should get. It caches the answers, since most segments are alike."""
 
     def __init__(self, node_id: int, image: ClusterImage, topic_id: bytes, config: LogConfig) -> None:
@@ -159,7 +161,10 @@ class CatchingUp:
                 progress_s = now_s
                 fewest = count
                 repaired_bytes = node.metrics.repaired_bytes
-            elif not self.has_given_up and now_s - progress_s > PATIENCE_S + node.settings.replica_rejoin_ms / 1000:
+            elif (
+                not self.has_given_up
+                and now_s - progress_s > NO_PROGRESS_TIMEOUT_S + node.settings.replica_rejoin_ms / 1000
+            ):
                 self.has_given_up = True
                 logger.warning(
                     "this node now counts as ready, but it has made no progress for %.0f s, and is still %s. "

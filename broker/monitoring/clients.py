@@ -16,8 +16,8 @@ from walrusmq.protocol.messages.clients import (
     ClientConnection,
     ClientQuery,
     ClientReport,
+    FlappingGroup,
     OneRecordProducer,
-    RestlessGroup,
     WrittenTopic,
 )
 from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest, DescribeClientsResponse
@@ -69,7 +69,7 @@ class Clients:
             await run(self._find_one_record_producers(access, report))
 
         if (coordinator := self._coordinator) is not None:
-            await run(_find_restless_groups(coordinator, access, report))
+            await run(_find_flapping_groups(coordinator, access, report))
             report.unmoved_since_ms = self._node.clock.now_ms() - UNMOVED_MS
             await run(find_unmoved_offsets(coordinator, self._node.image, access, report))
         return DescribeClientsResponse(report=report)
@@ -180,16 +180,16 @@ class Clients:
                     report.one_record_producers.append(producer)
 
 
-def _find_restless_groups(coordinator: GroupCoordinator, access: Access, report: ClientReport) -> Steps[None]:
+def _find_flapping_groups(coordinator: GroupCoordinator, access: Access, report: ClientReport) -> Steps[None]:
     now_ms = coordinator.now_ms()
     found = []
     for group_id, history in coordinator.history.histories():
-        shard = coordinator.shards.find(group_id) if history.is_restless(now_ms) else None
+        shard = coordinator.shards.find(group_id) if history.is_flapping(now_ms) else None
         group = None if shard is None else shard.groups.get(group_id)
         if group is not None and group.group_type != "share" and access.sees(group=group_id):
             during_ms = now_ms - history.first_round_ms
             found.append(
-                RestlessGroup(group_id=group_id, rounds=history.rounds, during_ms=during_ms, cause=history.last_cause)
+                FlappingGroup(group_id=group_id, rounds=history.rounds, during_ms=during_ms, cause=history.last_cause)
             )
         yield
-    report.restless_groups = nsmallest(MAX_TROUBLES, found, lambda each: -each.rounds)
+    report.flapping_groups = nsmallest(MAX_TROUBLES, found, lambda each: -each.rounds)

@@ -22,7 +22,7 @@ EXPORTER_MODULE = "walrusmq.metrics.exporter"
 BeforeScrape = Callable[[], Awaitable[None]]
 """Updates the metrics that take more than one iteration of the event loop."""
 AccessOf = Callable[[str, str], Access]
-"""Gives the rights of a principal at an address."""
+"""Gives the permissions of a principal at an address."""
 OPEN_PATHS = ("/healthz", "/readyz")
 """The health probes, which need no authentication."""
 

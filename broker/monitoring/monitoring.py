@@ -36,7 +36,7 @@ from walrusmq.metrics.catalogue import (
 from walrusmq.runtime.address import HostPort
 from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.sockets import naming_setting
-from walrusmq.runtime.tasks import in_step
+from walrusmq.runtime.tasks import aligned_delay_s
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
@@ -103,7 +103,7 @@ class Monitoring:
             store_problems=services.store_problems,
             unopened=partitions.led.unopened,
         )
-        self.loop_lag = LoopLag(in_step)
+        self.loop_lag = LoopLag(aligned_delay_s)
         self.load = LoadWatch(listener, gateway, services.slicer)
 
         metrics = services.metrics

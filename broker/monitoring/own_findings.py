@@ -123,7 +123,7 @@ def own_health(node: Subject) -> NodeHealth:
         problems=services.own_problems(),
         store_problems=services.store_problems(),
         set_aside_count=services.count_set_aside(),
-        entrances=services.entrances(),
+        port_security=services.port_security(),
         folder=services.store.folder,
         clock_ms=services.clock.now_ms(),
         enforces_acls=services.authorizer is not None,

@@ -70,7 +70,7 @@ class Readiness:
         rollovers = partitions.rollovers
         sealed = partitions.loaded_repair
         refused = len(self._store.write_failures())
-        stuck = rollovers.count_older(rollovers.patience_s(STUCK_S))
+        stuck = rollovers.count_older(rollovers.scaled_timeout_s(STUCK_S))
 
         lines = [f"the disk has refused the last write of {refused} of its partitions"] if refused else []
         if stuck:
@@ -82,7 +82,7 @@ class Readiness:
         if self._disk.is_stalled and not self._disk.fault and (call := self._disk.slow_call) is not None:
             lines.append(f"the disk of {self._disk.folder} doesn't answer: {call.name} of {call.path} is under way")
         lines = self._reasons(lines) + self.outvoted() + partitions.retention.problems()
-        if sealed is not None and (lost := sealed.inventory.mending.count_given_up()):
+        if sealed is not None and (lost := sealed.inventory.replica_repair.count_given_up()):
             lines.append(f"{lost} of its segments lack records that no live node has, so consumers skip them")
         return lines
 

@@ -7,8 +7,8 @@
 - ``backlog`` tracks what isn't stored yet, and how long it has been ``waiting``. It has the new bytes of open segments
   uploaded as ``tails``.
 - ``uploads`` stores segments, ``local_retention`` drops the nodes' replicas, and the ``sweeper`` deletes objects
-  that its ``listings`` find unused. ``stand_ins`` says when a node uploads in place of another. ``repairs`` handles
-  missing and damaged objects.
+  that its ``listings`` find unused. ``upload_takeover`` says when a node uploads in place of another. ``repairs``
+  handles missing and corrupt objects.
 - ``downloads`` gets and verifies the parts of an object. ``reads`` serves consumers from the ``cache``.
 - ``snapshots`` stores the metadata for a restore, as ``snapshot_objects`` with their ``lineage``.
   ``rewrites`` keeps compacted partitions restorable, and ``stale_partitions`` handles those that fall behind.

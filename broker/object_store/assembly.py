@@ -132,7 +132,9 @@ class ObjectStore:
         self._parts.image.subscribe(self._follow)
 
         self._tasks.run(self._keep_checking(), "checking the object store")
-        self._tasks.every(self._uploads.stand_ins.check_s, self._uploads.stand_in, "standing in for other holders")
+        self._tasks.every(
+            self._uploads.upload_takeover.check_s, self._uploads.stand_in, "standing in for other holders"
+        )
         self._tasks.every(lambda: uploads.RECORD_AGAIN_S, self._uploads.record_again, "recording uploads")
         self._tasks.every(self._retention_check_s, self._retention.schedule_all, "applying local retention")
         for kind in KINDS:

@@ -22,7 +22,7 @@ from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.snapshot_objects import in_words
 from walrusmq.broker.object_store.tails import usable_tails
-from walrusmq.broker.object_store.waiting import Waiting
+from walrusmq.broker.object_store.waiting import UploadLag
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.time_slicer import batches
@@ -73,7 +73,7 @@ class Backlog:
         self._health = health
         self._rewrites = rewrites
         self._unwanted = WorkQueue(self._forget_tails, SEALS_AT_ONCE, logger, "forgetting tails")
-        self._open: dict[PartitionKey, Waiting] = {}
+        self._open: dict[PartitionKey, UploadLag] = {}
         self._sealed_since_s: dict[SegmentName, float] = {}
         self._partitions_since_s: dict[PartitionKey, float] = {}
         """The last check's result. A partition keeps its age if compaction removes segments before their upload."""
@@ -189,7 +189,7 @@ class Backlog:
         keys = self._parts.slicer.each(since_s)
         return {key: since_s[key] async for key in keys if not self._rewrites.is_restorable(key)}
 
-    def _follow_open(self, partition: Partition, now_s: float) -> Waiting:
+    def _follow_open(self, partition: Partition, now_s: float) -> UploadLag:
         log = partition.log
         key = (partition.topic_id, partition.index)
         tails_s = self._tails_ms / 1000
@@ -201,7 +201,7 @@ class Backlog:
         if waiting is None or waiting.segment_id != log.segment.id:
             # After a restart, the age of the records behind the tails is unknown. Their upload counts as due.
             is_resumed = bool(recorded) and recorded[-1].segment_id == log.segment.id
-            waiting = Waiting(log.segment.id)
+            waiting = UploadLag(log.segment.id)
             since_s = now_s - tails_s if is_resumed else self._as_monotonic(log.started_ms)
 
         waiting.update(partition.high_position, tails, self._image.store.snapshot_index, since_s)
@@ -218,14 +218,14 @@ class Backlog:
             self._store_open(partition, waiting, waited_s=inf if is_broken else now_s - waiting.fresh_s)
         return waiting
 
-    def _store_open(self, partition: Partition, waiting: Waiting, waited_s: float) -> None:
+    def _store_open(self, partition: Partition, waiting: UploadLag, waited_s: float) -> None:
         """Upload an open segment's new records, if they have waited long enough."""
         tails_s = self._tails_ms / 1000
         if partition.log.position >= SEALED_BYTES:
             # A restore finds a sealed segment without a snapshot, so the seal can use the snapshot's time too.
             if waited_s >= tails_s + self._parts.settings.remote_snapshot_interval_ms / 1000:
                 self._rollovers.begin(partition, RolloverReason.AGE)
-        elif waited_s >= tails_s * (1 - SPREAD * _lot_of((partition.topic_id, partition.index))):
+        elif waited_s >= tails_s * (1 - SPREAD * _jitter_of((partition.topic_id, partition.index))):
             waiting.asked(self._parts.clock.monotonic())
             self._tails.store_soon(partition)
 
@@ -283,6 +283,6 @@ class Backlog:
         return config.is_reserved or not self._tails_ms or position >= SEALED_BYTES
 
 
-def _lot_of(key: PartitionKey) -> float:
+def _jitter_of(key: PartitionKey) -> float:
     """A number between 0 and 1 that is always the same for a partition."""
     return crc32(key[0] + key[1].to_bytes(4)) / 2**32

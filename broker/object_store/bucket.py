@@ -93,7 +93,7 @@ class Throttled(StoreError):
     """The store asks for fewer requests."""
 
 
-class Listed(NamedTuple):
+class ListedObject(NamedTuple):
     """An object in a listing."""
 
     key: str
@@ -122,7 +122,7 @@ class Bucket(Protocol):
     async def delete(self, keys: Sequence[str]) -> None:
         """Delete objects. Missing objects are ignored."""
 
-    def list(self, prefix: str) -> AsyncIterator[Sequence[Listed]]:
+    def list(self, prefix: str) -> AsyncIterator[Sequence[ListedObject]]:
         """All objects below a folder, some at a time, in no order."""
 
     async def folders(self) -> Sequence[str]:
@@ -209,20 +209,20 @@ class _Obstore:
     async def put_parts(self, key: str, parts: AsyncIterator[Buffer]) -> None:
         failure: Exception | None = None
         loop = asyncio.get_running_loop()
-        patience_s = _time_for(PARTS_AT_ONCE * PART_BYTES)
+        part_timeout_s = _time_for(PARTS_AT_ONCE * PART_BYTES)
 
         async def watched() -> AsyncIterator[Buffer]:
             nonlocal failure
             try:
                 async for part in parts:
-                    limit.reschedule(loop.time() + patience_s)
+                    limit.reschedule(loop.time() + part_timeout_s)
                     yield part
             except Exception as error:
                 failure = error
                 raise
 
         try:
-            async with self._write(key, None) as store, asyncio.timeout(patience_s) as limit:
+            async with self._write(key, None) as store, asyncio.timeout(part_timeout_s) as limit:
                 await store.put_async(key, watched(), chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE)
                 await self._sync(key)
         except StoreError as error:
@@ -249,7 +249,7 @@ class _Obstore:
                 async with self._call(key) as store:
                     await store.delete_async(key)
 
-    async def list(self, prefix: str) -> AsyncIterator[Sequence[Listed]]:
+    async def list(self, prefix: str) -> AsyncIterator[Sequence[ListedObject]]:
         async with self._call(prefix) as store:
             stream = store.list(prefix, chunk_size=LISTED_AT_ONCE)
 
@@ -260,7 +260,8 @@ class _Obstore:
             if found is None:
                 return
             yield [
-                Listed(entry["path"], entry["size"], int(entry["last_modified"].timestamp() * 1000)) for entry in found
+                ListedObject(entry["path"], entry["size"], int(entry["last_modified"].timestamp() * 1000))
+                for entry in found
             ]
 
     async def folders(self) -> Sequence[str]:

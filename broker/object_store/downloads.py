@@ -13,7 +13,7 @@ from functools import partial
 
 from walrusmq.broker.metadata.store_claim import KEY_PARTS
 from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreError
-from walrusmq.broker.object_store.objects import Block, DamagedObject, Table
+from walrusmq.broker.object_store.objects import Block, CorruptObject, Table
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.files import Buffer
@@ -33,7 +33,7 @@ class Downloads:
     """Reads segments from the object store, and keeps the tables that were used last.
 
     Tables and blocks are checked against their checksums, but the bytes from `read_log` aren't. An object that turns
-    out to be missing or damaged is reported to `on_fault`.
+    out to be missing or corrupt is reported to `on_fault`.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class Downloads:
         self._table_slots = asyncio.Semaphore(TABLES_AT_ONCE)
         self._work = SharedWork()
         self._on_fault = on_fault
-        """Called with the key of each object that turns out to be missing or damaged."""
+        """Called with the key of each object that turns out to be missing or corrupt."""
 
     async def stop(self) -> None:
         await self._work.end()
@@ -74,7 +74,7 @@ class Downloads:
         with self._watching(segment):
             data = await self._get(segment, block.position, block.position + block.size_bytes)
             if len(data) != block.size_bytes or crc32c(data) != block.checksum:
-                raise DamagedObject(f"the object {segment.stored_key} is damaged after byte {block.position}")
+                raise CorruptObject(f"the object {segment.stored_key} is damaged after byte {block.position}")
         return data
 
     async def parts(self, segment: SealedSegment) -> AsyncGenerator[Buffer]:
@@ -95,7 +95,7 @@ class Downloads:
         yield table.encode(segment)
 
     async def verify(self, segment: SealedSegment) -> None:
-        """Read the whole object. Raises ObjectMissing or DamagedObject unless it is an intact copy of the segment."""
+        """Read the whole object. Raises ObjectMissing or CorruptObject unless it is an intact copy of the segment."""
         async with aclosing(self.parts(segment)) as parts:
             async for _ in parts:
                 pass
@@ -105,13 +105,13 @@ class Downloads:
         try:
             with self._watching(segment):
                 return bytes(await self._get(segment, position, min(segment.size_bytes, position + COPIED_BYTES)))
-        except DamagedObject:
+        except CorruptObject:
             return b""
 
     async def check_steady(self, segment: SealedSegment) -> None:
         """Raise StoreError unless two reads give the same log.
 
-        If they differ, the damage may have happened in transit, and the object itself may be intact.
+        If they differ, the corruption may have happened in transit, and the object itself may be intact.
         """
         for position in range(0, segment.size_bytes, COPIED_BYTES):
             if await self.read_log(segment, position) != await self.read_log(segment, position):
@@ -121,7 +121,7 @@ class Downloads:
         """See `StoredLogs.is_intact`."""
         try:
             await self.verify(segment)
-        except (ObjectMissing, DamagedObject):
+        except (ObjectMissing, CorruptObject):
             return False
         return True
 
@@ -146,7 +146,7 @@ class Downloads:
     def _watching(self, segment: SealedSegment) -> Iterator[None]:
         try:
             yield
-        except (ObjectMissing, DamagedObject):
+        except (ObjectMissing, CorruptObject):
             self._on_fault(segment.stored_key)
             raise
 
@@ -159,7 +159,7 @@ class Downloads:
         except StoreError as error:
             # Stores report a range beyond the object's end in different ways, so check the size.
             if type(error) is StoreError and "range" in str(error).lower() and await bucket.size_of(key) <= start:
-                raise DamagedObject(f"the object {segment.stored_key} is damaged: it is too short") from None
+                raise CorruptObject(f"the object {segment.stored_key} is damaged: it is too short") from None
             raise
         self._metrics.store_downloaded_bytes += len(data)
         return data

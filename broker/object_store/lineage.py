@@ -23,7 +23,7 @@ class Origin(NamedTuple):
     snapshot: str
     """The key of the snapshot that was restored."""
     passed: str
-    """The key of the newest snapshot that ``--restore`` matched. If it was damaged, ``snapshot`` is an older key."""
+    """The key of the newest snapshot that ``--restore`` matched. If it was corrupted, ``snapshot`` is an older key."""
     is_whole: bool
     """Whether the restore found all segments."""
     last_upload: int

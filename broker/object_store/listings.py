@@ -14,7 +14,7 @@ from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
-    from walrusmq.broker.object_store.bucket import Listed
+    from walrusmq.broker.object_store.bucket import ListedObject
     from walrusmq.runtime.time_slicer import Steps
 
 
@@ -27,7 +27,7 @@ class Listings:
         self._others: dict[str, dict[str, int]] = {}
         """The sizes of the other objects. Both are by the partition's name in the keys."""
 
-    def add(self, listed: Iterable[Listed]) -> Steps[None]:
+    def add(self, listed: Iterable[ListedObject]) -> Steps[None]:
         for key, size_bytes, _ in listed:
             segment = None
             if found := partition_at(self._image, key):

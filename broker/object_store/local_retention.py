@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.store")
 
-AT_ONCE = 4
+MAX_CONCURRENT_DROPS = 4
 WHAT = "replace local copies"  # in reports, this follows "the object store can't"
 
 Due = tuple[SegmentName, str]
@@ -79,7 +79,7 @@ class LocalRetention:
         self._known_at: dict[Due, int] = {}
         """The index of the metadata log at which each drop was queued. One later turn covers all these drops."""
         self._checks = WorkQueue(self._check, 1, logger, "applying local retention")
-        self._drops = WorkQueue(self._drop, AT_ONCE, logger, "dropping the local replicas of a segment")
+        self._drops = WorkQueue(self._drop, MAX_CONCURRENT_DROPS, logger, "dropping the local replicas of a segment")
         self._saves = WorkQueue(self._save_later, 1, logger, "saving the producer state")
 
     async def stop(self) -> None:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.protocol.records.scan import DamagedLog, Read
+from walrusmq.protocol.records.scan import CorruptLog, Read
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Buffer, Files
 from walrusmq.runtime.whole_files import read_exactly
@@ -37,7 +37,7 @@ _HEAD = Struct("<qqqIII")  # the segment's first offset and size, the file's tim
 _BLOCK = Struct("<qqqqqIII")
 
 
-class DamagedObject(StoreError):
+class CorruptObject(StoreError):
     """The object isn't what was uploaded."""
 
 
@@ -95,10 +95,10 @@ class Table:
 
     @classmethod
     def decode(cls, data: Buffer, segment: SealedSegment) -> Table:
-        """Decode the table at the end of a segment's object. Raises DamagedObject."""
+        """Decode the table at the end of a segment's object. Raises CorruptObject."""
         payload = unwrap(_KIND, _VERSION, data)
         if payload is None or _HEAD.unpack_from(payload)[:2] != (segment.first_offset, segment.size_bytes):
-            raise DamagedObject(f"the object {segment.stored_key} is damaged: it doesn't end with its table")
+            raise CorruptObject(f"the object {segment.stored_key} is damaged: it doesn't end with its table")
         table = cls()
         _, _, table.written_ms, blocks, entries, aborts = _HEAD.unpack_from(payload)
         at = _HEAD.size + blocks * _BLOCK.size
@@ -120,7 +120,7 @@ def is_table(head: Buffer) -> bool:
 
 
 def table_head(data: Buffer) -> tuple[int, int] | None:
-    """The first offset and the size of the segment that a table belongs to. None if it is damaged."""
+    """The first offset and the size of the segment that a table belongs to. None if it is corrupt."""
     payload = unwrap(_KIND, _VERSION, data)
     return None if payload is None else _HEAD.unpack_from(payload)[:2]
 
@@ -152,7 +152,7 @@ class LogBlocks:
         return read_exactly(self._files, fd, size, self._start + position)
 
     def next_block(self) -> bytes:
-        """Read and verify the log's next block, and add it to the table. Raises DamagedLog, OSError."""
+        """Read and verify the log's next block, and add it to the table. Raises CorruptLog, OSError."""
         files = self._files
         table = self.table
         table.written_ms = files.modified_ms(self._path)
@@ -173,7 +173,7 @@ class LogBlocks:
         finally:
             files.close(fd)
         if len(data) < block.size_bytes:
-            raise DamagedLog(block.position + len(data), "the file ends")
+            raise CorruptLog(block.position + len(data), "the file ends")
         table.blocks.append(block._replace(checksum=crc32c(data)))
         return data
 

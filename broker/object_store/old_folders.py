@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS, begun_at, is_in_folder
-from walrusmq.broker.object_store.bucket import Bucket, Listed, StoreError
+from walrusmq.broker.object_store.bucket import Bucket, ListedObject, StoreError
 from walrusmq.broker.object_store.lineage import Origin, decode_origins
 from walrusmq.broker.object_store.scans import sealed_segments
 from walrusmq.broker.object_store.snapshot_objects import SnapshotName, read_snapshot, snapshots_by_folder
@@ -30,7 +30,7 @@ logger = logging.getLogger("walrusmq.store")
 
 async def list_objects(
     bucket: Bucket, folder: str, partition: str = "", kinds: Sequence[str] = (SEGMENTS, TAILS)
-) -> AsyncIterator[Sequence[Listed]]:
+) -> AsyncIterator[Sequence[ListedObject]]:
     """The segments and tails in a cluster's folder, or only those of one partition. Raises StoreError."""
     for kind in kinds:
         async for some in bucket.list(f"{folder}/{kind}/{partition}".rstrip("/")):

@@ -16,7 +16,7 @@ from walrusmq.broker.object_store.objects import BLOCK_BYTES, Block, Table
 from walrusmq.broker.partitions.pending_reads import PendingReads
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.tasks import SharedWork, Tasks
 from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.log.scanner import LogPlace
@@ -96,10 +96,12 @@ class StoredReads:
                         max_bytes=max_bytes,
                         minimum_one=minimum_one,
                     )
-                except DamagedLog as damage:
-                    logger.warning("%s is damaged, and is downloaded again: %s", cached.file.path, damage)
+                except CorruptLog as corruption:
+                    logger.warning("%s is damaged, and is downloaded again: %s", cached.file.path, corruption)
                     self._cache.remove(key)
-                    raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {damage}") from damage
+                    raise KafkaStorageError(
+                        f"{partition} can't be read at offset {offset}: {corruption}"
+                    ) from corruption
                 except (KafkaStorageError, OSError):
                     self._cache.remove(key)
                     raise

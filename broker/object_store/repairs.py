@@ -1,8 +1,8 @@
-"""Repairs segments whose objects are missing or damaged. A *holder* is a node that has a replica of a segment.
+"""Repairs segments whose objects are missing or corrupt. A *holder* is a node that has a replica of a segment.
 
 If a node has the segment, the object's key is removed from the metadata, which causes a new upload. The data may also
 come from a local file that awaits deletion, or from the folder that the cluster was restored from. Without any such
-source, a missing object is left alone, since it may come back. From a damaged object, the intact batches are salvaged
+source, a missing object is left alone, since it may come back. From a corrupt object, the intact batches are salvaged
 after every node has been asked for a replica. A bad tail is marked as lost, and its leader uploads it again.
 """
 
@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata.commands import Confirmation, ForgetTails
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.object_store.bucket import ObjectMissing, StoreError
-from walrusmq.broker.object_store.objects import DamagedObject
+from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.broker.object_store.old_folders import original_of
 from walrusmq.broker.object_store.scans import pages_of, partition_at, partitions_of, segment_at
 from walrusmq.broker.repair.holder_changes import refusals
-from walrusmq.broker.repair.mending import write_generation
+from walrusmq.broker.repair.replica_repair import write_generation
 from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.runtime.tasks import SharedWork
@@ -43,11 +43,11 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.store")
 
-AT_ONCE = 4
+MAX_CONCURRENT_REPAIRS = 4
 RETRY_S = 5.0
 """The pause after a failed repair. However often readers suspect an object, it is checked about this seldom."""
 LASTING_S = 2.0
-"""Damage must last this long before records count as lost, because an operator may be replacing the object."""
+"""Corruption must last this long before records count as lost, because an operator may be replacing the object."""
 DELAYS_PER_SCRUB = 24
 """The pause between two scrubs, in multiples of ``remote.storage.delete.delay.ms``. By default that is a day."""
 SHORTEST_PAUSE_S = 5.0
@@ -59,7 +59,7 @@ WHAT = "be repaired"  # in reports, this follows "the object store can't"
 
 
 class Repairs:
-    """Repairs missing and damaged objects. To find them, it also *scrubs* the store: it slowly reads the objects.
+    """Repairs missing and corrupt objects. To find them, it also *scrubs* the store: it slowly reads the objects.
 
     The metadata only forgets an object while a live node has the segment's file, or after its batches were salvaged.
     """
@@ -75,7 +75,9 @@ class Repairs:
         self._claim = claim
         self._downloads = downloads
         self._health = health
-        self._queue = WorkQueue(self.repair, AT_ONCE, logger, "repairing an object", RetryPolicy(RETRY_S, RETRY_S))
+        self._queue = WorkQueue(
+            self.repair, MAX_CONCURRENT_REPAIRS, logger, "repairing an object", RetryPolicy(RETRY_S, RETRY_S)
+        )
         self._work = SharedWork()
         self._checked: set[str] = set()
         self._throttle = Throttle(lambda: parts.settings.scrub_bytes_per_second)
@@ -119,11 +121,11 @@ class Repairs:
     async def _object_at(self, key: str) -> LocalSegment | None:
         return self._tail_at(key) or await self._segment_at(key)
 
-    async def _fault_of(self, key: str) -> ObjectMissing | DamagedObject | None:
+    async def _fault_of(self, key: str) -> ObjectMissing | CorruptObject | None:
         try:
             if (current := await self._object_at(key)) is not None:
                 await self._downloads.verify(current.segment)
-        except (ObjectMissing, DamagedObject) as error:
+        except (ObjectMissing, CorruptObject) as error:
             await self._claim.check()  # the whole store may be gone
             return error
         return None
@@ -131,7 +133,7 @@ class Repairs:
     async def _repair(self, key: str) -> None:
         fault = await self._fault_of(key)
         current = await self._segment_at(key)
-        if isinstance(fault, DamagedObject) and current is not None and not current.segment.holders:
+        if isinstance(fault, CorruptObject) and current is not None and not current.segment.holders:
             await asyncio.sleep(LASTING_S)
             fault = await self._fault_of(key)
             current = await self._segment_at(key)
@@ -147,13 +149,13 @@ class Repairs:
             await self._store_again(current, fault)
         elif (original := await original_of(self._image, current.segment, self._downloads)) is not None:
             await self._become_holder(current, fault, replace(current, segment=original))
-        elif isinstance(fault, DamagedObject) or await self._local_bytes(current):
+        elif isinstance(fault, CorruptObject) or await self._local_bytes(current):
             await self._become_holder(current, fault, current)
 
     async def _store_again(self, current: LocalSegment, fault: StoreError) -> None:
         """Have the metadata forget the object, so that a holder uploads the segment again.
 
-        If the holders' replicas are damaged too, the object is kept until they have repaired themselves from it. A
+        If the holders' replicas are corrupt too, the object is kept until they have repaired themselves from it. A
         missing object is forgotten even then, because nothing can be repaired from it.
         """
         answers = await self._changes.ask(current, live_holders(self._image, current.segment), must_verify=True)
@@ -183,7 +185,7 @@ class Repairs:
             _report(current, fault)
 
     async def _salvage(self, current: LocalSegment, fault: StoreError) -> None:
-        """Rewrite the segment with only its intact batches. The damaged bytes are kept in a separate local file."""
+        """Rewrite the segment with only its intact batches. The corrupt bytes are kept in a separate local file."""
         changes = self._changes
         name = name_of(current)
         folder = self._transfers.folder_of(current)
@@ -194,7 +196,7 @@ class Repairs:
         if await self._download_rest(current):
             write = partial(salvage, self._files, folder, old, old.generation)
             current, (new, _) = await write_generation(changes, current, write)
-            await self._transfers.run(name, partial(folder.set_aside_damaged, old.id, old.generation))
+            await self._transfers.run(name, partial(folder.set_aside_corrupt, old.id, old.generation))
             if kept_bytes := new.size_bytes:
                 await changes.record(current, confirmed, confirmed, new)
 
@@ -228,7 +230,7 @@ class Repairs:
         position = await self._transfers.download_rest(current)
 
         if position and segment.abort_count:
-            with suppress(DamagedObject):  # without the table, only the aborts that the metadata knows stay aborted
+            with suppress(CorruptObject):  # without the table, only the aborts that the metadata knows stay aborted
                 aborts = (await self._downloads.table(segment)).aborts
                 path = folder.file(segment.id, ABORTS, segment.generation)
                 await self._transfers.run(
@@ -247,7 +249,7 @@ class Repairs:
     async def scrub(self) -> None:
         """Slowly verify the objects whose first holder is this node, and the tails of the partitions that it leads.
 
-        The aim is to find damage while a holder can still upload the segment again.
+        The aim is to find corruption while a holder can still upload the segment again.
         """
         self._has_scrubbed = True
         me = self._parts.me

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
 from walrusmq.broker.object_store.bucket import PART_BYTES, SNAPSHOTS, Bucket
 from walrusmq.broker.object_store.lineage import Description
-from walrusmq.broker.object_store.objects import DamagedObject
+from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.files import Buffer
 from walrusmq.runtime.time_slicer import Steps, TimeSlicer
@@ -138,13 +138,13 @@ class SnapshotDecoder:
             self._on_keys([line.decode(errors="replace") for line in lines])
 
     def end(self) -> SnapshotContent:
-        """Verify the checksum after the last bytes, and return the content. Raises DamagedObject."""
+        """Verify the checksum after the last bytes, and return the content. Raises CorruptObject."""
         if len(self._start) < _START_BYTES or _PREFIX.unpack_from(self._start) != (_MAGIC, self._checksum):
-            raise DamagedObject(f"the snapshot {self._key} is damaged: its checksum doesn't match")
+            raise CorruptObject(f"the snapshot {self._key} is damaged: its checksum doesn't match")
         try:
             description = Description.decode(self._first_line[1:]) if self._first_line else None
         except (ValueError, KeyError, TypeError):
-            raise DamagedObject(f"the snapshot {self._key} is damaged: its description can't be read") from None
+            raise CorruptObject(f"the snapshot {self._key} is damaged: its description can't be read") from None
         return SnapshotContent(_HEAD.unpack_from(self._start, _PREFIX.size)[0], self._rest.getvalue(), description)
 
 
@@ -170,7 +170,7 @@ async def write_snapshot(
 async def read_snapshot(
     bucket: Bucket, name: SnapshotName, slicer: TimeSlicer, on_keys: Callable[[list[str]], object] | None = None
 ) -> SnapshotContent:
-    """See `SnapshotDecoder` for ``on_keys``. Raises ObjectMissing, DamagedObject, and other StoreErrors."""
+    """See `SnapshotDecoder` for ``on_keys``. Raises ObjectMissing, CorruptObject, and other StoreErrors."""
     decoder = SnapshotDecoder(name.key, on_keys)
     size_bytes = await bucket.size_of(name.key)
     for at in range(0, size_bytes, READ_BYTES):

@@ -28,7 +28,7 @@ from walrusmq.broker.metadata.tails import of_segment
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, SCHEMAS_TOPIC
 from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
 from walrusmq.broker.object_store.lineage import Description, StalePartition, decode_origins
-from walrusmq.broker.object_store.objects import DamagedObject
+from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.broker.object_store.rewrites import Rewrites
 from walrusmq.broker.object_store.scans import objects_of
 from walrusmq.broker.object_store.snapshot_objects import (
@@ -247,7 +247,7 @@ class Snapshots:
         if name == self._described:
             return
 
-        with suppress(ObjectMissing, DamagedObject):  # the sweeper reports it
+        with suppress(ObjectMissing, CorruptObject):  # the sweeper reports it
             content = await read_snapshot(self._bucket, name, self._parts.slicer, on_keys=lambda keys: None)
             if content.description is not None:
                 self._stale = content.description.stale_partitions or ()
@@ -343,7 +343,7 @@ class Snapshots:
 
         try:
             await read_snapshot(self._bucket, name, self._parts.slicer, check)
-        except DamagedObject:  # Delete the damaged snapshot, or it would postpone the next attempt.
+        except CorruptObject:  # Delete the corrupt snapshot, or it would postpone the next attempt.
             await self._claim.delete([name.key], name.log_index)
             raise
         return False not in are_own
@@ -446,7 +446,7 @@ class Snapshots:
 
     async def _previous(self, kept: list[SnapshotName], taken_ms: int) -> PreviousSnapshot:
         for name in reversed(kept):
-            with suppress(ObjectMissing, DamagedObject, UnreadableSnapshot):  # the sweeper reports it
+            with suppress(ObjectMissing, CorruptObject, UnreadableSnapshot):  # the sweeper reports it
                 content = await read_snapshot(self._bucket, name, self._parts.slicer)
                 previous = PreviousSnapshot(min(name.taken_ms, taken_ms))
                 await self._parts.slicer.run(previous.image.load_in_steps(content.image()))
@@ -495,7 +495,7 @@ class Snapshots:
             raise
         except ObjectMissing:  # it has just expired
             return None
-        except DamagedObject as error:
+        except CorruptObject as error:
             logger.error("%s. Nothing can be restored from it", error)
             return None
         return hashes

@@ -22,7 +22,7 @@ from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.objects import LogBlocks
 from walrusmq.broker.object_store.turns import random_name
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.runtime.whole_files import read_exactly
@@ -43,8 +43,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.store")
 
-AT_ONCE = 16
-LARGE_AT_ONCE = 2
+MAX_CONCURRENT_SMALL = 16
+MAX_CONCURRENT_LARGE = 2
 LARGE_BYTES = 1 << 20
 """The limits on parallel uploads, which keep their memory below 50 MB."""
 LINGER_S = 1.0
@@ -61,7 +61,7 @@ def usable_tails(image: ClusterImage, partition: Partition) -> list[Tail]:
 
 
 def describe_tail(files: Files, log: OpenLog, place: LogPlace, before: Tail | None) -> Tail:
-    """Scan the log from the end of the tail ``before`` to the end of ``place``. Raises DamagedLog, OSError."""
+    """Scan the log from the end of the tail ``before`` to the end of ``place``. Raises CorruptLog, OSError."""
     segment = log.segment
     pace = Pace()
     position = before.end_position if before else 0
@@ -113,8 +113,8 @@ class Tails:
         self._due: set[Partition] = set()
         """The partitions whose tails are queued, under way, or not recorded yet."""
         self._uploaded: dict[Partition, NewTail] = {}
-        self._small = WorkQueue(self._store, AT_ONCE, logger, "storing a tail")
-        self._large = WorkQueue(self._store, LARGE_AT_ONCE, logger, "storing a tail")
+        self._small = WorkQueue(self._store, MAX_CONCURRENT_SMALL, logger, "storing a tail")
+        self._large = WorkQueue(self._store, MAX_CONCURRENT_LARGE, logger, "storing a tail")
         self._recordings: WorkQueue[None] = WorkQueue(self._record_uploaded, 1, logger, "recording tails")
         self._has_failed = False
         """Whether an upload has failed since the last recording."""
@@ -184,10 +184,10 @@ class Tails:
         try:
             if self._is_open(partition, log):
                 return await self._put(partition, log, place, folder)
-        except (OSError, DamagedLog) as error:
+        except (OSError, CorruptLog) as error:
             if self._is_open(partition, log):
-                if isinstance(error, DamagedLog):
-                    log.is_damaged = True
+                if isinstance(error, CorruptLog):
+                    log.is_corrupt = True
                 partition.mark_open_log_suspect()
                 raise StoreError(f"this node's copy of {partition} can't be read: {error}") from error
         return None

@@ -1,8 +1,8 @@
 """Uploads sealed segments to the object store. The nodes that have a segment are its *holders*.
 
 The first live holder uploads the segment, reads it back, and records the object's key with `SetHolders`. If that holder
-fails, the next holder takes over (see ``stand_ins``). A key is never used twice. So an upload with an unknown outcome
-is simply repeated, and the sweeper deletes any leftover object.
+fails, the next holder takes over (see ``upload_takeover``). A key is never used twice. So an upload with an unknown
+outcome is simply repeated, and the sweeper deletes any leftover object.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, StoreError
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.local_retention import frees_space
 from walrusmq.broker.object_store.objects import LogBlocks
-from walrusmq.broker.object_store.stand_ins import Rank, StandIns
 from walrusmq.broker.object_store.turns import random_name
+from walrusmq.broker.object_store.upload_takeover import Rank, UploadTakeover
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 
@@ -48,8 +48,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.store")
 
-SMALL_AT_ONCE = 8
-LARGE_AT_ONCE = 2
+MAX_CONCURRENT_SMALL = 8
+MAX_CONCURRENT_LARGE = 2
 SMALL_REWRITES_AT_ONCE = 4
 LARGE_REWRITES_AT_ONCE = 2
 """The limits on parallel uploads. Multipart uploads and compacted segments have own queues, so they delay no others."""
@@ -94,13 +94,13 @@ class Uploads:
         self._thread = Background("walrus-uploads")
         self._rewrites = rewrites
 
-        self._small = self._new_queue(SMALL_AT_ONCE)
-        self._large = self._new_queue(LARGE_AT_ONCE)
+        self._small = self._new_queue(MAX_CONCURRENT_SMALL)
+        self._large = self._new_queue(MAX_CONCURRENT_LARGE)
         self._small_rewrites = self._new_queue(SMALL_REWRITES_AT_ONCE)
         self._large_rewrites = self._new_queue(LARGE_REWRITES_AT_ONCE)
         self._unrecorded: dict[SegmentName, tuple[LocalSegment, str]] = {}
         """The uploads that wait for room in the metadata log, with their keys. A restore finds them by a listing."""
-        self.stand_ins = StandIns()
+        self.upload_takeover = UploadTakeover()
 
     def _new_queue(self, at_once: int) -> WorkQueue[SegmentName]:
         retry_policy = RetryPolicy(FIRST_RETRY_S, LAST_RETRY_S, at_once)
@@ -130,11 +130,11 @@ class Uploads:
 
     async def stand_in(self) -> None:
         """Upload the segments that other holders have failed to upload in time, if this node can reach the store."""
-        stand_ins = self.stand_ins
+        upload_takeover = self.upload_takeover
         slicer = self._parts.slicer
         clock = self._parts.awake
         overdue = await slicer.run(
-            stand_ins.overdue(lambda name: self._rank(find_sealed(self._image, name)), clock.monotonic())
+            upload_takeover.overdue(lambda name: self._rank(find_sealed(self._image, name)), clock.monotonic())
         )
         if not overdue:
             return
@@ -144,10 +144,10 @@ class Uploads:
             # Restart the waits. Otherwise every holder would upload everything once the store is back.
             self._health.failed(WHAT, error)
             async for name in slicer.each(overdue):
-                stand_ins.wait_again(name, clock.monotonic())
+                upload_takeover.wait_again(name, clock.monotonic())
         else:
             async for name in slicer.each(overdue):
-                stand_ins.take_over(name)
+                upload_takeover.take_over(name)
                 self._consider(name)
 
     def found(self, found: LocalSegment) -> None:
@@ -191,11 +191,11 @@ class Uploads:
         current = find_sealed(self._image, name)
         rank = self._rank(current)
         if rank is None:
-            self.stand_ins.taken.discard(name)
+            self.upload_takeover.taken.discard(name)
             return None
 
-        if rank.before and name not in self.stand_ins.taken:
-            self.stand_ins.watch(name, rank, self._parts.awake.monotonic())
+        if rank.before and name not in self.upload_takeover.taken:
+            self.upload_takeover.watch(name, rank, self._parts.awake.monotonic())
             return None
         return current
 
@@ -211,15 +211,15 @@ class Uploads:
                 await self._record(current, key)
         except ReserveSpent:
             self._unrecorded[name] = current, key
-        except (KafkaError, OSError, DamagedLog) as error:
+        except (KafkaError, OSError, CorruptLog) as error:
             if isinstance(error, StoreError):
                 self._health.failed(WHAT, error)
-                self.stand_ins.taken.clear()  # this node can't upload either, so it stops standing in
+                self.upload_takeover.taken.clear()  # this node can't upload either, so it stops standing in
             elif not isinstance(error, KafkaError) and find_sealed(self._image, name) == current:
-                await self._report_damage(current, error)
+                await self._report_corruption(current, error)
             self._queue_of(current).retry(name, FAILED)
         else:
-            self.stand_ins.taken.discard(name)
+            self.upload_takeover.taken.discard(name)
             self._health.worked(WHAT)
 
     def _share_of(self, current: LocalSegment) -> Share:
@@ -229,9 +229,9 @@ class Uploads:
         is_freeing = frees_space(self._log_config(topic), sealed, current.segment, self._parts.clock.now_ms())
         return Share.SEALING if is_freeing else Share.ORDINARY
 
-    async def _report_damage(self, current: LocalSegment, error: Exception) -> None:
+    async def _report_corruption(self, current: LocalSegment, error: Exception) -> None:
         try:
-            if await self._changes.transfers.is_mended(current):
+            if await self._changes.transfers.was_repaired(current):
                 return
         except OSError as unreadable:
             error = unreadable
@@ -240,7 +240,7 @@ class Uploads:
         self._health.failed(WHAT, StoreError(f"this node's copy of {what} can't be read: {error}"))
 
     async def _upload(self, current: LocalSegment) -> str:
-        """Returns the key of a verified object. Raises StoreError, OSError, DamagedLog."""
+        """Returns the key of a verified object. Raises StoreError, OSError, CorruptLog."""
         segment = current.segment
         folder = await self._claim.folder()
         key = segment_key(folder, *current.key, self._image.applied_index, random_name())
@@ -256,7 +256,7 @@ class Uploads:
         return key
 
     async def put(self, segment: SealedSegment, parts: AsyncGenerator[Buffer]) -> None:
-        """Store a segment or a tail under its key, and read it back. Raises StoreError, OSError, DamagedLog."""
+        """Store a segment or a tail under its key, and read it back. Raises StoreError, OSError, CorruptLog."""
         self._claim.record_created(segment.stored_key)
         async with aclosing(parts):
             if segment.size_bytes > PART_BYTES:

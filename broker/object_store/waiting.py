@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.tails import Tail
 
 
-class Waiting:
+class UploadLag:
     """Follows one open segment, through periodic calls of `update`."""
 
     __slots__ = ("_asked_s", "_recorded_at", "_unnamed", "fresh_s", "segment_id")

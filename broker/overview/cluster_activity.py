@@ -56,14 +56,14 @@ class RecordPlace(NamedTuple):
 class ClusterActivity:
     """Asks all live nodes at once. Used on the event loop, by one caller at a time."""
 
-    def __init__(self, node: Services, own: OwnActivity, *, include_health: bool, patience_ms: int = 0) -> None:
-        """``own`` reports this node's activity. The other nodes get ``patience_ms`` on top of `TIMEOUT_MS`."""
+    def __init__(self, node: Services, own: OwnActivity, *, include_health: bool, extra_timeout_ms: int = 0) -> None:
+        """``own`` reports this node's activity. The other nodes get ``extra_timeout_ms`` on top of `TIMEOUT_MS`."""
         self._image = node.image
         self._clock = node.clock
         self._call_peer = node.cluster.call
         self._own = own
         self._request = DescribeActivityRequest(include_health=include_health)
-        self._patience_ms = patience_ms
+        self._extra_timeout_ms = extra_timeout_ms
 
         self.clocks_ahead_ms: dict[int, float] = {}
         """How far each node's clock is ahead of this node's, if it has reported its health."""
@@ -205,7 +205,7 @@ class ClusterActivity:
         request = DescribeRecordTimesRequest(topic_ids=topic_ids, indexes=indexes, offsets=offsets)
         try:
             response: DescribeRecordTimesResponse = await self._call_peer(
-                holder, request, TIMEOUT_MS + self._patience_ms, self._own.record_times
+                holder, request, TIMEOUT_MS + self._extra_timeout_ms, self._own.record_times
             )
         except (TransportError, KafkaError):
             return []
@@ -215,7 +215,7 @@ class ClusterActivity:
         began_ms = self._clock.now_ms()
         try:
             response: DescribeActivityResponse = await self._call_peer(
-                node_id, self._request, TIMEOUT_MS + self._patience_ms, self._own.describe
+                node_id, self._request, TIMEOUT_MS + self._extra_timeout_ms, self._own.describe
             )
         except (TransportError, KafkaError) as error:
             return str(error)

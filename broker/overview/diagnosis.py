@@ -122,7 +122,7 @@ class Diagnosis:
             problems=health.problems,
             store_problems=health.store_problems,
             set_aside_count=health.set_aside_count,
-            entrances=health.entrances,
+            port_security=health.port_security,
             disks={health.folder: space},
             clock_ahead_ms=self._activity.clocks_ahead_ms.get(node_id),
             enforces_acls=health.enforces_acls,

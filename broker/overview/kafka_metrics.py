@@ -11,7 +11,7 @@ from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Repli
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.lag import Reading, partition_lag, readings
+from walrusmq.broker.overview.lag import OffsetSample, partition_lag, readings
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import inherited_text, stored_type
@@ -189,7 +189,7 @@ class KafkaMetrics:
             if self._sees(reading.topic.name):
                 yield from self._add_reading(group_id, reading)
 
-    def _add_reading(self, group_id: str, reading: Reading) -> Steps[None]:
+    def _add_reading(self, group_id: str, reading: OffsetSample) -> Steps[None]:
         """Add a group's offsets and lag in one topic. What is unknown has no series."""
         name = escaped(reading.topic.name)
 

@@ -35,14 +35,14 @@ MAX_TIMED_RECORDS = 10_000
 """The limit on reads for all groups together."""
 
 
-class Reading(NamedTuple):
+class OffsetSample(NamedTuple):
     """A group's committed offsets in a topic, by partition. None stands for a subscribed partition without one."""
 
     topic: TopicImage
     offsets: dict[int, int | None]
 
 
-def readings(group: GroupActivity, image: ClusterImage) -> Iterator[Reading]:
+def readings(group: GroupActivity, image: ClusterImage) -> Iterator[OffsetSample]:
     """The existing topics that a group has offsets in, or subscribes to."""
     committed = {offsets.topic: offsets for offsets in group.committed}
     subscribed = set(group.subscribed)
@@ -58,7 +58,7 @@ def readings(group: GroupActivity, image: ClusterImage) -> Iterator[Reading]:
             pairs = zip(committed[name].indexes, committed[name].offsets, strict=True)
             offsets.update((index, offset) for index, offset in pairs if index in indexes)
 
-        yield Reading(topic, offsets)
+        yield OffsetSample(topic, offsets)
 
 
 def partition_lag(committed: int | None, topic: TopicImage, index: int, activity: ClusterActivity) -> int | None:
@@ -141,7 +141,9 @@ class LagWatch:
             logger.info("group %s has caught up in %s", *key)
 
 
-def _count(group: GroupActivity, reading: Reading, activity: ClusterActivity) -> Steps[tuple[Lag, list[RecordPlace]]]:
+def _count(
+    group: GroupActivity, reading: OffsetSample, activity: ClusterActivity
+) -> Steps[tuple[Lag, list[RecordPlace]]]:
     """Count a group's unread records in a topic, and choose the records whose age tells the lag in seconds."""
     topic = reading.topic
     lags = []

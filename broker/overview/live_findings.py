@@ -34,7 +34,7 @@ def node_states(image: ClusterImage) -> object:
 
 
 class LiveFindings:
-    """The findings for all viewers with the same rights."""
+    """The findings for all viewers with the same permissions."""
 
     def __init__(self, node: Services, activity: ClusterActivity, user: Client) -> None:
         self._node = node
@@ -57,7 +57,7 @@ class LiveFindings:
         self._checking: asyncio.Task[list[Finding]] | None = None
         self._is_check_outdated = False
 
-    def rights_changed(self) -> None:
+    def permissions_changed(self) -> None:
         """Forget the findings about applications, since they may name what the viewer can no longer see."""
         self._of_applications = []
         self._is_check_outdated = True

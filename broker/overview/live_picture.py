@@ -71,7 +71,7 @@ It never directly precedes the current number, so such a viewer gets the whole p
 
 
 class LivePicture:
-    """The picture for all viewers with the same rights. It polls the nodes only while it has viewers.
+    """The picture for all viewers with the same permissions. It polls the nodes only while it has viewers.
 
     A viewer that misses a change gets the whole picture again.
     """
@@ -340,7 +340,7 @@ class LivePicture:
 
     def _page_address(self, node_id: int, reported: DescribeActivityResponse) -> str | None:
         """Where a node serves its own page. A port on all interfaces gets the host that the node advertises."""
-        bound = next((port.address for port in reported.health.entrances if port.name == "http.listen"), None)
+        bound = next((port.address for port in reported.health.port_security if port.name == "http.listen"), None)
         if bound is None:
             return None
 
@@ -433,7 +433,7 @@ class LivePicture:
             case CreateTopic() | DeleteTopic() | CreatePartitions():
                 self._is_outdated = True
             case ChangeAcls() | ImageReplaced():
-                self._findings.rights_changed()
+                self._findings.permissions_changed()
                 self._is_outdated = True
             case SetConfigs():
                 self._is_outdated |= command.resource_type == ResourceType.TOPIC

@@ -17,6 +17,7 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityRequest,
     DescribeActivityResponse,
+    DiskFailure,
     GroupActivity,
     GroupMember,
     GroupOffsets,
@@ -26,7 +27,6 @@ from walrusmq.protocol.messages.internal.describe_activity import (
     NodeHealth,
     Repair,
     ShareOffsets,
-    SickNode,
     TransactionalPartition,
     TransactionTopic,
 )
@@ -131,8 +131,8 @@ class OwnActivity:
             connections=len(self._listener.connections),
             is_catching_up=self._is_catching_up(),
             repaired_bytes=metrics.repaired_bytes,
-            sick_nodes=[
-                SickNode(node_id=node_id, problem=why) for node_id, why in self._node.cluster.sick_disks().items()
+            disk_failures=[
+                DiskFailure(node_id=node_id, problem=why) for node_id, why in self._node.cluster.failing_disks().items()
             ],
             unstored_age_ms=self._node.unstored_age_ms(),
         )
@@ -222,9 +222,9 @@ class OwnActivity:
 
         groups = coordinator.groups()
         room = MAX_GROUP_OFFSETS
-        liveliest, running = await self._slicer.run(_liveliest(groups, coordinator))
+        most_active, running = await self._slicer.run(_most_active(groups, coordinator))
 
-        async for group, committed_ms in self._slicer.each(liveliest):
+        async for group, committed_ms in self._slicer.each(most_active):
             try:
                 activity = _group_activity(group, coordinator)
             except KafkaError:
@@ -245,7 +245,7 @@ class OwnActivity:
                 if activity.members:
                     described.running_groups_left_out += 1
 
-        described.groups_left_out += len(groups) - len(liveliest)
+        described.groups_left_out += len(groups) - len(most_active)
         described.running_groups_left_out += max(0, running - MAX_GROUPS)
 
     def _count_uncommitted(self, group: GroupActivity) -> int:
@@ -291,7 +291,7 @@ def _add_partitions(columns: LedPartitions, partitions: Topic) -> None:
         columns.open_bytes.append(partition.log.position)
 
 
-def _liveliest(groups: list[Group], coordinator: GroupCoordinator) -> Steps[tuple[list[tuple[Group, int]], int]]:
+def _most_active(groups: list[Group], coordinator: GroupCoordinator) -> Steps[tuple[list[tuple[Group, int]], int]]:
     """Choose `MAX_GROUPS`: first those with members, then those that committed last. Each comes with that time.
 
     Also returns how many of all the groups have members.

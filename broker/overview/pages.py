@@ -17,7 +17,7 @@ from walrusmq.broker.overview.diagnosis import Diagnosis
 from walrusmq.broker.overview.kafka_metrics import CONTENT_TYPE, KafkaMetrics
 from walrusmq.broker.overview.lag import LagWatch
 from walrusmq.broker.overview.live_picture import LivePicture
-from walrusmq.broker.overview.record_pages import Browsing
+from walrusmq.broker.overview.record_pages import RecordPageRequest
 from walrusmq.broker.overview.record_query import BadQuery, RecordQuery, may_read, parameters, wanted_versions
 from walrusmq.broker.overview.segment_map import Json
 from walrusmq.broker.overview.viewers_client import CLIENT_ID, Viewer, ViewersThread
@@ -66,7 +66,7 @@ SECURITY_HEADERS = {
     "Referrer-Policy": "no-referrer",
     "Cross-Origin-Resource-Policy": "same-origin",
 }
-DOCTORS_PATIENCE_MS = 2_000
+DOCTOR_EXTRA_TIMEOUT_MS = 2_000
 """``doctor`` asks only once, so it waits this much longer than a page for a busy node."""
 MAX_MEMBERS = 1_000
 """The limit on the group members that are listed. Further members are only counted."""
@@ -107,7 +107,7 @@ class OverviewPages:
         return to_wire(findings)
 
     async def _poll_for_doctor(self) -> tuple[ClusterActivity, list[Lag]]:
-        activity = ClusterActivity(self._node, self._own, include_health=True, patience_ms=DOCTORS_PATIENCE_MS)
+        activity = ClusterActivity(self._node, self._own, include_health=True, extra_timeout_ms=DOCTOR_EXTRA_TIMEOUT_MS)
         await activity.refresh()
         return activity, await self._lag.measure(activity)
 
@@ -149,7 +149,7 @@ class OverviewPages:
         return HttpResponse(200, b"", "text/event-stream", SECURITY_HEADERS, self._events(user, access))
 
     async def _events(self, user: Client, access: Access) -> AsyncGenerator[bytes, None]:
-        """Viewers with the same rights share a picture."""
+        """Viewers with the same permissions share a picture."""
         picture = self._pictures.get(access.identity)
         if picture is None:
             self._pictures = {identity: picture for identity, picture in self._pictures.items() if picture.viewers}
@@ -189,7 +189,9 @@ class OverviewPages:
         is_last = request.path == "/records"
         query = RecordQuery.of({} if is_last else given, len(topic.partitions))
         registry = await self._schema_registry() if query.decodes else None
-        browsing = Browsing(self._image, topic, query, None if registry is None else registry.decoder(request, access))
+        browsing = RecordPageRequest(
+            self._image, topic, query, None if registry is None else registry.decoder(request, access)
+        )
         await self._node.slicer.run(browsing.prepare())
 
         work = browsing.last_records if is_last else browsing.page

@@ -20,7 +20,7 @@ For example, a small integer in binary form is valid UTF-8.
 """
 
 
-class Room(NamedTuple):
+class DisplayLimits(NamedTuple):
     """How much of a record is shown."""
 
     key_bytes: int
@@ -29,11 +29,11 @@ class Room(NamedTuple):
     header_bytes: int
 
 
-IN_LIST = Room(256, 2 << 10, 16, 128)
-WHOLE = Room(64 << 10, 1 << 20, 200, 4 << 10)
+IN_LIST = DisplayLimits(256, 2 << 10, 16, 128)
+WHOLE = DisplayLimits(64 << 10, 1 << 20, 200, 4 << 10)
 
 
-def shown(record: Record, room: Room, decoder: Decoder | None = None) -> Json:
+def shown(record: Record, room: DisplayLimits, decoder: Decoder | None = None) -> Json:
     """Format a record for ``/browse``. Its headers are pairs, since a name may repeat."""
     headers = [
         [_data(name.encode(errors="surrogateescape"), room.header_bytes), _data(value, room.header_bytes)]

@@ -16,7 +16,7 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.overview.record_forms import IN_LIST, WHOLE, plain, shown
 from walrusmq.broker.overview.record_query import UNKNOWN, RecordQuery
-from walrusmq.broker.overview.record_walk import Reading, Walk
+from walrusmq.broker.overview.record_walk import PageState, Walk
 from walrusmq.broker.overview.segment_map import Json
 from walrusmq.client.admin import Admin
 from walrusmq.client.backoff import RequestBackoff
@@ -43,7 +43,7 @@ PARTITIONS_AT_ONCE = 8
 MAX_PROBLEMS = 5
 
 
-class Browsing:
+class RecordPageRequest:
     """One request for records. `prepare` runs on the node's event loop, and the rest on a `ViewersThread`."""
 
     def __init__(
@@ -122,7 +122,7 @@ class Browsing:
         query = self._query
         clock = asyncio.get_running_loop().time
         pace = Pace()
-        reading = Reading(
+        reading = PageState(
             cluster=cluster,
             is_backward=query.is_backward,
             search=query.search,
@@ -155,7 +155,7 @@ class Browsing:
 
         return records
 
-    async def _begin(self, reading: Reading) -> None:
+    async def _begin(self, reading: PageState) -> None:
         """Find each partition's end, and the place where its walk begins."""
         query = self._query
         for where, image in self._images.items():

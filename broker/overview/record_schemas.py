@@ -50,36 +50,36 @@ class Decoded(NamedTuple):
     text: bytes
 
 
-class Kept(NamedTuple):
+class CachedSchema(NamedTuple):
     """A parsed schema, and when it is to be parsed again."""
 
     schema: Schema
     until_s: float
 
 
-class Memory:
+class SchemaCache:
     """Caches parsed schemas between pages, since a search loads many pages. Only one thread uses it at a time."""
 
     def __init__(self) -> None:
-        self._kept: dict[tuple[object, SchemaText], Kept] = {}
+        self._kept: dict[tuple[object, SchemaText], CachedSchema] = {}
         self._failure = ""
         self._failing_until_s = 0.0
 
-    async def find(self, registry: SchemaRegistry, rights: object, named: int | UUID) -> tuple[str, Schema]:
+    async def find(self, registry: SchemaRegistry, permissions: object, named: int | UUID) -> tuple[str, Schema]:
         """A schema's type, and the schema. Raises RegistryError, InvalidSchema and MissingExtra."""
         if time.monotonic() < self._failing_until_s:
             raise RegistryUnavailable(self._failure)
         try:
             text = await registry.schema(named)
-            kept = self._kept.pop((rights, text), None)
+            kept = self._kept.pop((permissions, text), None)
             if kept is None or kept.until_s <= time.monotonic():
-                kept = Kept(await parsed(registry, text), time.monotonic() + KEPT_S)
+                kept = CachedSchema(await parsed(registry, text), time.monotonic() + KEPT_S)
         except RegistryUnavailable as error:
             self._failure = str(error)
             self._failing_until_s = time.monotonic() + KEPT_S
 
             raise
-        self._kept[rights, text] = kept
+        self._kept[permissions, text] = kept
         if len(self._kept) > MAX_KEPT:
             del self._kept[next(iter(self._kept))]
         return text.schema_type, kept.schema
@@ -88,13 +88,13 @@ class Memory:
 class Decoder:
     """Decodes the records of one page.
 
-    ``rights`` identifies the viewer, so that viewers with different rights don't share cached schemas.
+    ``permissions`` identifies the viewer, so that viewers with different permissions don't share cached schemas.
     """
 
-    def __init__(self, registry: SchemaRegistry, memory: Memory, rights: object) -> None:
+    def __init__(self, registry: SchemaRegistry, memory: SchemaCache, permissions: object) -> None:
         self._registry = registry
         self._memory = memory
-        self._rights = rights
+        self._permissions = permissions
         self._schemas: dict[int | UUID, tuple[str, Schema] | None] = {}
         self._lookups: Counter[bool] = Counter()
         self._misses: Counter[bool] = Counter()
@@ -126,7 +126,7 @@ class Decoder:
         began_s = time.monotonic()
         try:
             async with asyncio.timeout(self._lookups_s):
-                self._schemas[named] = await self._memory.find(self._registry, self._rights, named)
+                self._schemas[named] = await self._memory.find(self._registry, self._permissions, named)
         except RegistryError as error:
             self._misses[is_key] += 1
             if isinstance(error, RegistryUnavailable) or error.status != NOT_FOUND:

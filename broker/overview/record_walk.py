@@ -55,7 +55,7 @@ class Step(NamedTuple):
 
 
 @dataclass(slots=True)
-class Reading:
+class PageState:
     """The state that the walks of one page share."""
 
     cluster: Cluster
@@ -75,7 +75,13 @@ class Walk:
     """A walk through one partition. Its position, a *place*, lies between offsets: place 5 is between 4 and 5."""
 
     def __init__(
-        self, reading: Reading, where: TopicPartition, image: PartitionImage, live: Container[int], place: int, end: int
+        self,
+        reading: PageState,
+        where: TopicPartition,
+        image: PartitionImage,
+        live: Container[int],
+        place: int,
+        end: int,
     ) -> None:
         self.where = where
         self.start = min(image.log_start_offset, end)

@@ -74,7 +74,7 @@ class SegmentMap:
             "sealed": [
                 [
                     segment.id,
-                    _chief_holder(segment),
+                    _main_holder(segment),
                     segment.first_offset,
                     segment.end_offset,
                     segment.size_bytes,
@@ -100,7 +100,7 @@ class SegmentMap:
         return chain | {"older": [[holders, *sums] for holders, sums in older.items() if sums[0]]}
 
 
-def _chief_holder(segment: SealedSegment) -> int:
+def _main_holder(segment: SealedSegment) -> int:
     """A discarded segment has no holder."""
     return segment.leader if segment.leader in segment.holders else next(iter(holders_of(segment)), segment.leader)
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.overview.record_schemas import Decoder, Memory
+from walrusmq.broker.overview.record_schemas import Decoder, SchemaCache
 from walrusmq.broker.overview.segment_map import Json
 from walrusmq.broker.overview.topic_schemas import subjects_of
 from walrusmq.broker.security.authorizer import Access
@@ -24,7 +24,7 @@ REQUEST_TIMEOUT_MS = 2_000
 class InNode(RegistryHttp):
     """Calls the cluster's own registry directly, in place of HTTP.
 
-    It only reads, and does so with a viewer's rights.
+    It only reads, and does so with a viewer's permissions.
     """
 
     def __init__(self, node: Services, loop: asyncio.AbstractEventLoop, viewer: HttpRequest) -> None:
@@ -74,7 +74,7 @@ class ViewersRegistry:
         has_login = settings.schema_registry_username is not None or password is not None
         self._node = node
         self._loop = asyncio.get_running_loop()
-        self._memory = Memory()
+        self._memory = SchemaCache()
         self._outside = None
         if settings.schema_registry_url is not None:
             self._outside = SchemaRegistry(

@@ -5,8 +5,8 @@ A *rollover* seals a partition's open segment and opens the next, often with ano
 - Startup: ``found_segments`` updates the metadata after a restore. ``leases`` tracks the right to append.
 - Rollovers: ``rollovers`` performs them, and ``segment_offers`` answers for the next leader. They are started by
   ``monitor``, ``requested_rollovers``, ``rebalancing`` and ``controlled_shutdown``.
-- After a leader change: ``hand_overs`` forwards batches, ``earlier_batches`` keeps them in order, and ``moves`` helps
-  to serve clients with stale metadata. ``epoch_ends`` tells consumers where a leader epoch ended.
+- After a leader change: ``batch_forwarder`` forwards batches, ``earlier_batches`` keeps them in order, and ``moves``
+  helps to serve clients with stale metadata. ``epoch_ends`` tells consumers where a leader epoch ended.
 - Sealed segments: ``retention`` deletes them. ``remote_reads`` and ``pending_reads`` fetch them from other nodes, where
   ``peer_requests`` answers. ``holder_requests`` picks the node, and ``fetched_chunks`` limits the memory.
 - For operators: ``partition_sizes``, ``topic_traffic``, and the ``inspection`` of a segment's files.

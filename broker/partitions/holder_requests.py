@@ -14,9 +14,9 @@ from walrusmq.protocol.messages.internal.read_segment import ReadSegmentResponse
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer
 
-PATIENCE_S = 0.3
+HEDGE_DELAY_S = 0.3
 """How long a holder may answer no request at all before the next holder is asked too."""
-PATIENCE_FACTOR = 2
+HEDGE_DELAY_FACTOR = 2
 """The wait is at least this many times what the last answer took. A slow link or a busy leader slows all holders."""
 AVOIDED_S = 30.0
 """How long a holder is asked last after it has failed, or another has answered in its place."""
@@ -72,11 +72,13 @@ class HolderRequests:
         """Wait until one of the requests ends, or the holder has been silent for too long."""
         while True:
             since_s = asyncio.get_running_loop().time()
-            patience_s = max(PATIENCE_S, PATIENCE_FACTOR * self._last_wait_s)
+            hedge_delay_s = max(HEDGE_DELAY_S, HEDGE_DELAY_FACTOR * self._last_wait_s)
 
             # Wait in two halves. If this process is paused during the first, it reads the answers during the second.
             for _ in range(2):
-                done, _pending = await asyncio.wait(asked, timeout=patience_s / 2, return_when=asyncio.FIRST_COMPLETED)
+                done, _pending = await asyncio.wait(
+                    asked, timeout=hedge_delay_s / 2, return_when=asyncio.FIRST_COMPLETED
+                )
                 if done:
                     return
 

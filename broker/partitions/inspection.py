@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime import shared_files
 from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.system import PLAIN, native
 from walrusmq.segments.log.abort_files import decode_aborts
-from walrusmq.segments.log.damage import next_whole_batch
+from walrusmq.segments.log.corruption import next_whole_batch
 from walrusmq.segments.log.index_files import Columns, decode_blocks
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.journal_files import JOURNAL_FILES, JournalFile, load_journal
@@ -34,7 +34,7 @@ class Batch(NamedTuple):
     marker: Marker | None = None
 
 
-class Damage(NamedTuple):
+class Corruption(NamedTuple):
     """Bytes of a log that aren't batches."""
 
     position: int
@@ -110,14 +110,14 @@ class Inspection:
         self._base: int | None = None
         """The base offset of the indexes. Only the metadata stores it, but it can be derived from any entry."""
 
-    def scan(self) -> Iterator[Batch | Damage]:
+    def scan(self) -> Iterator[Batch | Corruption]:
         """Go through the log, and compare the indexes with it."""
         max_timestamp = NO_TIMESTAMP
         matching = 0
         finder = AbortFinder(self.aborts)
 
         for found in self._walk():
-            if isinstance(found, Damage):
+            if isinstance(found, Corruption):
                 where = "at the end" if found.position + found.size_bytes == self.size_bytes else "before good batches"
                 self.problems.append(
                     f"{found.size_bytes:,} bad bytes {where}, from position {found.position}: {found.reason}"
@@ -157,7 +157,7 @@ class Inspection:
         is_time_right = self._times.get(offset, max_timestamp_before) >= max_timestamp_before
         return is_time_right and self._base + offset == batch.header.base_offset
 
-    def _walk(self) -> Iterator[Batch | Damage]:
+    def _walk(self) -> Iterator[Batch | Corruption]:
         position = next_offset = 0
         end = self.size_bytes
         header = parse_header(self.read(HEADER_BYTES, 0).ljust(HEADER_BYTES, b"\0"))
@@ -169,10 +169,10 @@ class Inspection:
                     next_offset = header.last_offset + 1
                     yield batch
                 return
-            except DamagedLog as damage:
+            except CorruptLog as corruption:
                 place = LogPlace(max(0, header.base_offset), None)  # a merged log has several epochs
-                position = next_whole_batch(self.read, damage.position, end, next_offset, place) or end
-                yield Damage(damage.position, position - damage.position, damage.reason)
+                position = next_whole_batch(self.read, corruption.position, end, next_offset, place) or end
+                yield Corruption(corruption.position, position - corruption.position, corruption.reason)
 
     def _load_aborts(self) -> tuple[Aborts, int]:
         data = _contents(self.path.with_suffix(f".{ABORTS}"))

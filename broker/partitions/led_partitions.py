@@ -34,8 +34,8 @@ from walrusmq.broker.metadata.image import ClusterImage, TopicKey
 from walrusmq.broker.metadata.image_parts import HoldersChanged, PartitionImage, RolledOver, TopicImage
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC, configs_in_effect, is_internal
+from walrusmq.broker.partitions.batch_forwarder import BatchForwarder
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
-from walrusmq.broker.partitions.hand_overs import BatchForwarder
 from walrusmq.broker.partitions.moves import Moves
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.partitions.topic_traffic import TopicTraffic
@@ -108,9 +108,9 @@ class LedPartitions:
         "_store",
         "_tasks",
         "_topic_lines",
+        "batch_forwarder",
         "by_id",
         "by_name",
-        "hand_overs",
         "is_starting",
         "moves",
         "traffic",
@@ -125,7 +125,7 @@ class LedPartitions:
         store: SegmentStore,
         rollovers: Rollovers,
         slicer: TimeSlicer,
-        hand_overs: BatchForwarder,
+        batch_forwarder: BatchForwarder,
         replicate: Callable[[Partition], None],
     ) -> None:
         self._me = me
@@ -133,7 +133,7 @@ class LedPartitions:
         self._settings = settings
         self._store = store
         self._rollovers = rollovers
-        self.hand_overs = hand_overs
+        self.batch_forwarder = batch_forwarder
         self.moves = Moves()
         self._slicer = slicer
 
@@ -187,7 +187,7 @@ class LedPartitions:
     @property
     def earlier(self) -> EarlierBatches:
         """The batches that this node has forwarded or refused."""
-        return self.hand_overs.earlier
+        return self.batch_forwarder.earlier
 
     def must_wait(self, sender: int) -> bool:
         """Whether the next batches of a sender (a client connection) must wait for its forwarded batches to finish.
@@ -195,7 +195,7 @@ class LedPartitions:
         If this node leads the partition again, new batches could overtake the forwarded ones. Senders also wait while
         forwarded batches use too much memory.
         """
-        forwarded = self.hand_overs.forwarded.get(sender)
+        forwarded = self.batch_forwarder.forwarded.get(sender)
         if forwarded is None:
             return False
 
@@ -203,7 +203,7 @@ class LedPartitions:
             if any(self.get(*key) is not None for key in forwarded.counts):
                 return True
             forwarded.checked_index = self._image.applied_index
-        return self.hand_overs.is_full
+        return self.batch_forwarder.is_full
 
     def find(self, topic: str, index: int, current_leader_epoch: int) -> Partition:
         """The partition, if this node leads it and the client's leader epoch is current or unset.
@@ -295,7 +295,7 @@ class LedPartitions:
         is_next = image.open.id == last.id + 1 and not last.is_replicated and self.leads(image)
         if image.open.id != last.id and not is_next:
             self._leave(partition)  # and reopen it with the previous leader's producer state
-            self._turn_away(partition, f"{partition} has had other segments meanwhile")
+            self._reject(partition, f"{partition} has had other segments meanwhile")
             return
         if is_next:
             self._opened_next(
@@ -322,13 +322,13 @@ class LedPartitions:
                 move_log_start(partition, command.log_start_offset)
             case CompactSegment() if (partition := self._named_by(command)) is not None:
                 switch_generation(partition, command.segment_id, change.optional_result_as(SealedSegment))
-                self._follow_heir(partition, command.segment_id)
+                self._update_previous_segment(partition, command.segment_id)
             case MoveSegment() if (partition := self._named_by(command)) is not None:
                 switch_holders(partition, change.result_as(SealedSegment))
             case SetHolders() if (partition := self._named_by(command)) is not None:
                 changed = change.result_as(HoldersChanged)
                 self._replace_sealed(partition, changed.old, changed.new)
-                self._follow_heir(partition, command.segment_id)
+                self._update_previous_segment(partition, command.segment_id)
             case RegisterNode() | EndSession() | UnregisterNode() if command.node_id == self._me.node_id:
                 self.moves.fenced()
                 for partition in self:
@@ -481,11 +481,11 @@ class LedPartitions:
 
     def _rolled_over(self, command: RolloverSegment, rolled: RolledOver) -> None:
         self.moves.rolled_over(command.topic_id, command.partition, command.reason, rolled)
-        self.hand_overs.moved((command.topic_id, command.partition))
+        self.batch_forwarder.moved((command.topic_id, command.partition))
 
         partition = self._named_by(command)
         if partition is not None and command.is_discard:  # its unacknowledged batches are dropped, so it starts afresh
-            self._turn_away(partition, f"{partition} has discarded its deleted records")
+            self._reject(partition, f"{partition} has discarded its deleted records")
             self._leave(partition)
             partition = None
 
@@ -513,7 +513,7 @@ class LedPartitions:
             for queued in waiting:
                 queued.done(partition.gone())
         else:
-            self.hand_overs.begin(partition, waiting)
+            self.batch_forwarder.begin(partition, waiting)
 
     def _leave(self, partition: Partition) -> None:
         """Close a partition that another node now leads."""
@@ -526,10 +526,10 @@ class LedPartitions:
         Its queued batches are refused instead of forwarded, because the failover may drop the batches before them.
         """
         self._forget(partition)
-        self._turn_away(partition, f"node {self._me.node_id} no longer leads {partition}")
+        self._reject(partition, f"node {self._me.node_id} no longer leads {partition}")
         self._store.step_down(partition)
 
-    def _turn_away(self, partition: Partition, why: str) -> None:
+    def _reject(self, partition: Partition, why: str) -> None:
         partition.stop()
         self.earlier.remember_refusals(partition)
         for waiting in self._store.appends.hand_over(partition):
@@ -539,7 +539,7 @@ class LedPartitions:
     def _forget(self, partition: Partition) -> None:
         partitions = self.by_id[partition.topic_id]
         del partitions[partition.index]
-        self.hand_overs.forget_gaps((partition.topic_id, partition.index))
+        self.batch_forwarder.forget_gaps((partition.topic_id, partition.index))
         self.traffic.closed(partition)
         if not partitions:
             del self.by_id[partition.topic_id], self.by_name[partition.topic]
@@ -558,9 +558,9 @@ class LedPartitions:
         elif new != old:
             switch_holders(partition, new)
         if new != old:
-            partition.notify()  # a reader may wait for a damaged replica to be repaired
+            partition.notify()  # a reader may wait for a corrupt replica to be repaired
 
-    def _follow_heir(self, partition: Partition, segment_id: int) -> None:
+    def _update_previous_segment(self, partition: Partition, segment_id: int) -> None:
         """Update the segment before a removed segment. It may have inherited the removed one's aborted transactions."""
         sealed = self._image.partition(partition.topic_id, partition.index).sealed
         place = bisect_left(sealed, segment_id, key=attrgetter("id"))

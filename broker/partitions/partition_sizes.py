@@ -11,14 +11,14 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.store import SegmentStore
 
 
-class Held(NamedTuple):
+class ReplicaSize(NamedTuple):
     """The size of a node's replicas: the number of offsets from the log start on, and the bytes of all batches."""
 
     entries: int
     size_bytes: int
 
 
-def held_of(topic: TopicImage, index: int, store: SegmentStore) -> Held | None:
+def replica_size_of(topic: TopicImage, index: int, store: SegmentStore) -> ReplicaSize | None:
     """Measure this node's replicas of a partition's segments. Returns None if the node has no replica."""
     partition = topic.partitions[index]
     here = [tally for tally in partition.summary.tallies if store.node_id is None or store.node_id in tally.holders]
@@ -36,21 +36,21 @@ def held_of(topic: TopicImage, index: int, store: SegmentStore) -> Held | None:
         log = opened.log
         entries += log.end_offset - max(log.segment.first_offset, start)
         size_bytes += log.position
-    return Held(entries, size_bytes)
+    return ReplicaSize(entries, size_bytes)
 
 
-async def holdings(image: ClusterImage, store: SegmentStore, slicer: TimeSlicer) -> Held:
-    """Sum `held_of` over all partitions."""
+async def total_replica_size(image: ClusterImage, store: SegmentStore, slicer: TimeSlicer) -> ReplicaSize:
+    """Sum `replica_size_of` over all partitions."""
     entries = size_bytes = 0
     async for held in slicer.each(_each(image, store)):
         if held is not None:
             entries += held.entries
             size_bytes += held.size_bytes
-    return Held(entries, size_bytes)
+    return ReplicaSize(entries, size_bytes)
 
 
-def _each(image: ClusterImage, store: SegmentStore) -> Iterator[Held | None]:
+def _each(image: ClusterImage, store: SegmentStore) -> Iterator[ReplicaSize | None]:
     for topic in list(image.topics.values()):
         for index, partition in enumerate(topic.partitions):
             is_used = partition.sealed or store.get(topic.id, index) or store.followed.get((topic.id, index))
-            yield held_of(topic, index, store) if is_used else None
+            yield replica_size_of(topic, index, store) if is_used else None

@@ -9,7 +9,7 @@ from functools import partial
 
 from walrusmq.broker.cluster.peer_handlers import PeerHandler
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.partitions.hand_overs import origin_of
+from walrusmq.broker.partitions.batch_forwarder import origin_of
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH, LedPartitions
 from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
 from walrusmq.consensus.transport.hello import Peer
@@ -26,7 +26,7 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
 )
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest, OfferSegmentResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse, SegmentAbort
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.preparation import RecordsRefused
@@ -135,7 +135,7 @@ class PeerRequests:
 
             outcome = loop.create_future()
             outcomes.append(outcome)
-            if (queued := append_handed_over(self._store.appends, partition, batch, outcome)) is not None:
+            if (queued := append_forwarded_batch(self._store.appends, partition, batch, outcome)) is not None:
                 queued.is_from_peer = True
             elif outcome.done() and outcome.result().error_code == NotLeaderOrFollower.code:
                 refused[batch.sender] = outcome
@@ -159,7 +159,7 @@ class PeerRequests:
             if request.start_offset >= held.segment.end_offset:
                 return FindTimestampResponse(written_ms=await self._store.written_ms(held))
             found = await self._store.held.first_since(held, request.timestamp, request.start_offset)
-        except (KafkaError, DamagedLog, OSError) as error:
+        except (KafkaError, CorruptLog, OSError) as error:
             return FindTimestampResponse(error_code=int(KafkaStorageError.code), error_message=str(error))
         return FindTimestampResponse() if found is None else FindTimestampResponse(timestamp=found[0], offset=found[1])
 
@@ -176,7 +176,7 @@ class PeerRequests:
         return LocalSegment(topic.name, topic.id, request.partition, sealed[place])
 
 
-def append_handed_over(
+def append_forwarded_batch(
     appends: AppendQueue, partition: Partition, sent: HandedOverBatch, outcome: asyncio.Future[BatchOutcome]
 ) -> QueuedBatch | None:
     """Append a batch that didn't come directly from a client. Returns its queue entry if it has to wait.

@@ -95,7 +95,7 @@ class RequestedRollovers:
         await self._ask(closer, "should take over", request)
 
     async def _ask(self, node_id: int, role: str, request: RollOverRequest) -> None:
-        timeout_ms = round((self._rollovers.patience_s(TIMEOUT_S) + TRAVEL_S) * 1000)
+        timeout_ms = round((self._rollovers.scaled_timeout_s(TIMEOUT_S) + TRAVEL_S) * 1000)
         try:
             await self._call_peer(node_id, request, timeout_ms, self._do)
         except NotSent as error:
@@ -125,7 +125,7 @@ class RequestedRollovers:
         segment_id = self._image.partition(topic_id, index).open.id
         failover = self._failover()
         segment = ((topic_id, index), segment_id)
-        until_s = asyncio.get_running_loop().time() + self._rollovers.patience_s(TIMEOUT_S)
+        until_s = asyncio.get_running_loop().time() + self._rollovers.scaled_timeout_s(TIMEOUT_S)
 
         failover.unclean.add(segment)
         try:
@@ -178,7 +178,7 @@ class RequestedRollovers:
         if drains:
             reason = RolloverReason.DRAIN
         rollover = self._rollovers.begin(partition, reason, requested, assigned=request.assigned)
-        await asyncio.wait([rollover], timeout=self._rollovers.patience_s(TIMEOUT_S))
+        await asyncio.wait([rollover], timeout=self._rollovers.scaled_timeout_s(TIMEOUT_S))
         if not rollover.done():
             raise RequestTimedOut(f"the rollover of {partition} isn't recorded yet; it is still in progress")
 

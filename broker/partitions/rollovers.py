@@ -203,9 +203,9 @@ class Rollovers:
             logger.error("the rollover of %s:%d failed, nothing can be appended", partition, segment_id, exc_info=error)
             self._appends.refuse(partition, f"the rollover of {partition} failed: {error}")
 
-    def patience_s(self, usual_s: float) -> float:
+    def scaled_timeout_s(self, usual_s: float) -> float:
         """How long to wait for a rollover: ``usual_s``, or more while the disk is slow."""
-        return self._disk.patience_s(usual_s, steps=2)
+        return self._disk.scaled_timeout_s(usual_s, steps=2)
 
     def is_stuck(self, partition: Partition) -> bool:
         """Whether the partition's rollover has failed, and is being retried."""
@@ -379,7 +379,9 @@ class Rollovers:
             )
 
             try:
-                await self._call_peer(node_id, offer, round(self._disk.patience_s(OFFER_TIMEOUT_MS / 1000) * 1000))
+                await self._call_peer(
+                    node_id, offer, round(self._disk.scaled_timeout_s(OFFER_TIMEOUT_MS / 1000) * 1000)
+                )
             except TransportError as error:
                 logger.info("node %d can't lead the next segment of %s: %s", node_id, partition, error)
             except KafkaError as error:

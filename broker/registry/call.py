@@ -1,4 +1,4 @@
-"""A `Call` is one request to the schema registry: its parameters, its client's rights, and the stored state."""
+"""A `Call` is one request to the schema registry: its parameters, its client's permissions, and the stored state."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class Call:
         return subject
 
     def resolved(self, given: str) -> str:
-        """Like `subject`, for a caller that checks the rights itself."""
+        """Like `subject`, for a caller that checks the permissions itself."""
         subject = within(self.context, given)
         if alias := self.shard.configs.get(subject, {}).get("alias"):
             subject = within(split(subject)[0], str(alias))

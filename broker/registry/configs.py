@@ -37,7 +37,7 @@ async def set_config(call: Call, given: str = GLOBAL) -> Json:
     changed = {name: _checked(name, value) for name, value in fields.items() if value is not None}
     changed = {name: value for name, value in changed.items() if value is not None}
 
-    if changed.get("alias"):  # an alias redirects clients, so it needs the right on its target too
+    if changed.get("alias"):  # an alias redirects clients, so it needs the permission on its target too
         call.require(Operation.ALTER_CONFIGS, within(split(scope)[0], changed["alias"]))
     call.require_writable(scope)
     call.require_room()

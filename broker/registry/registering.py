@@ -240,10 +240,10 @@ async def _find(call: Call, subject: str, sent: Content, versions: Sequence[Vers
 async def _find_imported(call: Call, subject: str, operation: Operation) -> Version | None:
     """Check a client's right to a subject.
 
-    A client without that right may still look up a version that its own schemas import.
+    A client without that permission may still look up a version that its own schemas import.
 
     Serializers register or look up each import before their own schema. Returns the imported version, or None if the
-    client has the right.
+    client has the permission.
     """
     if not call.may(operation, subject) and (versions := await call.imported(call.shard.versions(subject))):
         sent = await _asked(call, subject, fields := call.fields())

@@ -3,7 +3,7 @@
 A *holder* is a node that the metadata lists as having a replica of a segment.
 
 - On a partition's leader, ``reconciler`` decides which holders to add or drop, and ``holder_changes`` does it.
-- On each holder, ``inventory``, ``scrubber`` and ``read_errors`` find damage, and ``mending`` handles it.
-- ``transfers`` copies a segment to this node through ``replica_reads``, if ``repair_room`` finds enough disk space.
+- On each holder, ``inventory``, ``scrubber`` and ``read_errors`` find corruption, and ``replica_repair`` handles it.
+- ``transfers`` copies a segment to this node through ``replica_reads``, if ``repair_space`` finds enough disk space.
 - ``before_replication`` supports a rolling upgrade from a release without replication.
 """

@@ -9,7 +9,7 @@ from walrusmq.broker.repair.before_replication import BeforeReplication
 from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.broker.repair.inventory import Inventory
 from walrusmq.broker.repair.reconciler import Reconciler
-from walrusmq.broker.repair.repair_room import RepairRoom
+from walrusmq.broker.repair.repair_space import RepairSpace
 from walrusmq.broker.repair.replica_reads import ReplicaReads
 from walrusmq.broker.repair.transfers import Transfers
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
@@ -37,7 +37,7 @@ class RepairServices:
     ) -> None:
         self._image = parts.image
         replica_reads = ReplicaReads(store, call_peer)
-        self.transfers = Transfers(parts, store, replica_reads, RepairRoom(parts, store, log_config).check)
+        self.transfers = Transfers(parts, store, replica_reads, RepairSpace(parts, store, log_config).check)
         self._before_replication = BeforeReplication(parts, store, self.transfers, call_peer)
         self.changes = HolderChanges(parts, self.transfers, self._before_replication, call_peer)
         self.reconciler = Reconciler(parts, self.changes, log_config)

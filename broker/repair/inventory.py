@@ -1,8 +1,8 @@
 """Compares this node's files of sealed segments with the cluster metadata (the *image*).
 
 All segments are checked at startup, and each again when a metadata command changes it. A log that is longer than its
-sealed size is truncated, an obsolete log is removed, and a damaged log is passed to ``mending``. Compaction rewrites
-logs, so a segment may have files of several *generations*.
+sealed size is truncated, an obsolete log is removed, and a corrupt log is passed to ``replica_repair``. Compaction
+rewrites logs, so a segment may have files of several *generations*.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import shortage
 from walrusmq.broker.metadata.image_parts import HoldersChanged, RolledOver
-from walrusmq.broker.repair.mending import Mending
+from walrusmq.broker.repair.replica_repair import ReplicaRepair
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.tasks import Tasks
@@ -65,7 +65,7 @@ class _Findings:
 
     unneeded_since_s: dict[int, float | None] = field(default_factory=dict)
     """For each generation that may have a log here: since when it has been unneeded, or None while it is needed."""
-    damage: dict[int, str] = field(default_factory=dict)
+    corruption: dict[int, str] = field(default_factory=dict)
     may_be_put_back: bool = False
     """Whether an older generation may be a backup's file, which the operator has put back after a salvage."""
     may_be_unknown: bool = False
@@ -76,7 +76,7 @@ class _Findings:
 
 
 class Inventory:
-    """Keeps the files of the sealed segments that the cluster needs from this node, and reports the damaged ones.
+    """Keeps the files of the sealed segments that the cluster needs from this node, and reports the corrupt ones.
 
     While the node runs, it never touches the files of the open segment, or of a segment with a higher id.
     """
@@ -94,7 +94,7 @@ class Inventory:
         self._store = store
         self._transfers = changes.transfers
         self._log_config = log_config
-        self.mending = Mending(parts, store, changes, replica_reads)
+        self.replica_repair = ReplicaRepair(parts, store, changes, replica_reads)
 
         self._tasks = Tasks(logger)
         self._checks = WorkQueue(
@@ -158,22 +158,24 @@ class Inventory:
             case _ if self._state != self._relevant_state():
                 self.catch_up()
 
-    def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
-        """See `StoreResources.report_damage`."""
+    def report_corruption(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
+        """See `StoreResources.report_corruption`."""
         name = SegmentName(folder.topic_id, folder.index, segment.id)
-        if not self._image.supports(Feature.REPLICATION) or self.mending.is_given_up(name, segment):
+        if not self._image.supports(Feature.REPLICATION) or self.replica_repair.is_given_up(name, segment):
             return False
 
         findings = self._findings.setdefault(name, _Findings())
-        if segment.generation not in findings.damage:
-            self._record_damage(folder, segment, findings, why)
+        if segment.generation not in findings.corruption:
+            self._record_corruption(folder, segment, findings, why)
             self._add(name, [0], URGENT)  # a backup's log may be here, and no listing has found it yet
         return True
 
-    def _record_damage(self, folder: PartitionFolder, segment: SealedSegment, findings: _Findings, why: str) -> None:
-        findings.damage[segment.generation] = why
+    def _record_corruption(
+        self, folder: PartitionFolder, segment: SealedSegment, findings: _Findings, why: str
+    ) -> None:
+        findings.corruption[segment.generation] = why
         self._store.counters.damaged_replicas += 1
-        self.mending.log(logging.WARNING, "%s (%s) is damaged: %s", folder.log_of(segment), folder.topic, why)
+        self.replica_repair.log(logging.WARNING, "%s (%s) is damaged: %s", folder.log_of(segment), folder.topic, why)
 
     def _changed(self, command: Any, segments: Iterable[SealedSegment]) -> None:
         for segment in segments:
@@ -249,7 +251,7 @@ class Inventory:
         except OSError as error:
             if key not in self._relistings:
                 text = "the files of %s-%d can't be listed, which is tried again later: %s"
-                self.mending.log(logging.ERROR, text, topic.name, index, error)
+                self.replica_repair.log(logging.ERROR, text, topic.name, index, error)
             if self._is_first_listing:
                 self._never_listed.add(key)
             self._relistings.retry(key)
@@ -284,7 +286,7 @@ class Inventory:
             wait_s = await self._put_in_order(name, findings)
         except (KafkaError, OSError) as error:
             if self._checks.retry(name, USUAL) >= RETRY_POLICY.longest_s:
-                self.mending.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
+                self.replica_repair.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
             # The repair may be waiting for a dead node. That must not keep this node from becoming ready.
             if len(self._image.live_nodes) < len(self._image.nodes):
                 self._mismatched.discard(name)
@@ -293,7 +295,7 @@ class Inventory:
         self._mismatched.discard(name)
         if wait_s:
             self._checks.add_later(name, min(wait_s, RETRY_POLICY.longest_s), USUAL)
-        elif wait_s is not None or findings.unneeded_since_s or findings.damage:
+        elif wait_s is not None or findings.unneeded_since_s or findings.corruption:
             self._checks.retry(name, USUAL)
         else:
             del self._findings[name]
@@ -311,7 +313,7 @@ class Inventory:
         transfers.kept_generations(name)  # forgets the outdated marks
         if topic is None or name.partition >= len(topic.partitions):
             since_s.clear()
-            findings.damage.clear()
+            findings.corruption.clear()
             return None
 
         # Measure the logs of all generations that may be here.
@@ -328,7 +330,9 @@ class Inventory:
 
         # Check the log that the metadata lists for this node.
         held = current if current is not None and self._store.holds(current.segment) else None
-        findings.damage = {key: why for key, why in findings.damage.items() if held and key == held.segment.generation}
+        findings.corruption = {
+            key: why for key, why in findings.corruption.items() if held and key == held.segment.generation
+        }
         if held is not None:
             size = sizes.pop(held.segment.generation, 0)
             since_s.pop(held.segment.generation, None)
@@ -368,8 +372,10 @@ class Inventory:
             findings.unneeded_since_s.clear()
             return False
 
-        if size < segment.size_bytes and not findings.damage and not self.mending.is_given_up(name, segment):
-            self._record_damage(folder, segment, findings, f"only {size} of its {segment.size_bytes} bytes are there")
+        if size < segment.size_bytes and not findings.corruption and not self.replica_repair.is_given_up(name, segment):
+            self._record_corruption(
+                folder, segment, findings, f"only {size} of its {segment.size_bytes} bytes are there"
+            )
 
         older = [
             generation
@@ -377,16 +383,16 @@ class Inventory:
             if generation < segment.generation and other > segment.size_bytes
         ]
         if older and findings.may_be_put_back and self._store.holds_alone(segment) and size >= segment.size_bytes:
-            await self.mending.take_back(held, min(older))
+            await self.replica_repair.undo_salvage(held, min(older))
             findings.may_be_put_back = False
             self._add(name, others)
             return False
 
-        if size < segment.size_bytes or findings.damage:
+        if size < segment.size_bytes or findings.corruption:
             # A log that is shorter than this one may be what a crash has left of a salvage or a compaction.
             spare = min((generation for generation, other in others.items() if other >= max(size, 1)), default=None)
-            await self.mending.mend(held, has_bytes=size > 0, spare_generation=spare)
-            findings.damage.clear()
+            await self.replica_repair.repair(held, has_bytes=size > 0, spare_generation=spare)
+            findings.corruption.clear()
             return False
 
         if size > segment.size_bytes > 0:
@@ -459,9 +465,9 @@ class Inventory:
             return False
 
         is_current = generation == segment.generation
-        if not await self.mending.is_held_elsewhere(current):
+        if not await self.replica_repair.is_held_elsewhere(current):
             if is_current and size >= segment.size_bytes:
-                await self.mending.adopt(current)
+                await self.replica_repair.adopt(current)
             return True
         return is_current and shortage(image, image.partition(current.topic_id, current.index), segment) is not None
 
@@ -472,7 +478,7 @@ class Inventory:
             if self._store.holds(segment):
                 size = await self._transfers.size_of(other)
                 findings = self._findings.get(name_of(other))
-                if size < segment.size_bytes or (findings is not None and findings.damage):
+                if size < segment.size_bytes or (findings is not None and findings.corruption):
                     return True
             elif await self._is_needed(other, -1, 0) or await self._is_last_replica(other):
                 return True
@@ -482,7 +488,7 @@ class Inventory:
         """Whether an uploaded segment has no other live holder, and no intact object either. Raises KafkaError."""
         segment = current.segment
         stored = self._transfers.stored
-        if not segment.stored_key or self._store.holds(segment) or await self.mending.is_held_elsewhere(current):
+        if not segment.stored_key or self._store.holds(segment) or await self.replica_repair.is_held_elsewhere(current):
             return False
         return stored is None or not await stored.is_intact(segment)
 

@@ -31,10 +31,13 @@ class ReadErrors:
 
     def found(self, path: str, reason: str) -> None:
         """Handle a failed read of a file. It is safe to call this repeatedly for the same file."""
-        if not self._mend(path, reason) and (more := self._lines.admit(self._parts.clock.monotonic())) is not None:
+        if (
+            not self._request_repair(path, reason)
+            and (more := self._lines.admit(self._parts.clock.monotonic())) is not None
+        ):
             logger.error("%s can't be read: %s. Check the disk%s", path, reason, more)
 
-    def _mend(self, path: str, reason: str) -> bool:
+    def _request_repair(self, path: str, reason: str) -> bool:
         """Start the repair of an unreadable file. Returns True only for a sealed log that will be repaired."""
         store = self._store
         folder_path, name = os.path.split(path)
@@ -63,4 +66,4 @@ class ReadErrors:
         # Don't give up the only replica: the error may be temporary, and consumers never return to what they skipped.
         if store.holds_alone(segment) or not store.holds(segment):
             return False
-        return store.resources.report_damage(folder, segment, f"it can't be read: {reason}")
+        return store.resources.report_corruption(folder, segment, f"it can't be read: {reason}")

@@ -55,8 +55,8 @@ logger = logging.getLogger("walrusmq.repair")
 
 SCANS_AT_ONCE = 2
 """Scans run in parallel, so that a partition that has just moved here doesn't wait for a scan of all partitions."""
-SMALL_AT_ONCE = 32
-LARGE_AT_ONCE = 4
+MAX_CONCURRENT_SMALL = 32
+MAX_CONCURRENT_LARGE = 4
 """Small segments have their own queue, so that they share syncs and commands, and never wait for large ones."""
 RETRY_POLICY = RetryPolicy(0.1, 30.0, probes=1000)
 """Failed repairs share their pauses, because they usually have one cause, such as a node's full disk."""
@@ -78,7 +78,7 @@ class Reconciler:
         self._scans: WorkQueue[Scope] = WorkQueue(self._scan, SCANS_AT_ONCE, logger, "looking for segments to repair")
         self._repairs = [
             WorkQueue(self._repair, at_once, logger, "repairing a segment", RETRY_POLICY)
-            for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
+            for at_once in (MAX_CONCURRENT_SMALL, MAX_CONCURRENT_LARGE)
         ]
         self._bursts = Bursts(parts.metrics.produce_requests)
 

@@ -41,7 +41,7 @@ class ReplicaReads:
         return (await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=file, position=position, end=end))).data
 
     async def doubt(self, node_id: int, log: LogName) -> None:
-        """Tell a node that its replica of an open segment seems to be damaged. Raises KafkaError, TransportError."""
+        """Tell a node that its replica of an open segment seems to be corrupted. Raises KafkaError, TransportError."""
         await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=LOG, end=1, is_doubted=True))
 
     async def written_ms(self, node_id: int, log: LogName) -> int:

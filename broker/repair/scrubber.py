@@ -1,6 +1,6 @@
 """Slowly verifies all sealed segments on this node, to find disk corruption while other replicas are still intact.
 
-A single node has no other replica to repair from. It reports the damage early, while a backup may still have the
+A single node has no other replica to repair from. It reports the corruption early, while a backup may still have the
 records.
 """
 
@@ -90,16 +90,16 @@ class Scrubber:
         replica = SealedReplica(self._store.files, folder, held.segment)
         while not replica.is_whole and find_sealed(image, name) == held:
             begin = replica.position
-            damage = await transfers.run(name, replica.check)
+            corruption = await transfers.run(name, replica.check)
             self._parts.metrics.scrubbed_bytes += replica.position - begin
 
             # A read error may be temporary, so a single node doesn't give its only replica up. `ReadErrors` logs it.
             may_pass = replica.is_unreadable and len(image.nodes) == 1 and self._store.holds_alone(held.segment)
-            if damage is not None and not may_pass and find_sealed(image, name) == held:
-                self._store.resources.report_damage(folder, held.segment, damage)
+            if corruption is not None and not may_pass and find_sealed(image, name) == held:
+                self._store.resources.report_corruption(folder, held.segment, corruption)
 
             await self._throttle.spend(max(replica.position - begin, MIN_READ_BYTES))
-            if damage is not None:
+            if corruption is not None:
                 return
 
 

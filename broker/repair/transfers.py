@@ -74,7 +74,7 @@ class StoredLogs(Protocol):
         """The next part of the log. Empty if the object ends too soon."""
 
     async def is_intact(self, segment: SealedSegment) -> bool:
-        """Verify the whole object now. A missing or damaged object gets repaired, possibly from a local file."""
+        """Verify the whole object now. A missing or corrupt object gets repaired, possibly from a local file."""
 
     async def written_ms(self, segment: SealedSegment) -> int:
         """When the log's file was written."""
@@ -249,7 +249,7 @@ class Transfers:
     async def complete(self, current: LocalSegment, sources: Sequence[int]) -> None:
         """Make this node's replica whole, and keep it.
 
-        Raises CorruptMessage if a batch is damaged or missing in all sources, ReplicaNotAvailable if a source that may
+        Raises CorruptMessage if a batch is corrupt or missing in all sources, ReplicaNotAvailable if a source that may
         have it is unreachable, and other KafkaErrors.
         """
         kept = self._keep(current, current.segment.generation)
@@ -258,12 +258,12 @@ class Transfers:
         kept.work = self._begin(self._complete(current, sources))
         await self._outcome(kept, None)
 
-    async def is_mended(self, held: LocalSegment) -> bool:
-        """Verify this node's replica. Returns True if it is damaged and a repair will follow. Raises OSError."""
+    async def was_repaired(self, held: LocalSegment) -> bool:
+        """Verify this node's replica. Returns True if it is corrupt and a repair will follow. Raises OSError."""
         try:
             await self.verified(held)
-        except CorruptMessage as damage:
-            return self._store.resources.report_damage(self.folder_of(held), held.segment, str(damage))
+        except CorruptMessage as corruption:
+            return self._store.resources.report_corruption(self.folder_of(held), held.segment, str(corruption))
         return False
 
     async def restore_gaps(self, held: LocalSegment) -> None:
@@ -354,16 +354,16 @@ class Transfers:
     async def _verify(self, held: LocalSegment) -> None:
         try:
             await self.verified(held)
-        except CorruptMessage as damage:
-            self._store.resources.report_damage(self.folder_of(held), held.segment, str(damage))
+        except CorruptMessage as corruption:
+            self._store.resources.report_corruption(self.folder_of(held), held.segment, str(corruption))
             raise
 
     async def verified(self, held: LocalSegment) -> SealedReplica:
         """Read all of this node's replica. Raises CorruptMessage, OSError."""
         replica = SealedReplica(self._store.files, self.folder_of(held), held.segment)
         while not replica.is_whole:
-            if (damage := await self.run(name_of(held), replica.check)) is not None:
-                raise CorruptMessage(damage)
+            if (corruption := await self.run(name_of(held), replica.check)) is not None:
+                raise CorruptMessage(corruption)
         return replica
 
     async def _complete(self, held: LocalSegment, sources: Sequence[int]) -> None:
@@ -395,7 +395,7 @@ class Transfers:
                     self.register_folder(held)
 
         self._parts.metrics.repaired_segments += 1
-        if replica.was_damaged:
+        if replica.was_corrupt:
             logger.warning("%s (%s) had damage, and was repaired from another replica", replica.path, held.topic)
 
     async def set_aside_surplus(self, name: SegmentName) -> None:
@@ -453,8 +453,8 @@ class Transfers:
         self._check_wanted(held)
         replica = SealedReplica(store.files, self.folder_of(held), held.segment)
 
-        is_mended = held == find_sealed(self._image, name_of(held)) and store.holds(held.segment)
-        if not is_mended and (missing := held.segment.size_bytes - await self.size_of(held)) > 0:
+        was_repaired = held == find_sealed(self._image, name_of(held)) and store.holds(held.segment)
+        if not was_repaired and (missing := held.segment.size_bytes - await self.size_of(held)) > 0:
             space = await self.run(name_of(held), partial(DiskSpace.of, store.files, store.folder))
             await self._check_room(held, space.after(missing))
             self._check_wanted(held)
@@ -543,7 +543,7 @@ class Transfers:
     async def _pull_from(self, source: int, held: LocalSegment, replica: SealedReplica) -> str | None:
         """Fetch at least one batch from a source.
 
-        Returns a description of any damage in the source's replica. Raises KafkaError, TransportError, OSError.
+        Returns a description of any corruption in the source's replica. Raises KafkaError, TransportError, OSError.
         """
         begin = replica.position
         log = LogName(*held.key)
@@ -557,8 +557,8 @@ class Transfers:
                 return "its replica is missing or short"
 
             await self._throttle.spend(len(data))
-            if (damage := await self.run(name_of(held), partial(replica.add, data))) is not None:
-                return damage
+            if (corruption := await self.run(name_of(held), partial(replica.add, data))) is not None:
+                return corruption
         return None
 
     def _objects_of(self, held: LocalSegment) -> list[tuple[int, SealedSegment]]:

@@ -153,7 +153,7 @@ class ReplicationServices:
         if isinstance(command, RegisterNode):
             self.rejoins.started(command.node_id, self._parts.clock.monotonic())
             if command.node_id == self._parts.me.node_id:
-                self.rejoins.forgive()
+                self.rejoins.forget_failures()
             elif command.loss == Loss.ANY and any(self._parts.image.nodes[command.node_id].losses):
                 # A node whose syncs keep failing reports one loss after another, so avoid it as a follower for a while.
                 # This doesn't affect a new node, which has no recorded losses.

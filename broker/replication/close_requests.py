@@ -41,7 +41,7 @@ from walrusmq.protocol.messages.internal.close_segments import (
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.batcher import NodeBatcher
 from walrusmq.runtime.tasks import SharedWork
-from walrusmq.segments.follower.follower_log import FollowerLog, GotBadBytes
+from walrusmq.segments.follower.follower_log import CorruptAppend, FollowerLog
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS
 from walrusmq.segments.log.producer_files import parse_producers, read_producers
@@ -244,7 +244,7 @@ class CloseHandler:
                 del pulled[:whole]
                 await follower.written()
 
-            if isinstance(failure := follower.failure, GotBadBytes):
+            if isinstance(failure := follower.failure, CorruptAppend):
                 await self._reads.doubt(source, name)
             if failure is not None:
                 raise KafkaStorageError(str(failure))

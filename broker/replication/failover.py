@@ -239,7 +239,7 @@ class Failover:
     def _until_due_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
         if (place := self._closer_rank(key, partition)) is None:
             return LONGEST_RETRY_S
-        per_rank_s = self._parts.disk.patience_s(NEXT_CLOSER_S, steps=2) if place else 0.0
+        per_rank_s = self._parts.disk.scaled_timeout_s(NEXT_CLOSER_S, steps=2) if place else 0.0
         return max(since_s, self._progress_s) + place * per_rank_s - self._parts.awake.monotonic()
 
     async def _try_closing(self, key: PartitionKey, segment_id: int, since_s: float) -> str:
@@ -453,7 +453,7 @@ class Failover:
                         unable.add(node_id)
 
                 if until_s is None and self._parts.me.node_id in sizes and has_witness(members, sizes):
-                    until_s = now_s() + self._parts.disk.patience_s(OTHER_MEMBERS_S)
+                    until_s = now_s() + self._parts.disk.scaled_timeout_s(OTHER_MEMBERS_S)
         finally:
             for task in asking:
                 task.cancel()

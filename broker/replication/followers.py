@@ -126,7 +126,7 @@ class Followers:
             while backlog:
                 request, answer = backlog[0]
                 try:
-                    async with self._awake.timeout(self._disk.patience_s(CATCH_UP_S)):
+                    async with self._awake.timeout(self._disk.scaled_timeout_s(CATCH_UP_S)):
                         await self._has_opened.wait()
                         await self._proposer.log.wait_until(partial(self._is_ready_for, request), None)
                 except TimeoutError:

@@ -113,7 +113,7 @@ class MemberChanges:
         return wanted_change(self._image, partition, config, unproven), later is not None
 
     def _begin(self, topic_id: bytes, index: int, change: Change) -> None:
-        """The rollover waits for its turn, unless records wait for it. `Stream` hurries it if some come later."""
+        """The rollover waits for its turn, unless records wait for it. `Stream` expedites it if some come later."""
         partition = self._led.get(topic_id, index)
         if partition is None:
             self.check_later()

@@ -203,7 +203,7 @@ class FollowerProgress(Generic[Segment, Mark]):
         """How long the oldest unanswered frame has been under way."""
         return next((now_s - frame.sent_s for frame in self._in_flight), 0.0)
 
-    def excuse(self, now_s: float, is_pending: Callable[[Segment, Mark], bool]) -> None:
+    def reset_lag(self, now_s: float, is_pending: Callable[[Segment, Mark], bool]) -> None:
         """Reset the lag of the frames that the leader hasn't synced either.
 
         The follower isn't to blame for that delay, because both nodes may use the same slow storage.

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 MAX_DOUBLINGS = 5
 """With the default ``replica.rejoin.ms``, a node that keeps failing is tried about every five minutes."""
 MAX_EXTRA_S = 30.0
-"""The limit on how much longer a resting node is waited for."""
+"""The limit on how much longer a node that failed recently is waited for."""
 FORGIVEN_S = 600.0
 """If a node doesn't fail for this long after a rest, its next rest has the shortest length again."""
 
@@ -30,7 +30,7 @@ class Rejoins:
         self._steady_links_s = steady_links_s
         self._rejoin_s = rejoin_s
         self._started_s: dict[int, float] = {}
-        self._rests_until_s: dict[int, float] = {}
+        self._backoff_until_s: dict[int, float] = {}
         self._failures: dict[int, tuple[int, float]] = {}
         """By node: how often it has failed, and when its last rest ends."""
         self._extra_s: dict[int, float] = {}
@@ -38,28 +38,28 @@ class Rejoins:
     def started(self, node_id: int, now_s: float) -> None:
         """Record that a node has registered, and forget its earlier failures."""
         self._started_s[node_id] = now_s
-        self._rests_until_s.pop(node_id, None)
+        self._backoff_until_s.pop(node_id, None)
         self._failures.pop(node_id, None)
         self._extra_s.pop(node_id, None)
 
-    def forgive(self) -> None:
+    def forget_failures(self) -> None:
         """Forget all failures. This node has registered again, so it may have been the one that was cut off."""
-        self._rests_until_s.clear()
+        self._backoff_until_s.clear()
         self._failures.clear()
 
     def failed(self, node_id: int, now_s: float) -> None:
         """Record that a follower has lagged or refused a request. Further failures during its rest are ignored."""
-        if now_s < self._rests_until_s.get(node_id, now_s):
+        if now_s < self._backoff_until_s.get(node_id, now_s):
             return
 
         proven_s = self._started_s.get(node_id, -math.inf) + self._rejoin_s()
         if now_s < proven_s:  # it may still be connecting, or checking its files
-            self._rests_until_s[node_id] = proven_s
+            self._backoff_until_s[node_id] = proven_s
             return
 
         count, rested_s = self._failures.get(node_id, (0, now_s))
         count = 0 if now_s - rested_s > FORGIVEN_S else min(count, MAX_DOUBLINGS)
-        until_s = self._rests_until_s[node_id] = now_s + self._rejoin_s() * 2**count
+        until_s = self._backoff_until_s[node_id] = now_s + self._rejoin_s() * 2**count
         self._failures[node_id] = count + 1, until_s
 
     def timed_out(self, node_id: int, waited_s: float) -> None:
@@ -68,16 +68,16 @@ class Rejoins:
 
     def extra_s(self, node_id: int, now_s: float) -> float:
         """What to add to a timeout for this node. It grows with each timeout, so a slow node is never asked in vain."""
-        return self._extra_s.get(node_id, 0.0) if now_s < self._rests_until_s.get(node_id, now_s) else 0.0
+        return self._extra_s.get(node_id, 0.0) if now_s < self._backoff_until_s.get(node_id, now_s) else 0.0
 
-    def resting(self, now_s: float) -> set[int]:
+    def backing_off(self, now_s: float) -> set[int]:
         """The nodes that have failed lately. They only become members if ``min.insync.replicas`` needs them."""
-        return {node_id for node_id, until_s in self._rests_until_s.items() if now_s < until_s}
+        return {node_id for node_id, until_s in self._backoff_until_s.items() if now_s < until_s}
 
     def unproven(self, now_s: float) -> set[int]:
         """The nodes that rest, have just started, or have a bad link. No segment is sealed just to add them."""
         started = {node_id for node_id, since_s in self._started_s.items() if now_s < since_s + self._rejoin_s()}
-        return self.resting(now_s) | started | self._badly_linked(now_s)
+        return self.backing_off(now_s) | started | self._badly_linked(now_s)
 
     def _badly_linked(self, now_s: float) -> set[int]:
         """The nodes whose link is down, or has been up for less than their last rest, as when it flaps."""

@@ -33,7 +33,9 @@ class ReplicaTimeout:
 
     def limit_s(self, node_id: int) -> float:
         """The present timeout for this node."""
-        return self._parts.disk.patience_s(self.usual_s) + self._rejoins.extra_s(node_id, self._parts.clock.monotonic())
+        return self._parts.disk.scaled_timeout_s(self.usual_s) + self._rejoins.extra_s(
+            node_id, self._parts.clock.monotonic()
+        )
 
     def link_advanced_s(self, node_id: int) -> float:
         """When the link to this node last worked off a backlog. A request behind that backlog isn't late yet."""

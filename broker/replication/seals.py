@@ -250,9 +250,9 @@ class Seals:
 
         holders += await self._ask(seal, Step.HOLD, [node_id for node_id in seal.members if node_id not in holders])
 
-        resting = self._rejoins.resting(self._parts.clock.monotonic())
+        backing_off = self._rejoins.backing_off(self._parts.clock.monotonic())
         others = emergency_holders(self._image, holders, seal.confirmed.keys() - {*holders, *seal.failed}, me)
-        for node_id in sorted(others, key=lambda other: (other in resting, other not in seal.sealed.holders)):
+        for node_id in sorted(others, key=lambda other: (other in backing_off, other not in seal.sealed.holders)):
             if len(holders) < needed:
                 holders += await self._ask(seal, Step.HOLD, [node_id])
 
@@ -303,19 +303,19 @@ class Seals:
         answers = await self._ask(seal, Step.OFFER, node_ids)
         seal.accepted |= answers
         if leader != self._me.node_id and leader in answers and not answers[leader].may_lead:
-            if leader not in self._rejoins.resting(self._parts.clock.monotonic()):
+            if leader not in self._rejoins.backing_off(self._parts.clock.monotonic()):
                 logger.info("node %d won't lead a next segment: it is draining, or its disk is nearly full", leader)
             self._rest(leader)
 
     def _next_leader(self, seal: Seal) -> int:
         me = self._me.node_id
-        resting = self._resting(seal)
+        backing_off = self._backing_off(seal)
         answers = seal.accepted
         able = [node_id for node_id in seal.leaders if node_id in seal.confirmed and node_id not in seal.unable]
 
         for node_id in able:
             is_willing = answers[node_id].may_lead if node_id in answers else not is_draining(self._image, node_id)
-            if is_willing and (node_id not in resting or len(seal.leaders) == 1):
+            if is_willing and (node_id not in backing_off or len(seal.leaders) == 1):
                 return node_id
 
         if seal.change.reason is RolloverReason.LEADER_LOST and able:
@@ -334,15 +334,15 @@ class Seals:
             leader,
             count=possible_replicas(image, partition.copies),
             preferred=preferred,
-            passed_over=unable | self._resting(seal),
+            passed_over=unable | self._backing_off(seal),
             present=() if seal.rotates else seal.members,
             draw=self._draw(seal),
         )
         return members if len(members) >= needed else wanted_members(image, leader, needed, members, unable)
 
-    def _resting(self, seal: Seal) -> set[int]:
+    def _backing_off(self, seal: Seal) -> set[int]:
         """Return the nodes to avoid as next members: they failed recently, and haven't kept up with this segment."""
-        return self._rejoins.resting(self._parts.clock.monotonic()) - set(seal.members)
+        return self._rejoins.backing_off(self._parts.clock.monotonic()) - set(seal.members)
 
     def _draw(self, seal: Seal) -> int:
         return draw_of(self._image, seal.topic_id, seal.index, seal.sealed.id + 1, seal.config)

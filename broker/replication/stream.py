@@ -336,7 +336,7 @@ class Stream:
             return
 
         now_s = self._awake_s
-        progress.excuse(now_s, ReplicatedSegment.awaits_sync)
+        progress.reset_lag(now_s, ReplicatedSegment.awaits_sync)
         if (connection := self._connection_to(follower.node_id)) is not None:
             progress.delivered(connection.written_bytes - connection.undelivered_bytes(), now_s)
 

@@ -9,7 +9,7 @@ from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.object_store.bucket import StoreError, open_bucket
 from walrusmq.broker.object_store.downloads import Downloads
 from walrusmq.broker.object_store.old_folders import why_needed
-from walrusmq.broker.restore.patience import PatientBucket
+from walrusmq.broker.restore.retrying_bucket import RetryingBucket
 from walrusmq.broker.restore.source import NotRestorable, Sources
 from walrusmq.broker.restore.survey import Survey
 from walrusmq.metrics import Metrics
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.settings.store_settings import RestoreUrl
 
 
-class Checked(NamedTuple):
+class CheckResult(NamedTuple):
     """The result of a check. If the cluster was itself restored, ``why_needed`` says why to keep its ``old_folder``."""
 
     survey: Survey
@@ -29,49 +29,49 @@ class Checked(NamedTuple):
     why_needed: str | None = None
 
     @property
-    def damaged_snapshot(self) -> str | None:
-        """The key of the newest snapshot, if a restore would skip it as damaged."""
+    def corrupt_snapshot(self) -> str | None:
+        """The key of the newest snapshot, if a restore would skip it as corrupt."""
         source = self.survey.source
         return None if source.passed == source.name else source.passed.key
 
 
-async def _check_old_folder(survey: Survey, sources: Sources, downloads: Downloads, slicer: TimeSlicer) -> Checked:
+async def _check_old_folder(survey: Survey, sources: Sources, downloads: Downloads, slicer: TimeSlicer) -> CheckResult:
     """If the cluster was itself restored, find out whether it still needs the folder that it came from."""
     source = survey.source
     described = source.description
     if described is None or not described.origins or described.former_folder:
-        return Checked(survey)
+        return CheckResult(survey)
 
     origin = described.origins[-1]
     if not origin.other_url and origin.folder not in sources.by_folder:
-        return Checked(survey)
+        return CheckResult(survey)
 
     keys = (segment.stored_key for _, _, partition in source.image.partitions() for segment in partition.sealed)
     if not all(is_in_folder(key, source.name.folder) for key in keys):
-        return Checked(survey, origin.folder, "its segments aren't all copied yet")
+        return CheckResult(survey, origin.folder, "its segments aren't all copied yet")
     if survey.missing:
-        return Checked(survey, origin.folder, "it may have what is missing here")
+        return CheckResult(survey, origin.folder, "it may have what is missing here")
 
     try:
-        return Checked(survey, origin.folder, await why_needed(origin, downloads, slicer))
+        return CheckResult(survey, origin.folder, await why_needed(origin, downloads, slicer))
     except NotRestorable:  # the old cluster's store was a local folder, and is gone
-        return Checked(survey)
+        return CheckResult(survey)
     except StoreError as error:  # the old folder isn't needed for a restore, so the check passes
-        return Checked(survey, origin.folder, f"it can't be compared: {error}")
+        return CheckResult(survey, origin.folder, f"it can't be compared: {error}")
 
 
-async def check_store(url: RestoreUrl, settings: Settings) -> Checked:
+async def check_store(url: RestoreUrl, settings: Settings) -> CheckResult:
     """Find out what a restore from this store would give. Raises NotRestorable, StoreError, SettingError."""
 
-    def open_patiently(root: str) -> PatientBucket:
+    def open_with_retries(root: str) -> RetryingBucket:
         # Check first, because any request would create the folder.
         if root.startswith("file://") and not os.path.isdir(system.folder_of_url(root)):
             raise NotRestorable(f"there is no such folder: {root}")
-        return PatientBucket(open_bucket(root, settings))
+        return RetryingBucket(open_bucket(root, settings))
 
-    bucket = open_patiently(url.root)
+    bucket = open_with_retries(url.root)
     slicer = TimeSlicer()
-    downloads = Downloads(bucket, open_patiently, Metrics("", {}, {}))
+    downloads = Downloads(bucket, open_with_retries, Metrics("", {}, {}))
     sources = Sources(bucket, slicer)
     try:
         await sources.read()

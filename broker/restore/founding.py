@@ -22,7 +22,7 @@ from walrusmq.broker.object_store.snapshot_objects import snapshots_by_folder
 from walrusmq.broker.restore import new_image
 from walrusmq.broker.restore.first_batches import first_batches
 from walrusmq.broker.restore.old_defaults import keep_defaults, keep_history
-from walrusmq.broker.restore.patience import PatientBucket
+from walrusmq.broker.restore.retrying_bucket import RetryingBucket
 from walrusmq.broker.restore.source import NotRestorable, Sources, utc
 from walrusmq.broker.restore.survey import Survey
 from walrusmq.broker.settings.store_settings import RestoreUrl
@@ -74,20 +74,20 @@ async def restore(
     other_url = "" if url.root == settings.remote_storage_url.rstrip("/") else url.root
     logger.info("restoring from %s", settings.restore)
 
-    def open_patiently(root: str) -> Bucket:
-        return PatientBucket(open_bucket(root, settings))
+    def open_with_retries(root: str) -> Bucket:
+        return RetryingBucket(open_bucket(root, settings))
 
     async with AsyncExitStack() as opened:
         try:
-            bucket = open_patiently(other_url) if other_url else PatientBucket(own_bucket)
+            bucket = open_with_retries(other_url) if other_url else RetryingBucket(own_bucket)
             if other_url:
                 opened.push_async_callback(bucket.close)
-            downloads = Downloads(bucket, open_patiently, parts.metrics)
+            downloads = Downloads(bucket, open_with_retries, parts.metrics)
             opened.push_async_callback(downloads.stop)
 
             if url.root.startswith("file://") and not files.exists(system.folder_of_url(url.root)):
                 raise NotRestorable("there is no such folder")  # any request would create the folder
-            survey = await _survey(parts, url, downloads, PatientBucket(own_bucket) if other_url else None)
+            survey = await _survey(parts, url, downloads, RetryingBucket(own_bucket) if other_url else None)
             plan = _adopt(survey, parts, founder, url, other_url)
         except (NotRestorable, KafkaError) as error:
             raise NotRestorable(f"can't restore from {settings.restore}: {error}") from None

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.store_claim import SEGMENTS, begun_at, segment_in
 from walrusmq.broker.object_store.downloads import COPIED_BYTES, Downloads
-from walrusmq.broker.object_store.objects import DamagedObject, is_table, table_head
+from walrusmq.broker.object_store.objects import CorruptObject, is_table, table_head
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.markers import Marker, read_marker
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from walrusmq.segments.segment import PartitionKey
 
 
-class Unnamed(NamedTuple):
+class UnreferencedObject(NamedTuple):
     """An object that the snapshot doesn't refer to. Among a segment's objects, the least compacted sorts first."""
 
     segment_id: int
@@ -48,21 +48,21 @@ class Unnamed(NamedTuple):
     modified_ms: int
 
 
-async def unnamed_objects(bucket: Bucket, folder: str, named: set[str]) -> dict[PartitionKey, list[Unnamed]]:
+async def unnamed_objects(bucket: Bucket, folder: str, named: set[str]) -> dict[PartitionKey, list[UnreferencedObject]]:
     """List the folder's segment objects whose keys aren't in ``named``, by partition. Raises StoreError."""
-    found: dict[PartitionKey, list[Unnamed]] = {}
+    found: dict[PartitionKey, list[UnreferencedObject]] = {}
     async for some in bucket.list(f"{folder}/{SEGMENTS}"):
         for key, size_bytes, modified_ms in some:
             if key not in named and begun_at(key) >= 0:
                 with suppress(ValueError):  # somebody else's file
                     topic_id, index, segment_id = segment_in(key)
-                    unnamed = Unnamed(segment_id, int(key.rsplit("-", 3)[1]), key, size_bytes, modified_ms)
+                    unnamed = UnreferencedObject(segment_id, int(key.rsplit("-", 3)[1]), key, size_bytes, modified_ms)
                     found.setdefault((topic_id, index), []).append(unnamed)
     return {partition: sorted(objects) for partition, objects in found.items()}
 
 
 async def describe(
-    bucket: Bucket, unnamed: Unnamed, opened: OpenSegment
+    bucket: Bucket, unnamed: UnreferencedObject, opened: OpenSegment
 ) -> tuple[SealedSegment, tuple[OpenTransaction, ...]]:
     """Derive a segment's metadata from its object, with the transactions still open at its end. Raises StoreError.
 
@@ -91,7 +91,7 @@ async def describe(
 
     head = table_head(await bucket.get(unnamed.key, size_bytes)) if 0 < size_bytes < unnamed.size_bytes else None
     if transactions is None or head is None or not opened.first_offset <= head[0] < end_offset:
-        raise DamagedObject(f"the object {unnamed.key} is damaged, or doesn't fit its partition")
+        raise CorruptObject(f"the object {unnamed.key} is damaged, or doesn't fit its partition")
 
     segment = SealedSegment(
         id=unnamed.segment_id,
@@ -112,7 +112,7 @@ async def describe(
     return segment, transactions.still_open()
 
 
-async def stored_as(downloads: Downloads, old: SealedSegment, unnamed: Unnamed) -> SealedSegment:
+async def stored_as(downloads: Downloads, old: SealedSegment, unnamed: UnreferencedObject) -> SealedSegment:
     """Point a segment of the snapshot at a newer object, which may be further compacted. Raises StoreError."""
     new = replace(old, stored_key=unnamed.key)
     if unnamed.generation != old.generation:
@@ -131,7 +131,9 @@ async def stored_as(downloads: Downloads, old: SealedSegment, unnamed: Unnamed) 
     return new
 
 
-async def use_merged(downloads: Downloads, partition: PartitionImage, unnamed: Unnamed, faults: Container[str]) -> bool:
+async def use_merged(
+    downloads: Downloads, partition: PartitionImage, unnamed: UnreferencedObject, faults: Container[str]
+) -> bool:
     """If the object is a merged segment's, and has offsets that the partition lacks, put it in the place of its pieces.
 
     That is the last resort, since it is more compacted than they are. ``faults`` are the keys of unreadable objects.
@@ -234,8 +236,8 @@ def append(partition: PartitionImage, segment: SealedSegment, still_open: Iterab
     )
 
 
-async def _batches(bucket: Bucket, unnamed: Unnamed) -> AsyncIterator[tuple[BatchHeader, Marker | None]]:
-    """Yield each batch's header and transaction marker. Stop at the object's trailing table, or at damage."""
+async def _batches(bucket: Bucket, unnamed: UnreferencedObject) -> AsyncIterator[tuple[BatchHeader, Marker | None]]:
+    """Yield each batch's header and transaction marker. Stop at the object's trailing table, or at corruption."""
     data = memoryview(b"")
     begin = 0
     position = 0

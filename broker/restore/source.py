@@ -17,7 +17,7 @@ from walrusmq.broker.metadata.floors import EPOCH_MS, ORIGIN_MS
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
 from walrusmq.broker.object_store.bucket import SNAPSHOTS, Bucket, ObjectMissing, Refused
-from walrusmq.broker.object_store.objects import DamagedObject
+from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.broker.object_store.old_folders import last_upload_in
 from walrusmq.broker.object_store.snapshot_objects import (
     SnapshotName,
@@ -49,7 +49,7 @@ class Source(NamedTuple):
     passed: SnapshotName
     """The newest snapshot that the URL matched.
 
-    If it differs from ``name``, the snapshots after ``name`` are damaged.
+    If it differs from ``name``, the snapshots after ``name`` are corrupt.
     """
 
 
@@ -165,7 +165,7 @@ class Sources:
         return max((self.by_folder[folder][0].taken_ms + CLOCKS_APART_MS for folder in clones), default=-1)
 
     async def load(self, names: list[SnapshotName], level: int = logging.WARNING) -> Source:
-        """Load the newest undamaged snapshot among ``names``. Damaged snapshots are logged at ``level``."""
+        """Load the newest undamaged snapshot among ``names``. Corrupt snapshots are logged at ``level``."""
         for name in reversed(names):
             image = ClusterImage()
             try:
@@ -173,7 +173,7 @@ class Sources:
                 await self._slicer.run(image.load_in_steps(content.image()))
                 if image.feature_level > FEATURE_LEVEL:
                     raise UnreadableSnapshot(f"it has feature level {image.feature_level}")
-            except (DamagedObject, ObjectMissing) as error:
+            except (CorruptObject, ObjectMissing) as error:
                 logger.log(level, "%s", error)
             except Refused as error:
                 if name == names[0]:

@@ -13,11 +13,13 @@ from walrusmq.broker.restore.source import CLOCKS_APART_MS
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import PartitionImage, TopicImage
-    from walrusmq.broker.restore.later_segments import Unnamed
+    from walrusmq.broker.restore.later_segments import UnreferencedObject
     from walrusmq.broker.restore.source import Source
 
 
-def find_unlisted(source: Source, topic: TopicImage, index: int, objects: Sequence[Unnamed]) -> StalePartition | None:
+def find_unlisted(
+    source: Source, topic: TopicImage, index: int, objects: Sequence[UnreferencedObject]
+) -> StalePartition | None:
     """Check a partition in a snapshot that doesn't list its stale ones, as those of 0.6.0 don't.
 
     It is stale if the snapshot doesn't know of a segment that was uploaded before the snapshot began.
@@ -35,7 +37,7 @@ def find_unlisted(source: Source, topic: TopicImage, index: int, objects: Sequen
     )
 
 
-def _is_older(found: Unnamed, source: Source) -> bool:
+def _is_older(found: UnreferencedObject, source: Source) -> bool:
     """Whether an upload began before the previous snapshot ended, or clearly before this one's time."""
     parent = source.description.parent if source.description else ""
     if parent and begun_at(found.key) <= int(parent.rpartition("/")[2].partition("-")[0]):

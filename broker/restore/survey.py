@@ -29,7 +29,7 @@ from walrusmq.segments.segment import place_of
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import PartitionImage, TopicImage
     from walrusmq.broker.object_store.downloads import Downloads
-    from walrusmq.broker.restore.later_segments import Unnamed
+    from walrusmq.broker.restore.later_segments import UnreferencedObject
     from walrusmq.runtime.time_slicer import TimeSlicer
     from walrusmq.segments.segment import SealedSegment
 
@@ -44,13 +44,13 @@ MAX_NAMED = 10
 """How many topics a line of the report lists."""
 
 
-class Missing(NamedTuple):
+class MissingRecords(NamedTuple):
     """Records that the old cluster had sealed or uploaded, but that can't be restored."""
 
     what: str
     why: str
     is_unreadable: bool = False
-    """Whether the records were uploaded, and their object is now missing or damaged."""
+    """Whether the records were uploaded, and their object is now missing or corrupt."""
 
     def __str__(self) -> str:
         return f"{self.what}: {self.why}"
@@ -74,7 +74,7 @@ class Survey:
         self._slicer = slicer
         self._reads_all = reads_all
 
-        self.missing: list[Missing] = []
+        self.missing: list[MissingRecords] = []
         described = source.description
         listed = described.stale_partitions if described else None
         self._lists_stale = listed is not None
@@ -185,7 +185,7 @@ class Survey:
                 if not self._lists_stale and (stale := staleness.find_unlisted(self.source, topic, index, own)):
                     self.stale[topic.name, index] = stale
 
-                await self._mend(partition, own, faults)
+                await self._repair(partition, own, faults)
 
                 later = [found for found in objects if found.segment_id >= partition.open.id]
                 if not is_newest:
@@ -193,7 +193,7 @@ class Survey:
                     later = [found for found in later if is_stale and begun_at(found.key) <= name.log_index]
                 if any(found.modified_ms <= shared_ms for found in later):
                     why = "they were stored after the snapshot, by this cluster or by a copy of it"
-                    self.missing.append(Missing(f"later segments of {topic.name}-{index}", why))
+                    self.missing.append(MissingRecords(f"later segments of {topic.name}-{index}", why))
 
                 own_later = [found for found in later if found.modified_ms > shared_ms]
                 await self._continue(topic, index, own_later, faults)
@@ -204,9 +204,11 @@ class Survey:
             is_new = any(begun_at(found.key) > name.log_index for found in objects)
             if is_newest and is_new and topic_id not in self._dropped:
                 why = "its topic or partition is newer than the snapshot"
-                self.missing.append(Missing(objects[0].key.rpartition("/")[0], why))
+                self.missing.append(MissingRecords(objects[0].key.rpartition("/")[0], why))
 
-    def _may_lack_tombstones(self, topic: TopicImage, partition: PartitionImage, later: Iterable[Unnamed]) -> bool:
+    def _may_lack_tombstones(
+        self, topic: TopicImage, partition: PartitionImage, later: Iterable[UnreferencedObject]
+    ) -> bool:
         """Whether the partition uses an object that was compacted ``delete.retention.ms`` after the snapshot."""
         retention_ms = int(self._configs_of(topic).get("delete.retention.ms", 0))
         expiry_ms = self.source.name.taken_ms + retention_ms - CLOCKS_APART_MS
@@ -219,7 +221,9 @@ class Survey:
         defaults = described.topic_defaults if described else {}
         return {**defaults, **topic.configs}
 
-    async def _mend(self, partition: PartitionImage, objects: Iterable[Unnamed], faults: Collection[str]) -> None:
+    async def _repair(
+        self, partition: PartitionImage, objects: Iterable[UnreferencedObject], faults: Collection[str]
+    ) -> None:
         """Use newer objects for the snapshot's sealed segments that have no object, or an unreadable object."""
         for unnamed in objects:
             if (place := place_of(partition.sealed, unnamed.segment_id)) is None:
@@ -237,7 +241,9 @@ class Survey:
 
             await self._use_merged(partition, [unnamed], faults)
 
-    async def _use_merged(self, partition: PartitionImage, objects: Iterable[Unnamed], faults: Collection[str]) -> None:
+    async def _use_merged(
+        self, partition: PartitionImage, objects: Iterable[UnreferencedObject], faults: Collection[str]
+    ) -> None:
         for unnamed in objects:  # a later generation may reach further back
             try:
                 if await later_segments.use_merged(self._downloads, partition, unnamed, faults):
@@ -251,7 +257,9 @@ class Survey:
         if segment.epochs:
             self._image.feature_level = max(self._image.feature_level, Feature.MERGES.level)
 
-    async def _continue(self, topic: TopicImage, index: int, later: Iterable[Unnamed], faults: Collection[str]) -> None:
+    async def _continue(
+        self, topic: TopicImage, index: int, later: Iterable[UnreferencedObject], faults: Collection[str]
+    ) -> None:
         partition = topic.partitions[index]
         bucket = self._downloads.bucket_at("")
         for segment_id, alike in groupby(later, attrgetter("segment_id")):
@@ -271,7 +279,7 @@ class Survey:
 
             await self._use_merged(partition, objects, faults)
             if partition.open.id <= segment_id:
-                self.missing.append(Missing(f"segment {segment_id} of {topic.name}-{index}", str(fault)))
+                self.missing.append(MissingRecords(f"segment {segment_id} of {topic.name}-{index}", str(fault)))
 
     def _record_stale(self, topic: TopicImage, index: int, partition: PartitionImage, faults: Collection[str]) -> None:
         stale = self.stale.get((topic.name, index))
@@ -287,7 +295,7 @@ class Survey:
             f"the snapshot has this partition as of {utc(stale.as_of_ms)}, {behind} before its own time. Later "
             "changes may be missing, and keys that were deleted since may be back"
         )
-        self.missing.insert(0, Missing(f"the latest changes of {stale}", why))
+        self.missing.insert(0, MissingRecords(f"the latest changes of {stale}", why))
 
     def _record_missing(
         self, topic: TopicImage, index: int, partition: PartitionImage, faults: dict[str, StoreError]
@@ -299,7 +307,9 @@ class Survey:
             is_unreadable = segment.stored_key in faults
             if is_unreadable or (is_stored and segment.size_bytes and not segment.stored_key):
                 what = f"offsets {segment.first_offset} to {segment.end_offset - 1} of {topic.name}-{index}"
-                self.missing.append(Missing(what, str(faults.get(segment.stored_key, "never stored")), is_unreadable))
+                self.missing.append(
+                    MissingRecords(what, str(faults.get(segment.stored_key, "never stored")), is_unreadable)
+                )
 
     def counts(self) -> dict[str, int]:
         """How many topics, segments, users and so on the restore recovers."""

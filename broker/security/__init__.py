@@ -2,7 +2,7 @@
 
 - ``authorizer`` decides what a principal may do, and ``denials`` counts and logs what it refuses.
 - ``acl_changes`` checks, adds and removes rules.
-- ``dead_letter_rights`` keeps dead letters from bypassing the rules.
+- ``dead_letter_acls`` keeps dead letters from bypassing the rules.
 - ``gateway_tokens`` tells a node which client a gateway's connection belongs to.
 - ``meters`` finds a client's quota, and how long it must pause.
 - On the HTTP ports, ``host_guard`` keeps other web sites out, ``page_guard`` requires a client certificate, and

@@ -2,8 +2,8 @@
 
 The gateway begins each *link* (its connection to a node, on behalf of one client) with a random token. The node asks
 the gateway who the token stands for, on their internal connection, which only the cluster's nodes can use. A token
-works once, and only for the node that it was made for. So no client can pose as a gateway, and a gateway has no rights
-of its own.
+works once, and only for the node that it was made for. So no client can pose as a gateway, and a gateway has no
+permissions of its own.
 """
 
 from __future__ import annotations

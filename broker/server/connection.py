@@ -70,13 +70,13 @@ _ADVICE = {
 }
 
 
-class Dispatching(Protocol):
+class RequestReceiver(Protocol):
     """The receiver of a connection's requests: the dispatcher, or a tracer in front of it."""
 
     def handle(self, connection: Connection, view: memoryview, start: int, end: int) -> None: ...
 
 
-class Listening(Protocol):
+class ConnectionOwner(Protocol):
     """The listener's interface, as a connection uses it."""
 
     limits: ConnectionLimits
@@ -132,7 +132,7 @@ class Connection(ClientSocket):
         "when_lost",
     )
 
-    def __init__(self, listener: Listening, dispatcher: Dispatching, port: Port) -> None:
+    def __init__(self, listener: ConnectionOwner, dispatcher: RequestReceiver, port: Port) -> None:
         super().__init__(port, listener.clock, listener.closing_lines)
         self._listener = listener
         self._metrics = listener.metrics
@@ -193,7 +193,7 @@ class Connection(ClientSocket):
         """
         self.login = login
 
-    def dispatch_to(self, dispatcher: Dispatching) -> None:
+    def dispatch_to(self, dispatcher: RequestReceiver) -> None:
         """Pass further requests to this dispatcher. A tracer is swapped in and out, so it costs nothing while off."""
         self.dispatcher = dispatcher
 

@@ -67,13 +67,13 @@ FramedOutcome: TypeAlias = Outcome | bytes | list[Any] | Coroutine[Any, Any, "Fr
 
 Function = Callable[[Any, Any], Outcome]
 """A handler. Its arguments are the decoded request and the request's context."""
-Remember = Callable[[Any, memoryview, Any, "Route"], "FastPath | None"]
+FastPathFactory = Callable[[Any, memoryview, Any, "Route"], "FastPath | None"]
 """Creates a fast path from a request that was just served, its frame, its context and its route."""
 FunctionType = TypeVar("FunctionType", bound=Function)
 
 _functions: dict[type, Function] = {}
 _long_functions: dict[type, Function] = {}
-_remember: dict[type, Remember] = {}
+_fast_path_factories: dict[type, FastPathFactory] = {}
 _needs: dict[type, Any] = {}
 
 
@@ -93,7 +93,7 @@ def handles(request: type, *, needs: Any = None) -> Callable[[FunctionType], Fun
     A request may have 100,000 elements: a coroutine function goes through them with `TimeSlicer.each`, so that nothing
     holds up the event loop.
 
-    ``needs`` are the rights that the request needs: see ``handlers/guards/needs.py``.
+    ``needs`` are the permissions that the request needs: see ``handlers/guards/needs.py``.
     """
 
     def register(function: FunctionType) -> FunctionType:
@@ -117,11 +117,11 @@ def handles_long(request: type) -> Callable[[FunctionType], FunctionType]:
     return register
 
 
-def fast_path(request: type) -> Callable[[Remember], Remember]:
+def fast_path(request: type) -> Callable[[FastPathFactory], FastPathFactory]:
     """Register a function that returns a fast path for similar requests: a `FastPath`, or None."""
 
-    def register(function: Remember) -> Remember:
-        _remember[request] = function
+    def register(function: FastPathFactory) -> FastPathFactory:
+        _fast_path_factories[request] = function
         return function
 
     return register
@@ -192,7 +192,7 @@ class Route:
 
         self.function = _functions[api.request]
         self.long_function = _long_functions.get(api.request, self.function)
-        self.remember = _remember.get(api.request)
+        self.remember = _fast_path_factories.get(api.request)
         self.needs = _needs[api.request]
 
         self.request = api.request
@@ -207,12 +207,12 @@ class Route:
         self.prefix_bytes = 5 if is_flexible else 4
 
 
-class Places(NamedTuple):
+class ErrorFields(NamedTuple):
     """Where a response class, or a struct in one, has error codes."""
 
     has_own: bool
-    lists: tuple[tuple[str, Places], ...]
-    """The name and the `Places` of each list field whose structs contain error codes, at any depth."""
+    lists: tuple[tuple[str, ErrorFields], ...]
+    """The name and the `ErrorFields` of each list field whose structs contain error codes, at any depth."""
 
 
 def count_errors(response: Any, api_key: int, metrics: Metrics) -> None:
@@ -223,27 +223,27 @@ def count_errors(response: Any, api_key: int, metrics: Metrics) -> None:
 
 def errors_counted(response: Any, api_key: int, metrics: Metrics) -> Steps[None]:
     """Like `count_errors`, in steps, one struct at a time."""
-    return _count(response, _places(schema_of(type(response))), api_key, metrics)
+    return _count(response, _error_fields(schema_of(type(response))), api_key, metrics)
 
 
-def _count(structure: Any, places: Places, api_key: int, metrics: Metrics) -> Steps[None]:
-    if places.has_own and structure.error_code:
+def _count(structure: Any, error_fields: ErrorFields, api_key: int, metrics: Metrics) -> Steps[None]:
+    if error_fields.has_own and structure.error_code:
         metrics.count_error(api_key, int(structure.error_code))
     yield
-    for name, inner in places.lists:
+    for name, inner in error_fields.lists:
         for element in getattr(structure, name) or ():
             yield from _count(element, inner, api_key, metrics)
 
 
 @cache
-def _places(schema: Schema) -> Places:
+def _error_fields(schema: Schema) -> ErrorFields:
     """Find a schema's error codes. The result is cached, since a response may have a struct for each partition."""
     lists = [
-        (field.name, _places(schema_of(field.type.element)))
+        (field.name, _error_fields(schema_of(field.type.element)))
         for field in schema.fields
         if isinstance(field.type, Array) and is_declared(field.type.element)
     ]
-    return Places(
+    return ErrorFields(
         has_own=any(field.name == ERROR_CODE for field in schema.fields),
         lists=tuple((name, inner) for name, inner in lists if inner.has_own or inner.lists),
     )

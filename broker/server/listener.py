@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.server.client_activity import OneRecordConnection
-from walrusmq.broker.server.connection import Connection, Dispatching
+from walrusmq.broker.server.connection import Connection, RequestReceiver
 from walrusmq.broker.server.ports import Port
 from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemory
 from walrusmq.metrics.counters import Metrics
@@ -19,7 +19,7 @@ from walrusmq.runtime.awake_clock import AwakeClock
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.sockets import has_closed
-from walrusmq.runtime.tasks import end_task, in_step
+from walrusmq.runtime.tasks import aligned_delay_s, end_task
 from walrusmq.runtime.time_slicer import FIRST_S, TimeSlicer
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ class Listener:
 
     def __init__(
         self,
-        dispatcher: Dispatching,
+        dispatcher: RequestReceiver,
         limits: ConnectionLimits,
         max_frame_bytes: int,
         clock: Clock,
@@ -98,7 +98,7 @@ class Listener:
         self.dispatcher = dispatcher
         self._by_address: Counter[str] = Counter()
         self._is_empty = asyncio.Event()
-        self._turns_all_away = False
+        self._rejects_all = False
         self._idle_task: asyncio.Task[None] | None = None
         self._unread_timer: asyncio.TimerHandle | None = None
 
@@ -148,7 +148,7 @@ class Listener:
             )
         self._idle_task = asyncio.create_task(self._close_idle_connections(), name="idle connections")
 
-    def dispatch_to(self, dispatcher: Dispatching) -> None:
+    def dispatch_to(self, dispatcher: RequestReceiver) -> None:
         """Use this dispatcher for all current and future connections. Tracing can be turned on and off at run time."""
         self.dispatcher = dispatcher
         for connection in self.connections:
@@ -175,14 +175,14 @@ class Listener:
         for port in self.ports:
             port.stop_accepting()
 
-    def turn_all_away(self, is_on: bool) -> None:
+    def reject_all(self, is_on: bool) -> None:
         """Close all connections, and refuse new ones for as long as ``is_on``. The clients then try other nodes."""
-        self._turns_all_away = is_on
+        self._rejects_all = is_on
         if is_on:
             for connection in list(self.connections):
                 connection.abort()
 
-    def hang_up_all(self) -> None:
+    def disconnect_all(self) -> None:
         """Disconnect all current clients. Another thread calls this while the event loop is blocked."""
         for connection in self.connections.copy():
             connection.hang_up()
@@ -227,11 +227,11 @@ class Listener:
         limits = self.limits
         count = len(self.connections)
         most = limits.connections_by_address.get(connection.peer_host, limits.connections_per_address)
-        if self._turns_all_away:
+        if self._rejects_all:
             connection.abort()
         elif self._by_address[connection.peer_host] > most:
             reported = f"max.connections.per.ip is {most}"
-            self._turn_away(connection, "max.connections.per.ip", reported)
+            self._reject(connection, "max.connections.per.ip", reported)
         elif count > limits.connections:
             self._make_room(connection, "max.connections", f"max.connections is {limits.connections}")
         elif limits.connections_for_files is not None and count > limits.connections_for_files:
@@ -330,7 +330,7 @@ class Listener:
         """Close an idle connection to make room for a new one, or the new one if none is idle."""
         idle = self._next_idle(connection)
         if idle is None:
-            self._turn_away(connection, reason, reported)
+            self._reject(connection, reason, reported)
             return
         self.metrics.count_refusal(reason)
         more = self._refusal_lines.admit(self.clock.monotonic())
@@ -365,7 +365,7 @@ class Listener:
                 return connection
         return None
 
-    def _turn_away(self, connection: Connection, reason: str, reported: str) -> None:
+    def _reject(self, connection: Connection, reason: str, reported: str) -> None:
         self.metrics.count_refusal(reason)
         more = self._refusal_lines.admit(self.clock.monotonic())
         if more is not None:
@@ -376,7 +376,7 @@ class Listener:
         idle_s = self.limits.idle_ms / 1000
         paused_s = self._awake.paused_s()
         while True:
-            await asyncio.sleep(in_step(min(IDLE_CHECK_S, idle_s / 4)))
+            await asyncio.sleep(aligned_delay_s(min(IDLE_CHECK_S, idle_s / 4)))
             now_s = self.clock.monotonic()
             paused_before_s = paused_s
             paused_s = self._awake.paused_s()

@@ -44,7 +44,7 @@ MAX_WAITING = 1000
 #: The limit on passwords and tokens that wait to be checked. One address may use half, which is a few seconds of work.
 MAX_QUEUED = 1024
 #: The burst and the rate of failed logins that an address is allowed. Beyond them, all its logins are delayed.
-FAILURES_AT_ONCE = 20
+FAILURE_BURST = 20
 FAILURES_PER_S = 10
 #: The length of that delay, as a multiple of connection.failed.authentication.delay.ms.
 HELD_BACK_DELAYS = 10
@@ -169,7 +169,7 @@ class Logins:
         after many failures from an address, its correct passwords are delayed too.
         """
         delay_s = self.rules.failure_delay_ms / 1000
-        if (self._forgiven_at.get(host, 0.0) - perf_counter()) * FAILURES_PER_S > FAILURES_AT_ONCE:
+        if (self._forgiven_at.get(host, 0.0) - perf_counter()) * FAILURES_PER_S > FAILURE_BURST:
             await asyncio.sleep(min(delay_s * HELD_BACK_DELAYS, self.rules.timeout_ms / 1000 * HELD_BACK_FRACTION))
         answer_at = perf_counter() + delay_s
         try:
@@ -183,7 +183,7 @@ class Logins:
     def _count_guess(self, host: str) -> None:
         now_s = perf_counter()
         forgiven_at = max(now_s, self._forgiven_at.get(host, 0.0)) + 1 / FAILURES_PER_S
-        _remember(self._forgiven_at, host, min(forgiven_at, now_s + 2 * FAILURES_AT_ONCE / FAILURES_PER_S))
+        _remember(self._forgiven_at, host, min(forgiven_at, now_s + 2 * FAILURE_BURST / FAILURES_PER_S))
 
     def count_success(self, mechanism: str) -> None:
         """Count a connection's login."""

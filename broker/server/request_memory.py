@@ -145,7 +145,7 @@ class HeldElements:
         self._budget.give_back(self._host, self.count)
 
 
-class Waiting(Protocol):
+class PausedConnection(Protocol):
     """A connection that has stopped reading because memory is short."""
 
     def resume_after_memory(self) -> None:
@@ -167,7 +167,7 @@ class RequestMemory:
         self.kept_bytes = 0
         self.pool = BufferPool()
         self.elements = FairBudget(MAX_HELD_ELEMENTS)
-        self._waiting: deque[Waiting] = deque()
+        self._waiting: deque[PausedConnection] = deque()
 
     @property
     def used_bytes(self) -> int:
@@ -222,7 +222,7 @@ class RequestMemory:
         view = memoryview(self._receive_buffer)
         self.receive_view = view[:SHORT_RECEIVE_BYTES] if self.is_short else view
 
-    def wait(self, connection: Waiting) -> None:
+    def wait(self, connection: PausedConnection) -> None:
         """Resume a connection once there is enough memory."""
         self._waiting.append(connection)
 

@@ -21,10 +21,10 @@ from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import DEFAULT_COUNT
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
-from walrusmq.broker.partitions.peer_requests import append_handed_over
+from walrusmq.broker.partitions.peer_requests import append_forwarded_batch
 from walrusmq.broker.partitions.pending_reads import read_when_ready
 from walrusmq.broker.placement.topic_planner import TopicPlanner
-from walrusmq.broker.security.dead_letter_rights import would_gain_copies
+from walrusmq.broker.security.dead_letter_acls import would_gain_copies
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.settings.group_configs import accepts_dead_letters
 from walrusmq.broker.shares.share_partition import Counts, Rules, State
@@ -42,7 +42,7 @@ from walrusmq.protocol.messages.internal.hand_over_batches import BatchOutcome, 
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.header import HEADER_BYTES
 from walrusmq.protocol.records.record_bytes import unpack, walk
-from walrusmq.protocol.records.scan import DamagedLog, scan_headers
+from walrusmq.protocol.records.scan import CorruptLog, scan_headers
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.waits import Deferred
 from walrusmq.segments.leader.partition import Partition
@@ -51,7 +51,7 @@ from walrusmq.segments.log.producers import UNKNOWN_SENDER
 
 logger = logging.getLogger("walrusmq.shares")
 
-MAX_LETTERS_AT_ONCE = 200
+MAX_DEAD_LETTERS_PER_WRITE = 200
 MAX_BATCH_BYTES = 1 << 20
 """The limit on a batch of dead letters, not counting the first one."""
 READ_BYTES = 1 << 18
@@ -104,7 +104,7 @@ class DeadLetters:
             contents, end_offset = await _read(source, [offset for offset, _, _ in dead])
             dead = [(offset, deliveries, state) for offset, deliveries, state in dead if offset < end_offset]
 
-        letters: list[Record] = []
+        dead_letters: list[Record] = []
         size = HEADER_BYTES
         now_ms = self._node.clock.now_ms()
         for offset, deliveries, state in dead:
@@ -121,18 +121,18 @@ class DeadLetters:
             key, value = contents.get(offset, (None, None))
             header_bytes = sum(len(name) + len(note) for name, note in headers)
             size += RECORD_BYTES + len(key or b"") + len(value or b"") + header_bytes
-            if letters and size > min(max_bytes, MAX_BATCH_BYTES):
+            if dead_letters and size > min(max_bytes, MAX_BATCH_BYTES):
                 break
             if size > max_bytes and (key or value):
                 logger.warning(
                     "offset %d of %s is too large for %s: its dead letter has no copy", offset, source, topic.name
                 )
                 key = value = None
-            letters.append(Record(len(letters), now_ms, key, value, headers))
+            dead_letters.append(Record(len(dead_letters), now_ms, key, value, headers))
 
-        await self._append(topic, source.index % len(topic.partitions), encode_batch(letters))
-        self._counts.dead_letters += len(letters)
-        return [offset for offset, _, _ in dead[: len(letters)]]
+        await self._append(topic, source.index % len(topic.partitions), encode_batch(dead_letters))
+        self._counts.dead_letters += len(dead_letters)
+        return [offset for offset, _, _ in dead[: len(dead_letters)]]
 
     async def _may_copy(self, group_id: str, source: str, target: str) -> bool:
         node = self._node
@@ -174,14 +174,14 @@ class DeadLetters:
         partition = self._led.get(topic.id, index)
         if partition is None:
             forwarded = Deferred()
-            letters = QueuedBatch(memoryview(batch), forwarded.resolve, UNKNOWN_SENDER, None)
-            self._led.hand_overs.forward((topic.id, index), letters)
+            dead_letters = QueuedBatch(memoryview(batch), forwarded.resolve, UNKNOWN_SENDER, None)
+            self._led.batch_forwarder.forward((topic.id, index), dead_letters)
             if isinstance(error := await forwarded.wait(), KafkaError):
                 raise error_for(error.code, str(error))
             return
 
         appended: asyncio.Future[BatchOutcome] = asyncio.get_running_loop().create_future()
-        append_handed_over(
+        append_forwarded_batch(
             self._led.appends, partition, HandedOverBatch(sender=UNKNOWN_SENDER, records=batch), appended
         )
         if (outcome := await appended).error_code:
@@ -203,7 +203,7 @@ async def _read(source: Partition, offsets: list[int]) -> tuple[Contents, int]:
 
     try:
         return await source.resources.searches.run(partial(_find, source, records, offsets))
-    except (OSError, DamagedLog) as error:
+    except (OSError, CorruptLog) as error:
         raise KafkaStorageError(f"{source} can't be read at offset {offsets[0]}: {error}") from error
     finally:
         if isinstance(records, FileRegion):
@@ -236,7 +236,7 @@ def _find(source: Partition, records: FileRegion | bytes, offsets: list[int]) ->
                     size += key_bytes + value_bytes
                     if size > MAX_BATCH_BYTES or offset == offsets[-1]:
                         return contents, offset + 1
-        except KafkaError as error:  # the damage may be why the records were rejected
+        except KafkaError as error:  # the corruption may be why the records were rejected
             logger.warning(
                 "offset %d of %s is unreadable, so its dead letters have no copy: %s", header.base_offset, source, error
             )

@@ -33,7 +33,7 @@ LINES_PER_S = 1
 MAX_QUEUES = 50_000
 
 
-class Waiting(Protocol):
+class PendingFetch(Protocol):
     """A fetch in progress."""
 
     def end(self) -> None: ...
@@ -46,7 +46,7 @@ class FetchingMember:
     queues: dict[PartitionKey, LedQueue] = field(default_factory=dict)
     may_have_spare: bool = False
     """Whether ``queues`` may include partitions that the session has dropped, but in which it still holds records."""
-    fetch: Waiting | None = None
+    fetch: PendingFetch | None = None
 
 
 class QueueStatus(NamedTuple):
@@ -75,13 +75,13 @@ class Deliveries:
         self._led = led
         self._slicer = node.slicer
         self._queues: dict[ShareKey, LedQueue] = {}
-        letters = DeadLetters(node, led, self.counts)
+        dead_letters = DeadLetters(node, led, self.counts)
         self._parts = QueueParts(
             node=node,
             store=store,
             rules=self.rules,
             reader=Reader(),
-            letters=letters,
+            dead_letters=dead_letters,
             counts=self.counts,
             tasks=Tasks(logger),
             lines=LogBudget(LINES_PER_S),

@@ -15,7 +15,7 @@ from typing import Protocol
 from walrusmq.broker.groups.share.share_state import NO_OFFSET, ShareKey
 from walrusmq.broker.groups.share_store import ShareStore
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.shares.dead_letters import MAX_LETTERS_AT_ONCE, DeadLetters
+from walrusmq.broker.shares.dead_letters import MAX_DEAD_LETTERS_PER_WRITE, DeadLetters
 from walrusmq.broker.shares.group_rules import GroupRules
 from walrusmq.broker.shares.reading import Delivery, FetchLimits, Reader
 from walrusmq.broker.shares.share_partition import Acknowledgement, Counts, SharePartition
@@ -62,7 +62,7 @@ class QueueParts:
     store: ShareStore
     rules: GroupRules
     reader: Reader
-    letters: DeadLetters
+    dead_letters: DeadLetters
     counts: Counts
     tasks: Tasks
     lines: LogBudget
@@ -413,7 +413,7 @@ class LedQueue:
         """Store that the records were given up, then write their dead letters, and only then mark them as done."""
         backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
         while state.has_dead and self.error is None:
-            dead = state.dead(MAX_LETTERS_AT_ONCE)
+            dead = state.dead(MAX_DEAD_LETTERS_PER_WRITE)
             stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
             self._when_stored(settles(stored))
 
@@ -421,7 +421,7 @@ class LedQueue:
                 if (failure := await stored) is not None:
                     raise failure
                 self._serving()
-                offsets = await self._parts.letters.write(self.key.group_id, self.partition, dead, state.rules)
+                offsets = await self._parts.dead_letters.write(self.key.group_id, self.partition, dead, state.rules)
             except KafkaError as error:
                 if self.error is None:
                     self._report("can't write its dead letters, so their records stay in the queue", error)

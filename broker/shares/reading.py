@@ -20,7 +20,7 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import CONTROL, TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES
-from walrusmq.protocol.records.scan import DamagedLog, scan_headers
+from walrusmq.protocol.records.scan import CorruptLog, scan_headers
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed, read_records
 from walrusmq.segments.segment import Abort
@@ -112,7 +112,7 @@ class Reader:
             if walk.ends:
                 max_records = limits.max_records if limits.is_strict else None
                 acquired = state.acquire(limits.member_id, walk.ends[-1], max_records, now_ms)
-        except (DamagedLog, OSError) as error:
+        except (CorruptLog, OSError) as error:
             self.forget(partition)
             partition.mark_suspect(offset)
             raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}") from error
@@ -179,7 +179,7 @@ class Reader:
 
 
 def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartition, limits: FetchLimits) -> _Walk:
-    """Scan the batch headers, starting at ``offset``, up to the fetch's limits. Raises DamagedLog, OSError."""
+    """Scan the batch headers, starting at ``offset``, up to the fetch's limits. Raises CorruptLog, OSError."""
     walk = _Walk()
     reach = state.reach(limits.max_records)
     covered = offset
@@ -197,7 +197,7 @@ def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartitio
         if end <= offset:
             continue
         if not first < end <= high_watermark or (ends and first < covered):
-            raise DamagedLog(at, f"a batch of offsets {first} to {end - 1}")
+            raise CorruptLog(at, f"a batch of offsets {first} to {end - 1}")
 
         batch_bytes = header.batch_length + LOG_OVERHEAD_BYTES
         size += batch_bytes

@@ -171,7 +171,7 @@ class SharePartition:
                 self._extend(last + 1, AVAILABLE, deliveries)
             else:
                 self._extend(last + 1, DONE)
-        self._tidy()
+        self._merge_runs()
 
     def stored(self) -> list[StoredRun]:
         """The runs to store with the start offset.
@@ -250,7 +250,7 @@ class SharePartition:
             self._counts.delivered += size
             left -= size
 
-        self._tidy()
+        self._merge_runs()
         return acquired
 
     def _redelivery_limit(self, deliveries: int, size: int) -> int | None:
@@ -277,7 +277,7 @@ class SharePartition:
                     run.state = DONE
                     run.deliveries = 0
                     self.has_changed = True
-        self._tidy()
+        self._merge_runs()
 
     def skip_deleted(self, log_start_offset: int) -> int:
         """Finish the available offsets that the log has deleted. Returns how many there were."""
@@ -294,7 +294,7 @@ class SharePartition:
             self.start_offset = min(self.start_offset, log_end_offset)
             self.end_offset = log_end_offset
             self.has_changed = True
-            self._tidy()
+            self._merge_runs()
 
     def acknowledge(self, holder: str, acknowledgements: Sequence[Acknowledgement], now_ms: int) -> None:
         """Apply all acknowledgements or none. Offsets below the start offset are ignored.
@@ -323,7 +323,7 @@ class SharePartition:
                     self._give_back(run)
                 else:
                     self._finish(run, REJECTED if verdict is REJECT else DONE)
-        self._tidy()
+        self._merge_runs()
 
     def release(self, holder: str) -> None:
         """Release all records that a member holds."""
@@ -356,7 +356,7 @@ class SharePartition:
             for run in self._between(offset, offset + 1):
                 if run.state in (EXHAUSTED, REJECTED):
                     self._finish(run, DONE)
-        self._tidy()
+        self._merge_runs()
 
     @property
     def next_expiry_ms(self) -> int | None:
@@ -387,7 +387,7 @@ class SharePartition:
         count = sum(run.end - run.first for run in runs)
         for run in runs:
             self._give_back(run)
-        self._tidy()
+        self._merge_runs()
         return count
 
     def _give_back(self, run: OffsetRun) -> None:
@@ -437,7 +437,7 @@ class SharePartition:
         run.end = offset
         return index + 1
 
-    def _tidy(self) -> None:
+    def _merge_runs(self) -> None:
         """Merge equal neighbouring runs. Drop finished runs from the start, and undelivered offsets from the end."""
         runs: list[OffsetRun] = []
         last = None

@@ -20,7 +20,7 @@ from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.transactions import transaction as rules
-from walrusmq.broker.transactions.shard import NoRoom, Request, Rule, TransactionShard
+from walrusmq.broker.transactions.shard import Request, Rule, TransactionMemoryFull, TransactionShard
 from walrusmq.broker.transactions.transaction import (
     NOBODY,
     TRANSACTION_RECORDS,
@@ -217,7 +217,7 @@ class TransactionCoordinator:
                 self._submit(transactional_id, Request(rule, None)).when_done(submitted)
 
         def submitted(outcome: Transaction | KafkaError) -> None:
-            if isinstance(outcome, NoRoom):
+            if isinstance(outcome, TransactionMemoryFull):
                 self._tasks.run(ask_with_more_room(), "making room for a transaction")
             else:
                 answer(outcome)
@@ -313,10 +313,10 @@ class TransactionCoordinator:
             idle = [key async for key in self._slicer.each(shard.ids) if shard.is_idle(key, since_ms)]
             await self._forget(shard, idle, since_ms)
 
-    async def _make_room(self, refusal: NoRoom) -> None:
+    async def _make_room(self, refusal: TransactionMemoryFull) -> None:
         await self._evictions.outcome(refusal.owner, partial(self._evict, refusal))
 
-    async def _evict(self, refusal: NoRoom) -> None:
+    async def _evict(self, refusal: TransactionMemoryFull) -> None:
         """Evict the ids that have been idle longest. Addresses that use less memory than the refused one are spared.
 
         An id is also kept if its producer has fenced an earlier instance. If the id were forgotten, the fenced instance
@@ -401,7 +401,7 @@ class TransactionCoordinator:
             request.connected_ms = self.shards.time_ms(client.connected_s)
 
         outcome: Transaction | KafkaError = await self._submit(key, request).wait()
-        if isinstance(outcome, NoRoom):
+        if isinstance(outcome, TransactionMemoryFull):
             await self._make_room(outcome)
             outcome = await self._submit(key, request).wait()
 

@@ -61,7 +61,7 @@ Key = tuple[str, int]
 AppendMarker = Callable[[Partition, Marker, Acknowledged], None]
 
 
-class Sending:
+class PendingMarkers:
     """One transaction's markers, until all are acknowledged."""
 
     __slots__ = ("backoff", "done", "due", "failed", "is_cancelled", "marker", "timer", "unacknowledged")
@@ -93,7 +93,7 @@ class Markers:
         self._led = led
         self._cluster = cluster
         self._append_to_offsets = append_to_offsets
-        self._paused: dict[Sending, None] = {}
+        self._paused: dict[PendingMarkers, None] = {}
         self._batcher = NodeBatcher(self._request, MAX_MARKERS, MAX_REQUESTS)
         self._tasks = Tasks(logger)
         self._is_stopped = False
@@ -108,9 +108,9 @@ class Markers:
                 sending.timer.cancel()
         await self._tasks.end()
 
-    def send(self, marker: Marker, partitions: Iterable[Key], done: Callable[[], None]) -> Sending:
+    def send(self, marker: Marker, partitions: Iterable[Key], done: Callable[[], None]) -> PendingMarkers:
         """Call ``done`` once all the partitions have acknowledged the marker. That may be before this returns."""
-        sending = Sending(marker, partitions, done)
+        sending = PendingMarkers(marker, partitions, done)
         if sending.due:
             self._send_due(sending)
         else:
@@ -173,7 +173,7 @@ class Markers:
                 waiting.withdraw()
         return WriteMarkersResponse(error_codes=list(codes.values))
 
-    def _send_due(self, sending: Sending) -> None:
+    def _send_due(self, sending: PendingMarkers) -> None:
         elsewhere: dict[int, list[tuple[Key, MarkedPartition]]] = {}
 
         def step() -> bool:
@@ -190,7 +190,9 @@ class Markers:
 
         self._slicer.work_off(step)
 
-    def _route(self, sending: Sending, key: Key, elsewhere: dict[int, list[tuple[Key, MarkedPartition]]]) -> None:
+    def _route(
+        self, sending: PendingMarkers, key: Key, elsewhere: dict[int, list[tuple[Key, MarkedPartition]]]
+    ) -> None:
         """Append the marker if this node leads the partition. Otherwise add it to ``elsewhere``, or retry later."""
         name, index = key
         topic = self._image.topics_by_name.get(name)
@@ -209,7 +211,9 @@ class Markers:
         else:
             self._pause(sending, key)
 
-    async def _send_to(self, node_id: int, sending: Sending, places: Sequence[tuple[Key, MarkedPartition]]) -> None:
+    async def _send_to(
+        self, node_id: int, sending: PendingMarkers, places: Sequence[tuple[Key, MarkedPartition]]
+    ) -> None:
         producer_id, epoch, number, is_commit = sending.marker
         marker = MarkerToWrite(
             producer_id=producer_id,
@@ -237,7 +241,7 @@ class Markers:
         codes = iter(response.error_codes)
         return [list(islice(codes, len(marker.partitions))) for marker in markers]
 
-    def _settle(self, sending: Sending, key: Key, error: KafkaError | None) -> None:
+    def _settle(self, sending: PendingMarkers, key: Key, error: KafkaError | None) -> None:
         if error is not None:
             logger.debug("%s-%d didn't take the marker of producer %d: %s", *key, sending.marker.producer_id, error)
             self._pause(sending, key)
@@ -246,13 +250,13 @@ class Markers:
         if not (sending.unacknowledged or sending.is_cancelled):
             sending.done()
 
-    def _pause(self, sending: Sending, key: Key) -> None:
+    def _pause(self, sending: PendingMarkers, key: Key) -> None:
         sending.failed.add(key)
         if sending.timer is None and not (sending.is_cancelled or self._is_stopped):
             sending.timer = asyncio.get_running_loop().call_later(sending.backoff.advance_s(), self._resend, sending)
             self._paused[sending] = None
 
-    def _resend(self, sending: Sending) -> None:
+    def _resend(self, sending: PendingMarkers) -> None:
         assert sending.timer is not None, "only paused markers are resent"
         sending.timer.cancel()
         sending.timer = None

@@ -51,7 +51,7 @@ Rule = Callable[[Transaction | None, int], Transaction]
 """Computes an id's next state from its stored state and the time in ms. See ``transaction.py``."""
 
 
-class NoRoom(PolicyViolation):
+class TransactionMemoryFull(PolicyViolation):
     """A client address has used up its part of ``max.transactions.bytes``. Evicting idle ids may make room."""
 
     owner = ""
@@ -86,7 +86,7 @@ class _Entry:
     """The memory for the id, and for its partitions."""
     is_writing: bool = False
     waiting: list[Request] = field(default_factory=list)
-    ender: Request | None = None
+    end_txn_request: Request | None = None
     """The request that has decided the transaction, while it waits for the markers."""
     store_at_ms: int | None = None
     """When to store the completion, or to retry the abort of a transaction that has timed out."""
@@ -162,7 +162,7 @@ class TransactionShard:
         request.until_ms = now_ms + CONCURRENT_WAIT_MS
         if not self._run(key, entry, request, now_ms):
             entry.waiting.append(request)
-        self._tidy(key, entry)
+        self._drop_if_unused(key, entry)
 
     def postpone(self, key: str, pause: Pause) -> None:
         """Extend the deadline of an ongoing transaction."""
@@ -176,8 +176,8 @@ class TransactionShard:
         if entry is None:
             return
 
-        if entry.ender is not None and now_ms >= entry.ender.until_ms:
-            self._answer_ender(entry)
+        if entry.end_txn_request is not None and now_ms >= entry.end_txn_request.until_ms:
+            self._answer_end_txn(entry)
         while entry.waiting and now_ms >= entry.waiting[0].until_ms:
             error = ConcurrentTransactions("the last change to this transactional id isn't over yet")
             self.effects.append(Reply(entry.waiting.pop(0).to, error))
@@ -186,7 +186,7 @@ class TransactionShard:
         stored = entry.stored
         if stored is not None and due_ms is not None and now_ms >= due_ms:
             self._write(key, entry, fenced(stored, now_ms) if stored.state is State.ONGOING else stored, None)
-        self._tidy(key, entry)
+        self._drop_if_unused(key, entry)
 
     def remove(self, keys: Sequence[str], since_ms: int, to: object) -> None:
         """Forget those of these ids that are still idle. The reply is None or a KafkaError."""
@@ -261,7 +261,7 @@ class TransactionShard:
 
     def _check_room(self, owner: str, more_bytes: int) -> None:
         if not self._memory.has_room(owner, more_bytes):
-            error = NoRoom(
+            error = TransactionMemoryFull(
                 f"transactions from {owner} hold {self._memory.held_by(owner):,} of the {self._memory.used:,} bytes in "
                 f"use, and max.transactions.bytes is {self._memory.capacity:,}"
             )
@@ -314,7 +314,7 @@ class TransactionShard:
         elif request.repeats_after_abort:
             entry.waiting.insert(0, request)
         else:
-            entry.ender = request
+            entry.end_txn_request = request
             request.until_ms = now_ms + MARKERS_WAIT_MS
 
     def _send_markers(self, key: str, entry: _Entry) -> None:
@@ -324,23 +324,23 @@ class TransactionShard:
         def sent(now_ms: int) -> None:
             self._apply(key, entry, completed(decided, now_ms))
             entry.store_at_ms = now_ms + STORE_LATER_MS
-            self._answer_ender(entry)
+            self._answer_end_txn(entry)
             self._run_waiting(key, entry, now_ms)
 
         partitions = [(topic, index) for topic, held in decided.partitions.items() for index in held]
         self.effects.append(Send(decided.marker, partitions, sent))
 
-    def _answer_ender(self, entry: _Entry) -> None:
-        if entry.ender is not None:
-            self.effects.append(Reply(entry.ender.to, entry.stored))
-            entry.ender = None
+    def _answer_end_txn(self, entry: _Entry) -> None:
+        if entry.end_txn_request is not None:
+            self.effects.append(Reply(entry.end_txn_request.to, entry.stored))
+            entry.end_txn_request = None
 
     def _fail(self, to: object, error: KafkaError, _: int) -> None:
         self.effects.append(Reply(to, error))
 
     def _run_waiting(self, key: str, entry: _Entry, now_ms: int) -> None:
         entry.waiting = [request for request in entry.waiting if not self._run(key, entry, request, now_ms)]
-        self._tidy(key, entry)
+        self._drop_if_unused(key, entry)
 
     def _apply(self, key: str, entry: _Entry, stored: Transaction | None) -> None:
         if entry.stored is not None:
@@ -365,7 +365,7 @@ class TransactionShard:
             if size_bytes:
                 self._memory.reserve(owner, size_bytes)
 
-    def _tidy(self, key: str, entry: _Entry) -> None:
+    def _drop_if_unused(self, key: str, entry: _Entry) -> None:
         if entry.stored is None and not entry.is_writing and not entry.waiting:
             del self._entries[key]
             self.effects.append(Alarm(key, None))
@@ -384,7 +384,7 @@ class TransactionShard:
         first_waiting = entry.waiting[0] if entry.waiting else None
         times = [
             self._due_ms(entry),
-            *(request.until_ms for request in (entry.ender, first_waiting) if request is not None),
+            *(request.until_ms for request in (entry.end_txn_request, first_waiting) if request is not None),
         ]
         at_ms = min((time_ms for time_ms in times if time_ms is not None), default=None)
         if at_ms is not None:

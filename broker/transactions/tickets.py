@@ -74,7 +74,7 @@ Answers = list[int | KafkaError]
 Done = Callable[[Ticket | KafkaError], None]
 
 
-class Question(NamedTuple):
+class TicketKey(NamedTuple):
     """Whose transaction a ticket is for."""
 
     transactional_id: str
@@ -92,7 +92,7 @@ class Tickets:
         self._clock = parts.clock
         self._cluster = cluster
         self._coordinator = coordinator
-        self._gathering: dict[Question, list[tuple[Key, Done]]] = {}
+        self._gathering: dict[TicketKey, list[tuple[Key, Done]]] = {}
         """The partitions of the questions that will be asked in the next iteration of the loop."""
         self._batcher = NodeBatcher(self._request, MAX_QUESTIONS, MAX_REQUESTS)
         self._tasks = Tasks(logger)
@@ -120,7 +120,7 @@ class Tickets:
         """See `TicketSource.request`. A producer's requests within one loop iteration become one question."""
         if self._is_stopped:
             return
-        question = Question(origin.transactional_id, producer_id, epoch, origin.adds_partition)
+        question = TicketKey(origin.transactional_id, producer_id, epoch, origin.adds_partition)
         waiting = self._gathering.get(question)
         if waiting is None or len(waiting) >= MAX_PARTITIONS:
             waiting = self._gathering[question] = []
@@ -131,7 +131,7 @@ class Tickets:
         self, transactional_id: str, producer_id: int, epoch: int, topic: str, index: int, adds_partition: bool
     ) -> Ticket:
         """One ticket. Raises the coordinator's error, or NotEnoughReplicas if there is no answer."""
-        question = Question(transactional_id, producer_id, epoch, adds_partition)
+        question = TicketKey(transactional_id, producer_id, epoch, adds_partition)
         (ticket,) = await self._tickets(question, [(topic, index)])
         if isinstance(ticket, KafkaError):
             raise ticket
@@ -142,7 +142,7 @@ class Tickets:
         await self._cluster.has_applied(request.applied_index)
         asked = [
             self._ask_here(
-                Question(asked.transactional_id, asked.producer_id, asked.producer_epoch, asked.adds_partitions),
+                TicketKey(asked.transactional_id, asked.producer_id, asked.producer_epoch, asked.adds_partitions),
                 [(place.topic, place.partition) for place in asked.partitions],
             )
             for asked in request.questions
@@ -150,7 +150,7 @@ class Tickets:
         answers = [await asked[0]] if len(asked) == 1 else await asyncio.gather(*asked)
         return IssueTicketsResponse(answers=[_message(answer) for some in answers for answer in some])
 
-    async def _serve(self, question: Question, waiting: list[tuple[Key, Done]]) -> None:
+    async def _serve(self, question: TicketKey, waiting: list[tuple[Key, Done]]) -> None:
         if self._gathering.get(question) is waiting:
             del self._gathering[question]
         try:
@@ -163,7 +163,7 @@ class Tickets:
             is_unknown = isinstance(ticket, ConcurrentTransactions) and not question.adds_partitions
             done(_unverified(ticket) if is_unknown else ticket)
 
-    async def _tickets(self, question: Question, keys: Sequence[Key]) -> list[Ticket | KafkaError]:
+    async def _tickets(self, question: TicketKey, keys: Sequence[Key]) -> list[Ticket | KafkaError]:
         expires_ms = self._clock.now_ms() + TICKET_MS
         give_up_s = self._clock.monotonic() + GIVE_UP_S
         for pause_s in (*RETRY_PAUSES_S, None):
@@ -180,7 +180,7 @@ class Tickets:
             for answer in answers
         ]
 
-    async def _ask(self, question: Question, keys: Sequence[Key]) -> Answers:
+    async def _ask(self, question: TicketKey, keys: Sequence[Key]) -> Answers:
         image = state_partition(self._image, TRANSACTIONS_TOPIC, question.transactional_id)
         if image is None and len(self._image.nodes) == 1:  # in a cluster, this node may not know the topic yet
             return [InvalidProducerIdMapping("no producer has a transactional id")] * len(keys)
@@ -204,7 +204,7 @@ class Tickets:
         except (TransportError, KafkaError, TimeoutError) as error:
             return [CoordinatorNotAvailable(f"node {node_id} didn't answer: {error}")] * len(keys)
 
-    async def _ask_here(self, question: Question, keys: Sequence[Key]) -> Answers:
+    async def _ask_here(self, question: TicketKey, keys: Sequence[Key]) -> Answers:
         replied: asyncio.Future[Answers] = asyncio.get_running_loop().create_future()
 
         def reply(answers: Answers) -> None:

@@ -28,5 +28,5 @@ class RaftViolation(Exception):
     """A committed entry would be replaced, which must never happen. The node must stop."""
 
 
-class UnsoundMessage(Exception):
+class InvalidRaftMessage(Exception):
     """No healthy member sends such a message. It was ignored."""

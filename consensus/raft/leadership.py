@@ -165,7 +165,8 @@ class Leadership:
         """When the next heartbeat of an idle group is due. None if the group isn't idle.
 
         The time is a multiple of the pause, so that the process wakes once for all its timers. The core can't use the
-        runtime's ``in_step`` for this, because that function reads the event loop's clock and may lengthen a pause.
+        runtime's ``aligned_delay_s`` for this, because that function reads the event loop's clock and may lengthen a
+        pause.
         """
         pause_s = self._node.config.idle_heartbeat_s
         return (self._beat_s // pause_s + 1) * pause_s if self.is_idle and self._is_settled() else None

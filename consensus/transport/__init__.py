@@ -4,6 +4,6 @@
   matches responses in its ``exchange``, and pings by its ``keepalive``. Raft messages wait in the ``outbox``.
 - Incoming: the ``acceptor`` makes an ``accepted_connection``, which delivers to the ``receiver``.
 - Both ends are a ``framed_connection``. Its bytes are in ``framing`` and ``raft_messages``.
-- The handshake is the ``hello``. It proves the ``secret``, which may be a ``made_secret``.
+- The handshake is the ``hello``. It proves the ``secret``, which may be a ``generated_secret``.
 - ``limits``, ``errors`` and ``counters`` serve all of these.
 """

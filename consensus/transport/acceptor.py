@@ -45,10 +45,10 @@ class Acceptor:
         times: TransportTimes,
         counters: TransportCounters,
         now_ms: Callable[[], float],
-        when_greeted: Callable[[Peer], None],
+        on_handshake: Callable[[Peer], None],
         credentials: Credentials | None = None,
     ) -> None:
-        """``when_greeted`` is called after each handshake (*hello*), so that the transport can connect back at once."""
+        """``on_handshake`` is called after each handshake (*hello*), so that the transport can connect back at once."""
         self.identity = identity
         self.now_ms = now_ms
         self.connections: set[AcceptedConnection] = set()
@@ -58,7 +58,7 @@ class Acceptor:
         self._limits = limits
         self._times = times
         self._counters = counters
-        self._when_greeted = when_greeted
+        self._on_handshake = on_handshake
         self._credentials = credentials
 
         self._tls: TlsAcceptor | None = None
@@ -163,14 +163,14 @@ class Acceptor:
             # iteration of the event loop, so forget the connection now, or the next arrival would evict it again.
             oldest = next(iter(self._unproven))
             del self._unproven[oldest]
-            self._turn_away(oldest, "unproven_connections", self._limits.unproven_connections)
+            self._reject(oldest, "unproven_connections", self._limits.unproven_connections)
         elif len(self.connections) > self._limits.connections:
-            self._turn_away(connection, "connections", self._limits.connections)
+            self._reject(connection, "connections", self._limits.connections)
 
     def greeted(self, connection: AcceptedConnection, peer: Peer) -> None:
         """The hello is done, and ``_admit`` has accepted the peer."""
         self._unproven.pop(connection, None)
-        self._when_greeted(peer)
+        self._on_handshake(peer)
 
     def closed(self, connection: AcceptedConnection) -> None:
         """Remove a closed connection."""
@@ -237,7 +237,7 @@ class Acceptor:
             elif now_ms - connection.heard_ms >= self._times.accepted_idle_ms:
                 self._drop(connection, "silent", f"node {connection.peer.node_id} was silent for too long")
 
-    def _turn_away(self, connection: AcceptedConnection, limit_name: str, limit: int) -> None:
+    def _reject(self, connection: AcceptedConnection, limit_name: str, limit: int) -> None:
         self._drop(connection, limit_name, f"{limit_name} is {limit}")
 
     def _drop(self, connection: AcceptedConnection, reason: str, why: str) -> None:

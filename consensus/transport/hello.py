@@ -109,7 +109,7 @@ class DialerHello:
         self._channel = channel
 
     @property
-    def _insists(self) -> bool:
+    def _requires_proof(self) -> bool:
         secret = self._secret
         is_joining = self._identity.cluster_id is None
         return secret is not None and (secret.is_required or (secret.needs_same_user and is_joining))
@@ -126,7 +126,7 @@ class DialerHello:
             start_id=me.start_id,
             expected_node_id=self._expected_node_id,
             purpose=self._purpose,
-            has_secret=self._insists,
+            has_secret=self._requires_proof,
             has_made_secret=self._secret is not None and self._secret.path is not None,
             nonce=self._nonce,
             listen_host=None if me.reached_at is None else me.reached_at.host,
@@ -173,7 +173,7 @@ class DialerHello:
         if self._expected_node_id not in (NO_NODE, answer.node_id):
             raise OtherNode(f"{who} listens there, not node {self._expected_node_id}: check its address")
 
-        if self._insists and not answer.needs_proof:
+        if self._requires_proof and not answer.needs_proof:
             raise SecretNeeded(f"this node has a cluster.secret and {who} has none: set the same one on all nodes")
         if self._secret is None and answer.needs_proof:
             raise SecretNeeded(f"{who} has a cluster.secret and this node has none: set the same one on all nodes")
@@ -198,7 +198,7 @@ class DialerHello:
         key = self._shared.bound_to(self._channel)
         me = self._identity
         is_proven = key.is_proven(response.proof, Role.ACCEPTOR, self._hello, self._answer_body)
-        if not is_proven and self._insists:
+        if not is_proven and self._requires_proof:
             raise WrongSecret("the other node has a different cluster.secret: it may belong to another cluster")
 
         if is_proven and self._answer.secret_path and (me.cluster_id is None or self._answer.node_id < me.node_id):
@@ -262,7 +262,7 @@ class AcceptorHello:
         hello = _decode(HelloRequest, body)
         secret = self._secret
         self._is_member = hello.cluster_id is not None
-        needs_proof = secret is not None and (hello.has_secret or hello.has_made_secret or not self._is_excused)
+        needs_proof = secret is not None and (hello.has_secret or hello.has_made_secret or not self._is_exempt)
 
         response = HelloResponse(
             min_version=me.min_version,
@@ -297,8 +297,8 @@ class AcceptorHello:
         return self._answer_body
 
     @property
-    def _is_excused(self) -> bool:
-        return self._secret is None or self._secret.excuses(is_member=self._is_member)
+    def _is_exempt(self) -> bool:
+        return self._secret is None or self._secret.exempts(is_member=self._is_member)
 
     def _let_in(self, peer: Peer) -> None:
         self._admit(peer)
@@ -335,7 +335,7 @@ class AcceptorHello:
         if hello.node_id == me.node_id and me.node_id != NO_NODE:
             raise IdTaken(f"{me} is here: another node uses its id, or its address is configured for another node")
 
-        lacks_secret = not (hello.has_secret or hello.has_made_secret or self._is_excused)
+        lacks_secret = not (hello.has_secret or hello.has_made_secret or self._is_exempt)
         if lacks_secret and self._secret is not None and self._secret.path is not None:
             raise SecretNeeded(self._lacks_made_secret())
         if lacks_secret or (hello.has_secret and self._secret is None):
@@ -367,7 +367,7 @@ class AcceptorHello:
         key = next(proven, None)
 
         try:
-            if key is None and not self._is_excused:
+            if key is None and not self._is_exempt:
                 differs = f"the cluster.secret of node {self._candidate.node_id} doesn't match that of {self._identity}"
                 raise WrongSecret(differs if self._secret.path is None else self._lacks_made_secret())
             self._let_in(replace(self._candidate, is_proven=key is not None))

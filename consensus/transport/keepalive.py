@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-RESTING_PINGS = 4
+IDLE_PING_FACTOR = 4
 """Pings are this many times rarer if another connection already shows that the peer is alive."""
 
 
@@ -77,7 +77,7 @@ class Keepalive:
         if self._waited_ms >= self._silence_ms:
             return Verdict.DEAD
 
-        ping_ms = self._idle_ping_ms * (RESTING_PINGS if may_rest else 1)
+        ping_ms = self._idle_ping_ms * (IDLE_PING_FACTOR if may_rest else 1)
         is_due = self.is_late or self._idle_ms >= ping_ms
         if is_due and not self._is_pinged:
             self._is_pinged = True

@@ -59,7 +59,7 @@ class Secret:
         """A fingerprint for comparing secrets. Use it only for random secrets, since it allows offline guessing."""
         return hmac.digest(self._key, b"walrusmq hello 1: mark" + nonce, "sha256")
 
-    def excuses(self, *, is_member: bool) -> bool:
+    def exempts(self, *, is_member: bool) -> bool:
         """Whether a peer may go without a proof."""
         return False
 

@@ -94,7 +94,7 @@ class Transport:
             times=self._times,
             counters=self.counters,
             now_ms=self._now_ms,
-            when_greeted=self._heard_of,
+            on_handshake=self._heard_of,
             credentials=credentials,
         )
         self._tls = None if credentials is None else TlsDialer(credentials)

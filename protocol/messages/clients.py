@@ -89,7 +89,7 @@ class OneRecordProducer:
 
 
 @struct
-class RestlessGroup:
+class FlappingGroup:
     """A group in which a member has come and gone ``rounds`` times in a row, and the last cause."""
 
     group_id: str = field(String, "0+")
@@ -134,7 +134,7 @@ class ClientReport:
     connections: list[ClientConnection] = field(Array(ClientConnection), "0+")
     next_after: int = field(Int64, "0+")
     one_record_producers: list[OneRecordProducer] = field(Array(OneRecordProducer), "0+")
-    restless_groups: list[RestlessGroup] = field(Array(RestlessGroup), "0+")
+    flapping_groups: list[FlappingGroup] = field(Array(FlappingGroup), "0+")
     unmoved: list[UnmovedOffsets] = field(Array(UnmovedOffsets), "0+")
     unmoved_since_ms: int = field(Int64, "0+")
     """The offsets haven't moved since this time, at least."""

@@ -151,7 +151,7 @@ class Exposure(IntEnum):
 
 
 @struct
-class Entrance:
+class PortSecurity:
     """A node's port and its protection. ``name`` is its listener or setting. ``advice`` is a warning, or empty."""
 
     name: str = field(String, "0+")
@@ -192,10 +192,10 @@ class DescribeClusterResponse:
     """The reasons why the answering node refuses some or all writes."""
     unstored_age_ms: int = field(Int64, "0+", tag=FIRST_OWN_TAG + 9, default=UNKNOWN)
     """The age of the oldest record that hasn't been uploaded to the object store, as far as this node knows."""
-    entrances: list[Entrance] = field(Array(Entrance), "0+", tag=FIRST_OWN_TAG + 10)
+    port_security: list[PortSecurity] = field(Array(PortSecurity), "0+", tag=FIRST_OWN_TAG + 10)
     """The ports of the node that answers."""
     set_aside_count: int = field(Int32, "0+", tag=FIRST_OWN_TAG + 11)
-    """How many files and folders the answering node has set aside, because they are damaged or unknown."""
+    """How many files and folders the answering node has set aside, because they are corrupt or unknown."""
     clients: ClientReport = field(ClientReport, "0+", tag=FIRST_OWN_TAG + 30)
     is_diagnosed: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 40)
     """Whether the node has looked for ``warnings``. Versions before 0.7 can't."""

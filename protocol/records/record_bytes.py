@@ -42,7 +42,7 @@ Pause = Callable[[], object]
 """Called periodically, so that a long walk on a thread lets others run. An exception from it ends the walk."""
 
 
-class WronglyNumbered(InvalidRecord):
+class InvalidOffsetDeltas(InvalidRecord):
     """The offsets of a batch's records don't ascend within the batch. Clients read such records all the same."""
 
 
@@ -104,7 +104,7 @@ def walk(records: bytes, header: BatchHeader, pause: Pause = no_pause) -> Iterat
             timestamp_delta, at = read_varint(records, at + 1)  # after the attributes, which are unused
             offset_delta, at = read_varint(records, at)
             if not next_delta <= offset_delta <= last_delta:
-                raise WronglyNumbered(
+                raise InvalidOffsetDeltas(
                     f"record {index} is number {offset_delta}, not one of {next_delta} to {last_delta}"
                 )
             next_delta = offset_delta + 1

@@ -1,7 +1,7 @@
 """Reads the batches of a log file by their headers, for recovery and for rebuilding an index.
 
 Both scans yield `(position, header)` for each batch at or after `position`. They end normally if the last batch ends
-exactly at `end`. At the first batch that is torn or wrong they raise DamagedLog, which says where and why. What was
+exactly at `end`. At the first batch that is torn or wrong they raise CorruptLog, which says where and why. What was
 yielded before is good. `read(size, position)` is a pread: it returns fewer bytes only at the end of the file.
 """
 
@@ -24,7 +24,7 @@ Read = Callable[[int, int], bytes]
 _new_tuple = tuple.__new__
 
 
-class DamagedLog(PicklableError):
+class CorruptLog(PicklableError):
     """A log has a torn or corrupt batch. `position` is where that batch begins, and `reason` says what is wrong."""
 
     def __init__(self, position: int, reason: str) -> None:
@@ -98,12 +98,12 @@ def scan_verified(read: Read, position: int, end: int) -> Iterator[tuple[int, Ba
         if position >= end:
             return
 
-        # The next batch crosses the end of the block, or is damaged.
+        # The next batch crosses the end of the block, or is corrupt.
         window = window or _Window(read, end, VERIFIED_SCAN_BLOCK_BYTES, block, position - at)
         header = _header_at(window, position, end)
         batch_end = position + header.size_bytes
         if _checksum(window, position + CRC_COVERS_FROM, batch_end) != header.crc:
-            raise DamagedLog(position, "a batch doesn't match its checksum")
+            raise CorruptLog(position, "a batch doesn't match its checksum")
         yield position, header
         block = window.buffered(batch_end)
         position = batch_end
@@ -112,14 +112,14 @@ def scan_verified(read: Read, position: int, end: int) -> Iterator[tuple[int, Ba
 def _header_at(window: _Window, position: int, end: int) -> BatchHeader:
     view = window.whole(position, HEADER_BYTES)
     if len(view) < HEADER_BYTES:
-        raise DamagedLog(position, f"{len(view)} bytes of a batch's header")
+        raise CorruptLog(position, f"{len(view)} bytes of a batch's header")
     header = parse_header(view)
     if header.batch_length < MIN_BATCH_LENGTH:
-        raise DamagedLog(position, f"a batch of length {header.batch_length}")
+        raise CorruptLog(position, f"a batch of length {header.batch_length}")
     if header.magic != CURRENT_MAGIC:
-        raise DamagedLog(position, f"a batch of magic {header.magic}")
+        raise CorruptLog(position, f"a batch of magic {header.magic}")
     if header.size_bytes > end - position:
-        raise DamagedLog(position, f"{end - position} of a batch's {header.size_bytes} bytes")
+        raise CorruptLog(position, f"{end - position} of a batch's {header.size_bytes} bytes")
     return header
 
 

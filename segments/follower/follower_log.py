@@ -16,7 +16,7 @@ from typing import Any
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.header import TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.leader.partition import SLOW_WRITE_S
@@ -38,8 +38,8 @@ MAX_JOINED_BYTES = 1 << 18
 """Queued batches share one trip to the thread up to this size. The event loop then verifies them in one go."""
 
 
-class GotBadBytes(KafkaStorageError):
-    """The received bytes are damaged, or don't continue the follower's log."""
+class CorruptAppend(KafkaStorageError):
+    """The received bytes are corrupt, or don't continue the follower's log."""
 
 
 class FollowerLog:
@@ -272,9 +272,9 @@ class FollowerLog:
                         marker = self._track_transaction(read(header.size_bytes, position), header)
                     producers.observe(header, now_ms, marker)
                 log.advance(header.size_bytes, header.last_offset_delta + 1, header.max_timestamp)
-        except DamagedLog as damage:
+        except CorruptLog as corruption:
             log.undo_write()
-            self._fail(f"got {damage}", GotBadBytes)
+            self._fail(f"got {corruption}", CorruptAppend)
             return
 
         self._sync_as_configured()

@@ -1,9 +1,9 @@
 """Creates, recovers and closes this node's replicas of the open segments that other nodes lead.
 
-A segment's replicas are its *members*. A failover relies on them. So a member that finds its replica damaged
+A segment's replicas are its *members*. A failover relies on them. So a member that finds its replica corrupt
 reports a possible loss to the cluster before it truncates the file. If it knew the log's end, from memory or from a
 clean shutdown, the report names only that segment. If it had to scan for the end, the report covers all its replicas:
-whatever damaged this log may have shortened others, and no scan would notice that.
+whatever corrupt this log may have shortened others, and no scan would notice that.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from functools import partial
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaStorageError
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.log.checkpoint import RecoveryPoint
@@ -63,8 +63,8 @@ class FollowerLogs:
         self._recoveries = SharedWork()
         self._recovering: dict[PartitionKey, int] = {}
 
-        self._damaged: dict[PartitionKey, int] = {}
-        """The segments whose replicas were closed as damaged. Their next recovery scans them from the start."""
+        self._corrupt: dict[PartitionKey, int] = {}
+        """The segments whose replicas were closed as corrupt. Their next recovery scans them from the start."""
         self._scanned: dict[PartitionKey, int] = {}
         """The segments whose replicas have no other proof of their ends than a scan."""
 
@@ -102,14 +102,14 @@ class FollowerLogs:
     ) -> FollowerLog:
         """Open a replica from whatever is on the disk, unless that has been done. Raises KafkaStorageError.
 
-        A replica with known damage is refused, until `verify` has had it truncated to its intact batches.
+        A replica with known corruption is refused, until `verify` has had it truncated to its intact batches.
         """
         follower = self._logs.get(key)
         if follower is None:
             work = partial(self._recover, key, segment, find, config, is_member=node_id in segment.members)
             self._recovering[key] = segment.id
             follower = await self._recoveries.outcome((key, segment.id), work)
-        if follower.log.is_damaged:
+        if follower.log.is_corrupt:
             self.verify(key, follower.log)
             raise KafkaStorageError("its replica is damaged, and is being checked")
         return follower
@@ -127,20 +127,20 @@ class FollowerLogs:
             now_ms = resources.clock.now_ms()
             scan = stored.scan_of(log, producers)
 
-            is_damaged = self._damaged.get(key) == segment.id
+            is_corrupt = self._corrupt.get(key) == segment.id
             has_end = stored.point is not None and stored.point.is_about(segment)
-            if not (has_end or is_damaged):
+            if not (has_end or is_corrupt):
                 self._scanned[key] = segment.id
 
-            if stored.point is not None and not is_damaged and await thread.run(partial(log.ends_at, stored.point)):
+            if stored.point is not None and not is_corrupt and await thread.run(partial(log.ends_at, stored.point)):
                 await thread.run(partial(scan.trust, stored.point))
             elif stored.folder.is_made:
                 await thread.run(stored.folder.make_again)
-                is_doubted = await thread.run(partial(scan.scan_prefix, from_start=is_damaged)) or is_damaged
+                is_doubted = await thread.run(partial(scan.scan_prefix, from_start=is_corrupt)) or is_corrupt
                 is_doubted |= has_end
 
                 # Report before truncating. Otherwise a crash in between would leave no evidence of the loss.
-                if is_doubted and is_member and not is_damaged:
+                if is_doubted and is_member and not is_corrupt:
                     await self._report_old(key, log)
                 self._check_open(key, segment)
                 await thread.run(partial(scan.cut_to_prefix, is_kept=is_doubted))
@@ -151,7 +151,7 @@ class FollowerLogs:
 
         self._check_open(key, segment)
         del self._recovering[key]
-        self._damaged.pop(key, None)
+        self._corrupt.pop(key, None)
         follower = self.add(key, log, producers.snapshot(now_ms), config)
         follower.stop()
         return follower
@@ -167,7 +167,7 @@ class FollowerLogs:
             await resources.searches.run(
                 partial(observe_log, resources.files, log.file.path, log.place(), producers, now_ms)
             )
-        except (DamagedLog, OSError) as error:
+        except (CorruptLog, OSError) as error:
             self.verify(key, log)
             raise KafkaStorageError(f"its replica can't be read: {error}") from error
         return producers.snapshot(now_ms)
@@ -187,7 +187,7 @@ class FollowerLogs:
     def verify(self, key: PartitionKey, log: OpenLog) -> None:
         """Scan a log in the background.
 
-        If it is damaged, report a loss, and close a follower's replica so that it is recovered from disk.
+        If it is corrupt, report a loss, and close a follower's replica so that it is recovered from disk.
         """
         self._recoveries.task((key, log.segment.id, "verify"), partial(self._verify, key, log))
 
@@ -196,8 +196,8 @@ class FollowerLogs:
         segment = log.segment
         check = partial(is_intact, resources.files, log.file.path, log.place())
         try:
-            log.is_damaged = not await resources.searches.run(check)
-            if not log.is_damaged:
+            log.is_corrupt = not await resources.searches.run(check)
+            if not log.is_corrupt:
                 return
 
             logger.error("%s (%s) is damaged or missing: other replicas replace it", log.file.path, log.folder.topic)
@@ -210,7 +210,7 @@ class FollowerLogs:
 
             if follower is not None and follower.log is log and self._logs.get(key) is follower:
                 self.end(key)
-                self._damaged[key] = segment.id
+                self._corrupt[key] = segment.id
         except OSError as error:
             logger.warning("%s (%s) can't be verified: %s", log.file.path, log.folder.topic, error)
 
@@ -222,7 +222,7 @@ class FollowerLogs:
         """Close a partition's replica, because its segment was sealed or deleted, or the node is shutting down."""
         self._recovering.pop(key, None)
         self._scanned.pop(key, None)
-        self._damaged.pop(key, None)
+        self._corrupt.pop(key, None)
         follower = self._logs.pop(key, None)
         if follower is None:
             return

@@ -43,7 +43,14 @@ from walrusmq.runtime.background import FairThreads
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.preparation import checked, is_out_of_time, needs_preparation, prepared, time_to_check
-from walrusmq.segments.leader.queued_batches import Done, HandedOver, PartitionQueue, QueuedBatch, TicketSource, size_of
+from walrusmq.segments.leader.queued_batches import (
+    BatchToForward,
+    Done,
+    PartitionQueue,
+    QueuedBatch,
+    TicketSource,
+    size_of,
+)
 from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES, SlowWrites, append_error
 from walrusmq.segments.leader.tickets import MARKER, FencedTransaction, NeedsTicket, Origin, Ticket
 from walrusmq.segments.leader.validation import Appended
@@ -166,7 +173,7 @@ class AppendQueue:
             queue.refusal = None
             self._soon(queue)
 
-    def hand_over(self, partition: Partition) -> list[HandedOver]:
+    def hand_over(self, partition: Partition) -> list[BatchToForward]:
         """Remove and return the partition's queued batches, in order, because another node now leads it.
 
         The caller must call each batch's `done`.
@@ -190,7 +197,7 @@ class AppendQueue:
             else:
                 self._release(queue, queued)
                 handed_over.append(
-                    HandedOver(queued.batch, queued.sender, partial(_report, partition, queued), queued.origin)
+                    BatchToForward(queued.batch, queued.sender, partial(_report, partition, queued), queued.origin)
                 )
         return handed_over
 

@@ -44,7 +44,7 @@ from walrusmq.protocol.records.header import (
 from walrusmq.protocol.records.markers import read_marker
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.chain import Chain
-from walrusmq.segments.leader.thresholds import AT_ONCE, MAX_ENTRIES, Thresholds
+from walrusmq.segments.leader.thresholds import IMMEDIATELY, MAX_ENTRIES, Thresholds
 from walrusmq.segments.leader.tickets import Origin
 from walrusmq.segments.leader.validation import Appended, ValidatedBatch, validate
 from walrusmq.segments.log.checkpoint import RecoveryPoint
@@ -260,7 +260,7 @@ class Partition:
         self.on_full = on_full
         """Called with the reason when a rollover can't wait for the periodic check.
 
-        That happens when the segment reaches twice a configured limit, or when its file fails or is damaged.
+        That happens when the segment reaches twice a configured limit, or when its file fails or is corrupt.
         """
         self.recovery = recovery
         """The result of recovery at startup, or None for a partition that had no files."""
@@ -315,7 +315,7 @@ class Partition:
 
         self.thresholds = Thresholds(config, self.log)
         if self in self.resources.refused_writes:
-            self.thresholds.ms = AT_ONCE
+            self.thresholds.ms = IMMEDIATELY
 
     def append(
         self, batch: memoryview, now_ms: int, sender: int = UNKNOWN_SENDER, origin: Origin | None = None
@@ -405,7 +405,7 @@ class Partition:
         """Record that the disk refused a batch, and return the error for its producer."""
         *_, producer_id, epoch, sequence = validated
         self.resources.refused_writes.add(self, error)
-        self.thresholds.ms = AT_ONCE
+        self.thresholds.ms = IMMEDIATELY
         if self.followers is not None and self.is_open:
             self._ask_for_rollover(RolloverReason.REPLICA_LOST)
         refusal = KafkaStorageError(f"{self} couldn't be written, and none of the batch was stored: {error}")
@@ -505,7 +505,7 @@ class Partition:
         return self.gone() if self.is_gone else SegmentStopped(f"the open segment of {self} is being sealed")
 
     def mark_open_log_suspect(self) -> None:
-        """Seal the open segment because it seems damaged. Only sealed segments can be repaired."""
+        """Seal the open segment because it seems corrupt. Only sealed segments can be repaired."""
         if self.is_open:
             self._ask_for_rollover(RolloverReason.RECOVERY)
 
@@ -514,7 +514,7 @@ class Partition:
             self.on_full(self, reason)
 
     def _passed_threshold(self, now_ms: int) -> None:
-        if self.thresholds.ms == AT_ONCE:
+        if self.thresholds.ms == IMMEDIATELY:
             self._first_written(now_ms)
         if self.thresholds.is_checkpoint_due(self.log):
             self.thresholds.checkpointed(self.log.position)
@@ -786,7 +786,7 @@ class Partition:
         self.unreadable.add(start, end)
 
     def mark_suspect(self, offset: int) -> None:
-        """Start the repair of the segment that contains this damaged offset, if this node has a replica of it."""
+        """Start the repair of the segment that contains this corrupt offset, if this node has a replica of it."""
         if offset >= self.log.segment.first_offset:
             self.mark_open_log_suspect()
         elif (place := self.chain.at_offset(offset)) >= 0 and self.chain.holds(self.chain.sealed[place]):

@@ -11,7 +11,7 @@ from functools import partial
 from walrusmq.protocol.errors import (
     KafkaStorageError,
 )
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.clock import is_dated
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.partition_folder import LOG
@@ -39,10 +39,10 @@ async def offset_for_timestamp(partition: Partition, timestamp: int) -> tuple[in
             place = log.place()
             try:
                 found = await first_in_log(files, searches, log.file, log.indexes, place, timestamp, start_offset)
-            except (KafkaStorageError, DamagedLog):
+            except (KafkaStorageError, CorruptLog):
                 partition.mark_suspect(log.segment.first_offset)
                 raise
-    except (OSError, DamagedLog) as error:
+    except (OSError, CorruptLog) as error:
         raise KafkaStorageError(f"{partition} can't be searched: {error}") from error
 
     return found if found is not None and found[1] < partition.high_watermark else None

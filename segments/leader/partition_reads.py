@@ -18,7 +18,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import parse_header
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.sealed_log import IndexBeingRebuilt
@@ -286,12 +286,14 @@ def _read_open(partition: Partition, offset: int, max_bytes: int, minimum_one: b
             region = resources.verifier.verified(region, index, log.place(), partition.notify)
     except OffsetInGap:
         return None
-    except DamagedLog as damage:
-        if not log.is_damaged:  # consumers keep retrying until it is repaired
-            log.is_damaged = True
-            logger.warning("%s (%s) is damaged, and is sealed for repair: %s", log.file.path, partition.topic, damage)
+    except CorruptLog as corruption:
+        if not log.is_corrupt:  # consumers keep retrying until it is repaired
+            log.is_corrupt = True
+            logger.warning(
+                "%s (%s) is damaged, and is sealed for repair: %s", log.file.path, partition.topic, corruption
+            )
         partition.mark_open_log_suspect()
-        raise KafkaStorageError(f"{log.file.path} is damaged: {damage}") from damage
+        raise KafkaStorageError(f"{log.file.path} is damaged: {corruption}") from corruption
     except KafkaStorageError:
         partition.mark_open_log_suspect()
         raise

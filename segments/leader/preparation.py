@@ -46,7 +46,7 @@ class RecordsWithoutKey(RecordsRefused, InvalidRecord):
     """Some records have no key, which a compacted topic requires."""
 
 
-class RecordsOutOfTime(RecordsRefused, InvalidTimestamp):
+class TimestampsOutOfRange(RecordsRefused, InvalidTimestamp):
     """Some records' timestamps are too far from the broker's clock. Others may also lack a key."""
 
 
@@ -90,7 +90,8 @@ def checked(batch: memoryview, config: LogConfig) -> memoryview:
 def prepared(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
     """Check a batch's records, and return the batch or a recompressed copy. `batch` must be writable.
 
-    Raises MessageTooLarge, what `check_batch` raises, CodecMissing, InvalidRecord, RecordsWithoutKey, RecordsOutOfTime.
+    Raises MessageTooLarge, what `check_batch` raises, CodecMissing, InvalidRecord, RecordsWithoutKey,
+    TimestampsOutOfRange.
     """
     _check_size(batch, config)
     header = check_batch(batch)
@@ -137,7 +138,7 @@ def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tupl
             faults[index] = fault
 
     if late:
-        raise RecordsOutOfTime(f"{late} records have timestamps out of range", faults)
+        raise TimestampsOutOfRange(f"{late} records have timestamps out of range", faults)
     if without_key:
         raise RecordsWithoutKey(f"{without_key} records have {NO_KEY}", faults)
     return records, latest

@@ -78,7 +78,7 @@ class QueuedBatch:
         self.is_withdrawn = True
 
 
-class HandedOver(NamedTuple):
+class BatchToForward(NamedTuple):
     """A batch that was still queued when the leader changed, and is forwarded to the new leader."""
 
     batch: memoryview

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TypeVar
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.tasks import all_of
 from walrusmq.runtime.waits import wake
@@ -256,7 +256,7 @@ def max_timestamp_offset(files: Files, log: OpenLog) -> int:
             return batch_with_max_timestamp(files, fd, log.indexes, log.place())
         finally:
             files.close(fd)
-    except (DamagedLog, OSError) as error:
-        log.is_damaged |= isinstance(error, DamagedLog)
+    except (CorruptLog, OSError) as error:
+        log.is_corrupt |= isinstance(error, CorruptLog)
         logger.error("%s can't be read: %s", log.file.path, error)
         return log.segment.first_offset

@@ -2,7 +2,7 @@
 
 A write that took longer than `SLOW_WRITE_S` proves little: a CPU limit may have paused the process in the middle of it.
 And a write on the thread costs several times the CPU. So only the next `TRIAL_WRITES` go there. All writes move for
-`CALM_S` only if the disk blocks again and again.
+`RECOVERY_S` only if the disk blocks again and again.
 
 The event loop still does the steps before and after the write (see `validate`). A partition has one write under way at
 a time.
@@ -32,12 +32,12 @@ logger = logging.getLogger("walrusmq.segments")
 
 MAX_INLINE_BYTES = 1 << 22
 """Larger batches are always checked and written on a thread. Their writes never count as slow."""
-CALM_S = 10.0
+RECOVERY_S = 10.0
 """Writes return to the event loop after this long in which the disk hasn't blocked."""
 TRIAL_WRITES = 8
 """How many writes go to the thread after a slow one. If that many in a row are slow, the disk blocks."""
 STALL_S = 0.18
-"""The disk also blocks if two writes within `CALM_S` take this long.
+"""The disk also blocks if two writes within `RECOVERY_S` take this long.
 
 A container's CPU limit pauses a process for up to 100 ms. Linux pauses a writer that outruns the disk for up to 200 ms.
 """
@@ -82,7 +82,7 @@ class SlowWrites:
         self._slow_writes_in_a_row = 0
         self._stall_ended_s = -math.inf
         self._blocked_s: float | None = None
-        """When the disk last blocked. None once it has been calm for `CALM_S`."""
+        """When the disk last blocked. None once it hasn't blocked for `RECOVERY_S`."""
 
     def report_slow(self, partition: object, seconds: float) -> None:
         """Count a write that took longer than `SLOW_WRITE_S`, and move the following writes to the thread."""
@@ -106,7 +106,7 @@ class SlowWrites:
         now_s = perf_counter()
         since_last_s = now_s - self._stall_ended_s
         self._stall_ended_s = now_s
-        return STALL_S <= since_last_s <= seconds + CALM_S
+        return STALL_S <= since_last_s <= seconds + RECOVERY_S
 
     def _record_blocked(self, partition: object, seconds: float) -> None:
         if self._blocked_s is None:
@@ -114,7 +114,7 @@ class SlowWrites:
                 "a write to %s took %d ms: a thread does all writes until none has been slow for %d s",
                 partition,
                 seconds * 1000,
-                CALM_S,
+                RECOVERY_S,
             )
         self._blocked_s = perf_counter()
 
@@ -131,10 +131,10 @@ class SlowWrites:
         if not self._is_slow:
             return False
 
-        if self._blocked_s is not None and perf_counter() - self._blocked_s > CALM_S:
+        if self._blocked_s is not None and perf_counter() - self._blocked_s > RECOVERY_S:
             self._blocked_s = None
             self._trial_writes_left = 0
-            logger.info("no write was slow for %d s: the event loop does the writes again", CALM_S)
+            logger.info("no write was slow for %d s: the event loop does the writes again", RECOVERY_S)
 
         self._is_slow = self._blocked_s is not None or self._trial_writes_left > 0
         return self._is_slow

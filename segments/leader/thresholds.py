@@ -16,7 +16,7 @@ MAX_ENTRIES = 2**31 - 1
 
 Offset indexes use 32 bits. The limit is half of their range, because one more batch may double the count.
 """
-AT_ONCE = 0
+IMMEDIATELY = 0
 """A time that is always in the past."""
 
 
@@ -24,8 +24,8 @@ class Thresholds:
     """The end offset, file position and time at which an append has extra work to do.
 
     They normally lie at twice the configured limits. `position` is lower if a checkpoint is due first. `ms` is
-    `AT_ONCE` in an empty segment and after a failed write, so that the next append starts the segment's age or clears
-    the error.
+    `IMMEDIATELY` in an empty segment and after a failed write, so that the next append starts the segment's age or
+    clears the error.
     """
 
     __slots__ = (
@@ -43,7 +43,7 @@ class Thresholds:
         self._first_offset = log.segment.first_offset
         self._full_position = 2 * config.segment_bytes
         self.offset = self._first_offset + min(2 * config.max_segment_entries, MAX_ENTRIES)
-        self.ms = AT_ONCE
+        self.ms = IMMEDIATELY
         if log.started_ms >= 0:
             self.started(log)
         self.checkpointed(log.checkpoint_position)

@@ -2,7 +2,7 @@
 
 Appends check only a batch's header and checksum, so malformed records may get stored. librdkafka consumers stop there,
 sometimes without an error, and fetch the same offset again and again. That triggers a check of the batch. If its
-records are unreadable, all consumers skip it, and the node logs that. If the disk has damaged the batch, the
+records are unreadable, all consumers skip it, and the node logs that. If the disk has corrupted the batch, the
 log is repaired instead.
 """
 
@@ -17,8 +17,8 @@ from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, KafkaError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.compression import decompress
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
-from walrusmq.protocol.records.record_bytes import Pause, WronglyNumbered, walk
-from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
+from walrusmq.protocol.records.record_bytes import InvalidOffsetDeltas, Pause, walk
+from walrusmq.protocol.records.scan import CorruptLog, Read, scan_verified
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.leader.partition import Partition
@@ -84,8 +84,8 @@ def _check_ended(
         region.handle.unpin()
     partition.resources.is_checking_unreadable = False
 
-    if not check.cancelled() and isinstance(damage := check.exception(), DamagedLog):
-        logger.error("%s is damaged at or after offset %d, where a consumer reads: %s", partition, offset, damage)
+    if not check.cancelled() and isinstance(corruption := check.exception(), CorruptLog):
+        logger.error("%s is damaged at or after offset %d, where a consumer reads: %s", partition, offset, corruption)
         if not partition.is_gone:
             partition.mark_suspect(offset)
         return
@@ -107,7 +107,7 @@ def _check_ended(
 
 
 def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
-    """Find the unreadable range that begins at `offset`, if any. Runs on a thread. Raises DamagedLog, OSError."""
+    """Find the unreadable range that begins at `offset`, if any. Runs on a thread. Raises CorruptLog, OSError."""
     pause = Pace().step
     stops_s = perf_counter() + MAX_CHECK_S
     end = offset
@@ -125,9 +125,9 @@ def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
             if perf_counter() > stops_s:
                 break
 
-        for _ in batches:  # verify the rest too: a damaged length there can send a consumer to a random offset
+        for _ in batches:  # verify the rest too: a corrupt length there can send a consumer to a random offset
             pause()
-    except DamagedLog:
+    except CorruptLog:
         if not reason:
             raise
 
@@ -140,7 +140,7 @@ def _why_unreadable(header: BatchHeader, packed: memoryview, offset: int, pause:
         for _, _, _, offset_delta, *_ in walk(decompress(header.codec, packed), header, pause):
             if header.base_offset + offset_delta >= offset:
                 break
-    except WronglyNumbered:
+    except InvalidOffsetDeltas:
         return None  # clients tolerate this
     except (CorruptMessage, InvalidRecord) as error:
         return str(error)

@@ -58,7 +58,7 @@ def read_aborts(files: Files, path: str, position: int, end_offset: int) -> Abor
 def find_aborts(read: Read, position: int, place: LogPlace, crossing: Iterable[Abort]) -> Aborts:
     """Rebuild the aborts by scanning the log up to `position`.
 
-    `crossing` lists the aborted transactions that began in an earlier segment. Raises DamagedLog, OSError.
+    `crossing` lists the aborted transactions that began in an earlier segment. Raises CorruptLog, OSError.
     """
     finder = AbortFinder(crossing)
     for at, header in scan_log(read, 0, position, place.first_offset, place):

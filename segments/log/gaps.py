@@ -2,7 +2,7 @@
 
 No checksum covers a batch's offset. In other logs, each batch continues the one before it, which proves its offset.
 Compaction removes batches, so a compacted log is checked against this list instead. The compacting node writes the
-list, and other nodes copy it. It is never rebuilt from the log, because a damaged offset would then look valid. Without
+list, and other nodes copy it. It is never rebuilt from the log, because a corrupt offset would then look valid. Without
 the file, any rising offsets are accepted.
 """
 

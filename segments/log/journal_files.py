@@ -5,9 +5,9 @@ concern one log. Two files take turns, and are overwritten from the start, becau
 grow. One pass over a file is a *use*. All frames of a use carry the same random mark, so that neither an older frame
 nor a record's value can be mistaken for the next frame.
 
-Two facts distinguish damage from an interrupted write:
+Two facts distinguish corruption from an interrupted write:
 
-- A frame is written only after the previous frame is synced. So a bad frame before an intact frame is damage.
+- A frame is written only after the previous frame is synced. So a bad frame before an intact frame is corruption.
 - A file grows in steps of `GROWTH_BYTES`. So a file that ends inside a step that was already synced was truncated.
 """
 
@@ -80,7 +80,7 @@ class JournalFile:
         self._size_bytes = 0
 
         self.verdict = Verdict.WHOLE
-        """Whether `load` found the file intact, torn or damaged."""
+        """Whether `load` found the file intact, torn or corrupt."""
         self.synced_bytes = 0
         """The size that the file must once have had, judging by the frames that `load` found."""
 
@@ -200,7 +200,7 @@ def _intact_frames(data: bytes, beginning: bytes) -> Iterator[tuple[int, bytes, 
 
 
 def _last_use(data: bytes) -> bytes:
-    """Identify the file's latest use from its first frame, or from later frames if the first is damaged.
+    """Identify the file's latest use from its first frame, or from later frames if the first is corrupt.
 
     Returns no bytes if the file was cleared.
     """
@@ -280,7 +280,7 @@ class JournaledLog:
         """Write the bytes to the log, and sync it. For a new log, sync its folders too. Raises OSError.
 
         Bytes that the file seems to have are written too: after a failed sync, they may be only in the page cache. If
-        the log ends before the journal's bytes begin, this leaves a hole, which recovery treats as damage. In a
+        the log ends before the journal's bytes begin, this leaves a hole, which recovery treats as corruption. In a
         restored backup (`is_copy`), the replay stops there instead.
         """
         folder, path = self.place(files, topics_folder)

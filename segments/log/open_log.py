@@ -52,7 +52,7 @@ class OpenLog:
         "id",
         "index_files",
         "indexes",
-        "is_damaged",
+        "is_corrupt",
         "is_rewound",
         "position",
         "recent",
@@ -99,8 +99,8 @@ class OpenLog:
 
         self.checkpoint_position = 0
         """The position of the last checkpoint, where a recovery starts scanning."""
-        self.is_damaged = False
-        """Whether anything has found damage before `position`. A failover then can't rely on this log."""
+        self.is_corrupt = False
+        """Whether anything has found corruption before `position`. A failover then can't rely on this log."""
         self.started_ms = -1
         """When the first batch came; -1 while there is none."""
 
@@ -164,7 +164,7 @@ class OpenLog:
     def needs_own_sync(self) -> bool:
         """Whether a copy in the journal isn't enough for the next sync, because a seal or a checkpoint waits for it.
 
-        Nothing scans the bytes before either, so a hole that a damaged journal leaves there would go unnoticed.
+        Nothing scans the bytes before either, so a hole that a corrupt journal leaves there would go unnoticed.
         """
         return self.has_final_end or self.synced_position < self.checkpoint_position
 

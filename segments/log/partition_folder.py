@@ -137,7 +137,7 @@ class PartitionFolder:
         self._unwritten_marks.discard(self.file(segment_id, UNSYNCED))
 
     def allow_gaps(self, segment_id: int) -> None:
-        """Record that an open log may skip offsets, so that recovery doesn't mistake a gap for damage.
+        """Record that an open log may skip offsets, so that recovery doesn't mistake a gap for corruption.
 
         The mark is an empty `GAPS` file.
         """
@@ -170,7 +170,7 @@ class PartitionFolder:
             kept_path,
         )
 
-    def set_aside_damaged(self, segment_id: int, generation: int) -> None:
+    def set_aside_corrupt(self, segment_id: int, generation: int) -> None:
         """Set aside a log that has unreadable parts. Raises OSError."""
         path, kept_path = self._set_aside(segment_id, generation)
         logger.error("%s (%s) is damaged: it is kept as %s. %s", path, self.topic, kept_path, DELETE_ADVICE)

@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from functools import partial
 from struct import Struct
 
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_whole, write_whole
-from walrusmq.segments.log.damage import scan_intact
+from walrusmq.segments.log.corruption import scan_intact
 from walrusmq.segments.log.gaps import load_gaps
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS, PartitionFolder
@@ -99,7 +99,7 @@ def load_producers(
 
 
 def observe_log(files: Files, path: str, place: LogPlace, producers: Producers, now_ms: int) -> None:
-    """Advance `producers` from the start of a log to its end. Raises DamagedLog, OSError."""
+    """Advance `producers` from the start of a log to its end. Raises CorruptLog, OSError."""
     if not place.size_bytes:
         return
     fd = files.open(path)
@@ -131,7 +131,7 @@ def _observe(files: Files, folder: PartitionFolder, segment: SealedSegment, prod
             producers.observe(header, now_ms, marker_at(read, position, header))
         if intact_bytes < size:
             logger.error("%s is damaged, and the sequence numbers in %d bytes are lost", path, size - intact_bytes)
-    except DamagedLog as damage:
-        logger.error("%s is damaged, and the sequence numbers after that are lost: %s", path, damage)
+    except CorruptLog as corruption:
+        logger.error("%s is damaged, and the sequence numbers after that are lost: %s", path, corruption)
     finally:
         files.close(fd)

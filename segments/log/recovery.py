@@ -2,7 +2,7 @@
 
 After a clean shutdown the end is known, and nothing is scanned. After a crash, the log is scanned from its last
 checkpoint. A *torn tail* is an unfinished write at the end, and is truncated. Bad bytes that had been synced are
-*damage*, and are *set aside*: moved to a folder for the operator. `recovery_table.judge` tells the two apart. The
+*corruption*, and are *set aside*: moved to a folder for the operator. `recovery_table.judge` tells the two apart. The
 checkpoint, the index, the journal and the record of the last shutdown are the *proofs* of how much was synced.
 """
 
@@ -15,17 +15,17 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
-from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
+from walrusmq.protocol.records.scan import CorruptLog, Read, scan_headers
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.recovery_table import Verdict, judge
 from walrusmq.runtime.whole_files import opened, write_exactly
 from walrusmq.segments.log.abort_files import find_aborts, read_aborts
 from walrusmq.segments.log.checkpoint import RecoveryPoint, read_checkpoint
-from walrusmq.segments.log.damage import (
+from walrusmq.segments.log.corruption import (
     COPY_BYTES,
     ByteRange,
     describe_missing,
-    find_damage,
+    find_corruption,
     is_whole,
     may_be_unwritten,
     remove_ranges,
@@ -64,16 +64,16 @@ class Recovery:
     scanned_bytes: int = 0
     cut_bytes: int = 0
     cut_reason: str = ""
-    damaged_bytes: int = 0
-    """The damaged bytes before intact batches, which were set aside."""
+    corrupt_bytes: int = 0
+    """The corrupt bytes before intact batches, which were set aside."""
     verdict: Verdict = Verdict.WHOLE
     rebuilt: list[str] = field(default_factory=list)
     """Files that were missing or wrong and have been rebuilt from the log."""
 
     def __str__(self) -> str:
         parts = [f"{self.scanned_bytes} bytes scanned"]
-        if self.damaged_bytes:
-            parts.append(f"{self.damaged_bytes} set aside as damaged")
+        if self.corrupt_bytes:
+            parts.append(f"{self.corrupt_bytes} set aside as damaged")
         if self.cut_bytes:
             parts.append(f"{self.cut_bytes} cut at the end ({self.cut_reason})")
         if self.rebuilt:
@@ -98,10 +98,10 @@ class LogRecovery:
     log_start_offset: int = sys.maxsize
     """The log may have skipped ahead to this offset.
 
-    Any other gap before its last batch is damage, unless `PartitionFolder.allows_gaps` is true for the log.
+    Any other gap before its last batch is corruption, unless `PartitionFolder.allows_gaps` is true for the log.
     """
     uploaded_end: RecoveryPoint | None = None
-    """The object store has the log up to here. Damage before it stays in place, and is repaired after a rollover.
+    """The object store has the log up to here. Corruption before it stays in place, and is repaired after a rollover.
 
     The point lacks the producer state.
     """
@@ -166,7 +166,7 @@ class LogRecovery:
         log.skip_to(min(floor, segment.first_offset + MAX_RELATIVE_OFFSET))
 
     def scan(self, limit: int | None = None, *, from_start: bool = False) -> None:
-        """Find out where the log ends, deal with what is torn or damaged, and sync it.
+        """Find out where the log ends, deal with what is torn or corrupt, and sync it.
 
         With `limit`, only the log before that position is scanned, and the log's file isn't changed. That is used after
         a failed sync, and by `scan_prefix`. With `from_start`, the scan doesn't skip to the checkpoint. Raises OSError.
@@ -197,27 +197,27 @@ class LogRecovery:
                 self._skip_uploaded(uploaded, read)
                 self._scan_from_here(read, place)
 
-            damage = find_damage(read, log.position, end, log.end_offset, place)
-            is_followed = bool(damage) and not self._may_be_torn(read, damage[0])
-            if not damage and self._misplaced_last(read, end) is not None:
+            corruption = find_corruption(read, log.position, end, log.end_offset, place)
+            is_followed = bool(corruption) and not self._may_be_torn(read, corruption[0])
+            if not corruption and self._misplaced_last(read, end) is not None:
                 is_followed = not self._may_be_torn(read, ByteRange(log.position, log.position + HEADER_BYTES))
             self._record_verdict(self._judge(end, log.position, is_followed=is_followed), end)
 
-            damage = self._unusable(read, damage, end) if limit is None else []
-            if damage:
-                missing = self._describe_missing(read, damage, end)
+            corruption = self._unusable(read, corruption, end) if limit is None else []
+            if corruption:
+                missing = self._describe_missing(read, corruption, end)
                 self._prepare_gap(self._synced_offset)
-            if limit is None and not damage:
+            if limit is None and not corruption:
                 self._finish(fd, begin, size)
 
-        if damage:
-            self._scan_without(damage, begin, missing)
+        if corruption:
+            self._scan_without(corruption, begin, missing)
         log.synced_to(log.end_offset, log.position, log.indexes.max_timestamp)
         if limit is None:
             log.skip_to(self._synced_offset)
 
     def _skip_uploaded(self, uploaded: RecoveryPoint, read: Read) -> None:
-        """Continue the scan behind damage that the object store can repair."""
+        """Continue the scan behind corruption that the object store can repair."""
         log = self._log
         logger.warning(
             "%s (%s) is damaged at byte %d (%s), and will be repaired from the object store",
@@ -234,7 +234,7 @@ class LogRecovery:
 
         producers = encode_snapshot(self._producers.snapshot(self._now_ms))
         self._begin_at(replace(uploaded, producers=producers), read)
-        log.is_damaged = True
+        log.is_corrupt = True
         self.recovery.needs_rollover = True
         self.recovery.cut_bytes = 0
         self.recovery.cut_reason = ""
@@ -298,7 +298,7 @@ class LogRecovery:
         """
         return self.has_lost_power and bad.start >= self.synced_bytes and may_be_unwritten(read, bad)
 
-    def _unusable(self, read: Read, damage: list[ByteRange], end: int) -> list[ByteRange]:
+    def _unusable(self, read: Read, corruption: list[ByteRange], end: int) -> list[ByteRange]:
         """The ranges to set aside. If the last one reaches the end, the offsets in it won't be used again.
 
         Batches behind a hole that a power loss has left were never acknowledged, so their producers resend them. Those
@@ -307,18 +307,18 @@ class LogRecovery:
         """
         start = self._log.position
         segment_id = self._log.segment.id
-        if not damage and self.recovery.verdict is Verdict.DAMAGED:
+        if not corruption and self.recovery.verdict is Verdict.CORRUPT:
             if (last := self._misplaced_last(read, end)) is not None and not self._folder.allows_gaps(segment_id):
                 self._synced_offset = max(self._synced_offset, self._log.end_offset + last.last_offset_delta + 1)
             else:
                 self._skip_offsets(read, start, end)
             return [ByteRange(start, end)]
 
-        for place, bad in enumerate(damage):
+        for place, bad in enumerate(corruption):
             if self._may_be_torn(read, bad):
-                self._skip_offsets(read, damage[-1].end, end, may_be_torn=True)
-                return [*damage[:place], ByteRange(bad.start, end)]
-        return damage
+                self._skip_offsets(read, corruption[-1].end, end, may_be_torn=True)
+                return [*corruption[:place], ByteRange(bad.start, end)]
+        return corruption
 
     def _skip_offsets(self, read: Read, position: int, end: int, *, may_be_torn: bool = False) -> None:
         """Make sure that the offsets of the batches at or after `position` aren't reused, judging by their headers."""
@@ -327,36 +327,36 @@ class LogRecovery:
         try:
             for _, header in scan_headers(read, position, end):
                 if not end_offset <= header.base_offset <= header.last_offset < unknown:
-                    raise DamagedLog(position, "an offset that doesn't fit")
+                    raise CorruptLog(position, "an offset that doesn't fit")
                 end_offset = header.last_offset + 1
-        except DamagedLog:
+        except CorruptLog:
             end_offset = end_offset if may_be_torn else unknown
         self._synced_offset = max(self._synced_offset, end_offset)
 
-    def _describe_missing(self, read: Read, damage: list[ByteRange], end: int) -> str:
+    def _describe_missing(self, read: Read, corruption: list[ByteRange], end: int) -> str:
         """Name the offsets in these ranges, without those of a torn tail."""
         log = self._log
         place = self._place(end)
-        if (following := header_at(read, damage[-1].end, end)) is None:
+        if (following := header_at(read, corruption[-1].end, end)) is None:
             place = place._replace(end_offset=self._synced_offset)
         else:
-            end = damage[-1].end + following.size_bytes
+            end = corruption[-1].end + following.size_bytes
             place = place._replace(end_offset=following.last_offset + 1)
         return describe_missing(read, log.position, end, log.end_offset, place)
 
-    def _scan_without(self, damage: list[ByteRange], begin: int, missing: str) -> None:
-        """Remove the damaged ranges, and resume the scan at the first of them. `missing` names their offsets."""
+    def _scan_without(self, corruption: list[ByteRange], begin: int, missing: str) -> None:
+        """Remove the corrupt ranges, and resume the scan at the first of them. `missing` names their offsets."""
         log = self._log
         files = self._files
         recovery = self.recovery
         kept_path = self._folder.path_aside(self._path)
-        damaged_at = log.position
+        corrupt_at = log.position
         last_offset = log.end_offset - 1
         reason = recovery.cut_reason
-        reaches_end = damage[-1].end == files.size_of(self._path)
+        reaches_end = corruption[-1].end == files.size_of(self._path)
 
-        remove_ranges(files, self._path, damage, kept_path)
-        if damaged_at < self.synced_bytes:
+        remove_ranges(files, self._path, corruption, kept_path)
+        if corrupt_at < self.synced_bytes:
             self._remove_proofs()
 
         recovery.cut_bytes = 0
@@ -367,7 +367,7 @@ class LogRecovery:
             self._scan_from_here(partial(files.pread, fd), self._place(size))
             self._finish(fd, begin, size)
 
-        recovery.damaged_bytes = sum(batch_range.end - batch_range.start for batch_range in damage)
+        recovery.corrupt_bytes = sum(batch_range.end - batch_range.start for batch_range in corruption)
         if self.has_lost_power and reaches_end and recovery.verdict is Verdict.TORN:
             consequence = "what followed them may not have been synced before the power loss, and is kept there too"
         else:
@@ -376,10 +376,10 @@ class LogRecovery:
             "%s (%s) is damaged at byte %d, after offset %d (%s): %d bytes can't be read and are kept in %s; %s. %s",
             self._path,
             self._folder.topic,
-            damaged_at,
+            corrupt_at,
             last_offset,
             reason,
-            recovery.damaged_bytes,
+            recovery.corrupt_bytes,
             kept_path,
             consequence,
             DELETE_ADVICE,
@@ -451,16 +451,16 @@ class LogRecovery:
     def _load_aborts(self, point: RecoveryPoint, read: Read) -> None:
         """Load the aborted transactions from their file, or else from the log.
 
-        If both are damaged, read_committed reads fail until the segment is repaired.
+        If both are corrupt, read_committed reads fail until the segment is repaired.
         """
         transactions = self._log.transactions
         aborts = read_aborts(self._files, self._folder.file(point.segment_id, ABORTS), point.position, point.end_offset)
         if aborts is None or len(aborts) != transactions.abort_count:
             try:
                 aborts = find_aborts(read, point.position, self._log.place(), transactions.crossing)
-            except DamagedLog as damage:
-                self._log.is_damaged = True
-                logger.error("%s is damaged, and its aborted transactions can't be found: %s", self._path, damage)
+            except CorruptLog as corruption:
+                self._log.is_corrupt = True
+                logger.error("%s is damaged, and its aborted transactions can't be found: %s", self._path, corruption)
                 return
             self.recovery.rebuilt.append("aborted transactions")
         transactions.aborts = aborts
@@ -481,8 +481,8 @@ class LogRecovery:
                 self._producers.observe(header, self._now_ms, marker)
                 log.position = position + header.size_bytes
                 log.end_offset = header.last_offset + 1
-        except DamagedLog as damage:
-            recovery.cut_reason = damage.reason
+        except CorruptLog as corruption:
+            recovery.cut_reason = corruption.reason
             recovery.cut_bytes = end - log.position
 
         recovery.scanned_bytes += end - begin
@@ -494,10 +494,10 @@ def started_ms(first_timestamp: int, now_ms: int) -> int:
 
 
 def _complete_indexes(log: OpenLog, read: Read) -> None:
-    """Index the rest of the log. At damage, log an error and stop: a failover or a read then starts the repair."""
+    """Index the rest of the log. At corruption, log an error and stop: a failover or a read then starts the repair."""
     offset, begin = log.indexes.offsets.lookup_position(log.position)
     try:
         log.indexes.add_batches(scan_log(read, begin, log.position, offset, log.place()))
-    except DamagedLog as damage:
-        log.is_damaged = True
-        logger.error("%s is damaged though it was synced, and that part can't be read: %s", log.file.path, damage)
+    except CorruptLog as corruption:
+        log.is_corrupt = True
+        logger.error("%s is damaged though it was synced, and that part can't be read: %s", log.file.path, corruption)

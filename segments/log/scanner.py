@@ -13,7 +13,7 @@ from typing import NamedTuple
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header, unpack_outline
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, LOG_OVERHEAD_BYTES, MIN_BATCH_LENGTH
-from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
+from walrusmq.protocol.records.scan import CorruptLog, Read, scan_verified
 from walrusmq.segments.log.gaps import NO_GAPS, Gaps
 from walrusmq.segments.segment import EpochSpan, OpenSegment, SealedSegment, span_at
 
@@ -74,7 +74,7 @@ def scan_log(
 ) -> Iterator[tuple[int, BatchHeader]]:
     """Yield the position and the header of each intact batch. `next_offset` is where the batch before `position` ends.
 
-    Raises DamagedLog at the first batch that is torn or damaged, and OSError.
+    Raises CorruptLog at the first batch that is torn or corrupt, and OSError.
     """
     epoch = None if len(place.epochs) > 1 else place.leader_epoch
     end_offset = place.end_offset
@@ -89,7 +89,7 @@ def scan_log(
 
         next_offset = header.base_offset + header.last_offset_delta + 1
         if next_offset > end_offset:
-            raise DamagedLog(at, f"offset {header.last_offset} in a segment that ends before it")
+            raise CorruptLog(at, f"offset {header.last_offset} in a segment that ends before it")
         yield found
 
 
@@ -98,7 +98,7 @@ def skim_log(read: Read, position: int, end: int, next_offset: int, place: LogPl
 
     After each block, this yields the position and the offset that it has reached, and the block's number of batches.
     It stops shortly before `end`, at a block that begins with a large batch, and at any batch with an unexpected
-    offset, epoch or checksum. The caller must continue there with `scan_log`, which alone decides what is damage.
+    offset, epoch or checksum. The caller must continue there with `scan_log`, which alone decides what is corruption.
     """
     if (place.gaps is not None and len(place.gaps.starts) > 0) or len(place.epochs) > 1:
         return
@@ -132,11 +132,11 @@ def skim_log(read: Read, position: int, end: int, next_offset: int, place: LogPl
 
 
 def read_batch(read: Read, position: int, header: BatchHeader) -> bytes:
-    """The bytes of a batch that a scan has yielded. Raises DamagedLog if the disk returns other bytes this time."""
+    """The bytes of a batch that a scan has yielded. Raises CorruptLog if the disk returns other bytes this time."""
     data = read(header.size_bytes, position)
     is_same = len(data) == header.size_bytes and parse_header(data) == header
     if not is_same or crc32c(memoryview(data)[CRC_COVERS_FROM:]) != header.crc:
-        raise DamagedLog(position, "a batch has changed since it was verified")
+        raise CorruptLog(position, "a batch has changed since it was verified")
     return data
 
 
@@ -173,7 +173,7 @@ def _check_offset(read: Read, at: int, end: int, header: BatchHeader, next_offse
     else:
         is_right = not next_offset < following.base_offset <= header.last_offset
     if not is_right:
-        raise DamagedLog(at, f"offset {header.base_offset} where {next_offset} is next")
+        raise CorruptLog(at, f"offset {header.base_offset} where {next_offset} is next")
 
 
 def _check_epoch(read: Read, at: int, end: int, header: BatchHeader, place: LogPlace) -> None:
@@ -181,7 +181,7 @@ def _check_epoch(read: Read, at: int, end: int, header: BatchHeader, place: LogP
         return
     epoch = span_at(place.epochs, header.base_offset).epoch if place.epochs else place.leader_epoch
     if header.partition_leader_epoch != epoch and not _may_have_other_epoch(read, at, end, header, place):
-        raise DamagedLog(at, f"leader epoch {header.partition_leader_epoch} in a segment of epoch {epoch}")
+        raise CorruptLog(at, f"leader epoch {header.partition_leader_epoch} in a segment of epoch {epoch}")
 
 
 def _may_have_other_epoch(read: Read, at: int, end: int, header: BatchHeader, place: LogPlace) -> bool:

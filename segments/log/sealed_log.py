@@ -1,8 +1,8 @@
 """The log file of a sealed segment. It is checked against its metadata on first use. Its indexes load on demand.
 
-The metadata is exact, so extra bytes in the file are ignored. A short or missing file is damaged. Damage is reported,
-and reads wait for the repair. If none is coming, as on a full disk, they skip the damaged batches. The log is never
-changed here.
+The metadata is exact, so extra bytes in the file are ignored. A short or missing file is corrupt. Corruption is
+reported, and reads wait for the repair. If none is coming, as on a full disk, they skip the corrupt batches. The log is
+never changed here.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from functools import partial
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaStorageError
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import opened
 from walrusmq.segments.log.abort_files import read_aborts, write_aborts
-from walrusmq.segments.log.damage import describe_missing, scan_intact
+from walrusmq.segments.log.corruption import describe_missing, scan_intact
 from walrusmq.segments.log.gaps import load_gaps
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.index_files import IndexFiles
@@ -49,12 +49,12 @@ class IndexBeingRebuilt(KafkaStorageError):
     """The segment can be read again in a moment: its index is being rebuilt from the log, or the log is repaired."""
 
 
-ReportDamage = Callable[[PartitionFolder, SealedSegment, str], bool]
-"""See `StoreResources.report_damage`."""
+ReportCorruption = Callable[[PartitionFolder, SealedSegment, str], bool]
+"""See `StoreResources.report_corruption`."""
 
 
 class Run(NamedTuple):
-    """Batches that follow each other in a log, without damage between them. An intact log is one run."""
+    """Batches that follow each other in a log, without corruption between them. An intact log is one run."""
 
     first_offset: int
     end_offset: int
@@ -74,11 +74,11 @@ class SealedLog:
     _files: Files
     _cache: IndexCache
     _background: Background
-    _report_damage: ReportDamage
+    _report_corruption: ReportCorruption
     must_verify: bool = False
     """Whether the next use verifies the whole log."""
-    _damage: str | None = None
-    _skips_damage: bool = False
+    _corruption: str | None = None
+    _skips_corruption: bool = False
     """Set once no repair is coming."""
     _runs: list[Run] | None = None
     _is_suspect: bool = False
@@ -98,7 +98,7 @@ class SealedLog:
 
     @property
     def is_intact(self) -> bool:
-        """False once reads skip damaged parts."""
+        """False once reads skip corrupt parts."""
         return self._runs is None
 
     def place(self) -> LogPlace:
@@ -128,7 +128,7 @@ class SealedLog:
             self._cache.remove(self)
 
     def repair(self) -> None:
-        """After a scan has found damage, verify the whole log and request its repair. Raises OSError."""
+        """After a scan has found corruption, verify the whole log and request its repair. Raises OSError."""
         if not (self._is_rebuilding or self._is_closed):
             self.must_verify = True
             self._cache.remove(self)
@@ -155,17 +155,17 @@ class SealedLog:
 
         segment = self.segment
         files = self._files
-        if self._damage is None and (size := files.size_of(self.file.path) or 0) < segment.size_bytes:
-            self._damage = f"only {size} of its {segment.size_bytes} bytes are there"
-        if self._damage is not None and not self._skips_damage:
-            if self._report_damage(self._folder, self.segment, self._damage):
-                raise IndexBeingRebuilt(f"{self.file.path} is being mended: {self._damage}")
-            self._skips_damage = True
+        if self._corruption is None and (size := files.size_of(self.file.path) or 0) < segment.size_bytes:
+            self._corruption = f"only {size} of its {segment.size_bytes} bytes are there"
+        if self._corruption is not None and not self._skips_corruption:
+            if self._report_corruption(self._folder, self.segment, self._corruption):
+                raise IndexBeingRebuilt(f"{self.file.path} is being mended: {self._corruption}")
+            self._skips_corruption = True
 
         index_files = IndexFiles(files, self._folder, segment.id, segment.generation)
         indexes = SegmentIndexes(segment.first_offset)
         covered = 0
-        if not (self.must_verify or self._skips_damage):
+        if not (self.must_verify or self._skips_corruption):
             end = segment.size_bytes, segment.end_offset
             aborts = read_aborts(files, self._aborts_path(), *end) if segment.abort_count else None
             lacks_aborts = segment.abort_count and aborts is None
@@ -181,7 +181,7 @@ class SealedLog:
             indexes.max_timestamp = segment.max_timestamp
             return indexes
 
-        if self._skips_damage:
+        if self._skips_corruption:
             rebuild: Callable[[], SegmentIndexes | None] = partial(self._find_runs, indexes)
         else:
             rebuild = partial(self._rebuild, index_files, indexes)
@@ -192,7 +192,7 @@ class SealedLog:
         return rebuild() or self._load()
 
     def _rebuild(self, index_files: IndexFiles, indexes: SegmentIndexes) -> SegmentIndexes | None:
-        """Verify and index the rest of the log, and write its index files. None if it is damaged. Raises OSError."""
+        """Verify and index the rest of the log, and write its index files. None if it is corrupt. Raises OSError."""
         place = LogPlace.of_sealed(self.segment, indexes.gaps)
         pace = Pace()
         offset, begin = indexes.offsets.lookup_position(place.size_bytes)
@@ -207,8 +207,8 @@ class SealedLog:
                     if lacks_aborts:
                         finder.observe(header, marker_at(read, position, header))
                     self._yield_to_loop(pace)
-        except DamagedLog as damage:
-            self._damage = str(damage)
+        except CorruptLog as corruption:
+            self._corruption = str(corruption)
             return None
 
         try:
@@ -227,9 +227,9 @@ class SealedLog:
         return self._folder.file(self.segment.id, ABORTS, self.segment.generation)
 
     def _find_runs(self, indexes: SegmentIndexes) -> SegmentIndexes:
-        """Index the intact batches of a damaged log, in memory only. Raises OSError."""
+        """Index the intact batches of a corrupt log, in memory only. Raises OSError."""
         size = min(self._files.size_of(self.file.path) or 0, self.segment.size_bytes)
-        if size < self.segment.size_bytes:  # releases up to 0.5.0 cut damage out of a log, which left further gaps
+        if size < self.segment.size_bytes:  # releases up to 0.5.0 cut corruption out of a log, which left further gaps
             indexes.gaps = None
 
         runs: list[Run] = []
@@ -254,7 +254,7 @@ class SealedLog:
             logger.error(
                 "%s is damaged (%s). Consumers of %s-%d skip %s.",
                 self.file.path,
-                self._damage,
+                self._corruption,
                 self._folder.topic,
                 self._folder.index,
                 missing,

@@ -18,7 +18,7 @@ from struct import Struct
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.protocol.records.markers import Marker, read_marker
-from walrusmq.protocol.records.scan import DamagedLog, Read
+from walrusmq.protocol.records.scan import CorruptLog, Read
 from walrusmq.segments.segment import Abort, OpenTransaction
 
 MAX_OPEN_TRANSACTIONS = 5_000
@@ -33,13 +33,13 @@ _ABORT = Struct("<qqq")
 
 
 def marker_at(read: Read, position: int, header: BatchHeader) -> Marker | None:
-    """The marker in a batch that a scan has found, or None if it has records. Raises DamagedLog, OSError."""
+    """The marker in a batch that a scan has found, or None if it has records. Raises CorruptLog, OSError."""
     if not header.is_control:
         return None
     try:
         return read_marker(read(header.size_bytes, position))
     except KafkaError as error:
-        raise DamagedLog(position, f"a control batch that can't be read ({error})") from error
+        raise CorruptLog(position, f"a control batch that can't be read ({error})") from error
 
 
 class Aborts:

@@ -86,7 +86,7 @@ class ReadVerifier:
     ) -> FileRegion | None:
         """Verify a region, and shorten it to the batches that fit the budget.
 
-        Returns None while a thread verifies it, and calls `when_ready` afterwards. Raises DamagedLog and OSError.
+        Returns None while a thread verifies it, and calls `when_ready` afterwards. Raises CorruptLog and OSError.
         A region that isn't returned is unpinned.
         """
         if region is None:

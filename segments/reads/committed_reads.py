@@ -14,7 +14,7 @@ from typing import NamedTuple
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import encode_batch
-from walrusmq.protocol.records.scan import DamagedLog, scan_headers
+from walrusmq.protocol.records.scan import CorruptLog, scan_headers
 from walrusmq.runtime.files import Files
 from walrusmq.segments.log.indexes import OffsetIndex
 from walrusmq.segments.log.log_walk import find_batch
@@ -110,7 +110,7 @@ def cut_remote(records: bytes, stable_offset: int, end_offset: int, leader_epoch
         return Cut(records, list(aborts), end_offset)
 
     size = 0
-    with suppress(DamagedLog):  # stop at damage, because later batches may be past the last stable offset
+    with suppress(CorruptLog):  # stop at corruption, because later batches may be past the last stable offset
         for position, header in scan_headers(lambda count, at: records[at : at + count], 0, len(records)):
             if header.last_offset >= stable_offset:
                 if not size:

@@ -16,7 +16,7 @@ from functools import partial
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.compression import CodecMissing
 from walrusmq.protocol.records.record_bytes import first_since, unpack
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly
@@ -42,7 +42,7 @@ SearchRemote = Callable[[SealedSegment, int, int], Awaitable["tuple[int, int] | 
 def batch_with_max_timestamp(files: Files, fd: int, indexes: SegmentIndexes, place: LogPlace) -> int:
     """The offset of the first batch whose header has the log's largest timestamp; -1 if no batch has one.
 
-    Nothing is unpacked. Raises DamagedLog, OSError.
+    Nothing is unpacked. Raises CorruptLog, OSError.
     """
     timestamp = indexes.max_timestamp
     if timestamp == NO_TIMESTAMP:
@@ -108,7 +108,7 @@ async def first_in_chain(
 ) -> tuple[int, int] | None:
     """Return the timestamp and offset of the sealed segments' first record at or after `timestamp` (ms).
 
-    Raises KafkaStorageError, DamagedLog, OSError.
+    Raises KafkaStorageError, CorruptLog, OSError.
     """
     offset = start_offset
     while (place := _next_place(chain, timestamp, offset)) is not None:
@@ -135,9 +135,9 @@ def _next_place(chain: Chain, timestamp: int, offset: int) -> int | None:
 async def search_sealed(
     files: Files, searches: Background, log: SealedLog, timestamp: int, start_offset: int
 ) -> tuple[int, int] | None:
-    """Like `first_in_chain`, for one local segment. If it finds damage, it starts a repair.
+    """Like `first_in_chain`, for one local segment. If it finds corruption, it starts a repair.
 
-    Raises KafkaStorageError, DamagedLog, OSError.
+    Raises KafkaStorageError, CorruptLog, OSError.
     """
     indexes = log.indexes()
     whole = log.place()
@@ -147,7 +147,7 @@ async def search_sealed(
             offset = max(start_offset, run.first_offset)
             if found := await first_in_log(files, searches, log.file, indexes, place, timestamp, offset):
                 return found
-    except (DamagedLog, FileNotFoundError):
+    except (CorruptLog, FileNotFoundError):
         log.repair()
         raise
     return None

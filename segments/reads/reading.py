@@ -12,7 +12,7 @@ from functools import partial
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.files import Files
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.log.handles import LogFile
@@ -101,8 +101,8 @@ def cut_region(
     allows that. Otherwise it ends at the last index entry that fits, or else after the last batch that fits.
 
     With `minimum_one`, the first batch is returned even if it is too large. Without `minimum_one`, the result is None
-    if that batch doesn't fit, or if many files are pinned. Raises OffsetInGap, KafkaStorageError or DamagedLog if the
-    log is damaged, OSError if it can't be read.
+    if that batch doesn't fit, or if many files are pinned. Raises OffsetInGap, KafkaStorageError or CorruptLog if the
+    log is corrupt, OSError if it can't be read.
 
     The region is found by unverified headers, so the caller must verify it, from the index entry before it. Batches
     that the search has passed before that entry are verified here.
@@ -123,7 +123,7 @@ def cut_region(
             start, size = find_batch(files, handle.fd, indexed, limit, offset)
             if start == limit or index.lookup_position(start)[1] != indexed:
                 for _ in scan_log(partial(files.pread, handle.fd), indexed, start, base_offset, place()):
-                    pass  # a damaged offset or length would look like a gap
+                    pass  # a corrupt offset or length would look like a gap
             if start == limit:
                 raise OffsetInGap
 
@@ -164,7 +164,7 @@ def _read_verified(
     minimum_one: bool,
     when_ready: Callable[[], None],
 ) -> FileRegion | None:
-    """Read intact batches from a sealed log. If there is damage, request a repair, and try once more."""
+    """Read intact batches from a sealed log. If there is corruption, request a repair, and try once more."""
 
     def read() -> FileRegion | None:
         index = log.indexes().offsets
@@ -176,13 +176,13 @@ def _read_verified(
         return read()
     except IndexBeingRebuilt:
         raise
-    except (DamagedLog, KafkaStorageError, FileNotFoundError):
+    except (CorruptLog, KafkaStorageError, FileNotFoundError):
         log.repair()
 
     try:
         return read()
-    except DamagedLog as damage:
-        raise KafkaStorageError(f"{log.file.path} is damaged: {damage}") from damage
+    except CorruptLog as corruption:
+        raise KafkaStorageError(f"{log.file.path} is damaged: {corruption}") from corruption
 
 
 def read_sealed(

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-from walrusmq.protocol.records.scan import DamagedLog, scan_headers
+from walrusmq.protocol.records.scan import CorruptLog, scan_headers
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import opened
 from walrusmq.segments.log.checkpoint import read_clean_shutdown
@@ -39,8 +39,8 @@ def add_empty_logs(files: Files, data_folder: str) -> None:
 def mark_old_gaps(files: Files, data_folder: str) -> None:
     """Mark the last log of each partition, if it has a gap near its end. Raises OSError.
 
-    No checksum covers a batch's offset. So recovery treats a gap before a log's last batch as damage, unless
-    `PartitionFolder.allow_gaps` has marked the log. Releases before 0.5.0 left such gaps when they removed a damaged
+    No checksum covers a batch's offset. So recovery treats a gap before a log's last batch as corruption, unless
+    `PartitionFolder.allow_gaps` has marked the log. Releases before 0.5.0 left such gaps when they removed a corrupt
     batch, but wrote no mark.
     """
 
@@ -69,7 +69,7 @@ def _has_gap_near_end(files: Files, folder: PartitionFolder, segment_id: int) ->
         indexed = IndexFiles(files, folder, segment_id).load(0, size)[0].offsets.positions
         start = indexed[-2] if len(indexed) > 1 else 0
 
-        with suppress(DamagedLog):  # recovery deals with a torn or damaged log
+        with suppress(CorruptLog):  # recovery deals with a torn or corrupt log
             for position, header in scan_headers(partial(files.pread, fd), start, size):
                 offset = header.base_offset
                 if next_offset is not None and offset > next_offset:

@@ -18,12 +18,12 @@ from walrusmq._pickling import PicklableError
 from walrusmq.protocol.records.header import BatchHeader, pack_place, parse_header
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker, encode_marker
 from walrusmq.protocol.records.record_bytes import batch_keys
-from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
+from walrusmq.protocol.records.scan import CorruptLog, Read, scan_headers
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly, write_exactly, write_whole
 from walrusmq.segments.log.abort_files import find_aborts, read_aborts, write_aborts
-from walrusmq.segments.log.damage import SECTOR_BYTES, describe_missing, scan_intact
+from walrusmq.segments.log.corruption import SECTOR_BYTES, describe_missing, scan_intact
 from walrusmq.segments.log.gaps import Gaps, encode_gaps, load_gaps
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
@@ -31,7 +31,7 @@ from walrusmq.segments.log.partition_folder import ABORTS, GAPS, LOG, PartitionF
 from walrusmq.segments.log.scanner import LogPlace, read_batch, scan_log
 from walrusmq.segments.log.transactions import NO_ABORTS, UNKNOWN_EPOCH, AbortFinder, Aborts, marker_at
 from walrusmq.segments.log_config import FOREVER
-from walrusmq.segments.sealed.compaction import CompactionRules, Kept, NewestOffsets, Outcomes, compacted
+from walrusmq.segments.sealed.compaction import CompactionRules, NewestOffsets, Outcomes, RetainedBatch, compacted
 from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment, merged
 
 WRITE_BYTES = 1 << 20
@@ -55,7 +55,7 @@ def salvage(
         intact_bytes = 0
         gaps = load_gaps(files, folder.log_of(old), old) if size == segment.size_bytes else None
 
-        def batches() -> Iterator[Kept]:
+        def batches() -> Iterator[RetainedBatch]:
             nonlocal intact_bytes
             place = LogPlace.of_sealed(segment, gaps)._replace(size_bytes=size)
             for kept in intact_batches(partial(read_readable, files, fd), place):
@@ -76,7 +76,7 @@ def write_salvaged(
     folder: PartitionFolder,
     segment: SealedSegment,
     generation: int,
-    batches: Iterable[Kept],
+    batches: Iterable[RetainedBatch],
     aborts: Aborts | None,
     dated_by: str,
 ) -> SealedSegment:
@@ -121,21 +121,21 @@ def describe_loss(files: Files, folder: PartitionFolder, segment: SealedSegment,
         files.close(fd)
 
 
-def _new_marker(abort: Abort, segment: SealedSegment) -> Kept:
+def _new_marker(abort: Abort, segment: SealedSegment) -> RetainedBatch:
     batch = bytearray(encode_marker(Marker(abort.producer_id, UNKNOWN_EPOCH, NO_NUMBER, False), NO_TIMESTAMP))
     pack_place(batch, 0, abort.marker_offset, parse_header(batch).batch_length, segment.epoch_at(abort.marker_offset))
-    return Kept(bytes(batch), parse_header(batch), is_as_it_was=False)
+    return RetainedBatch(bytes(batch), parse_header(batch), is_as_it_was=False)
 
 
-def intact_batches(read: Read, place: LogPlace) -> Iterator[Kept]:
-    """The batches of a log, without the damaged ones. Raises OSError."""
+def intact_batches(read: Read, place: LogPlace) -> Iterator[RetainedBatch]:
+    """The batches of a log, without the corrupt ones. Raises OSError."""
     pace = Pace()
     for at, header in scan_intact(read, place.size_bytes, place):
         pace.step()
         try:
-            yield Kept(read_batch(read, at, header), header, is_as_it_was=True)
-        except DamagedLog as damage:  # the next attempt may read it
-            raise OSError(errno.EIO, str(damage)) from damage
+            yield RetainedBatch(read_batch(read, at, header), header, is_as_it_was=True)
+        except CorruptLog as corruption:  # the next attempt may read it
+            raise OSError(errno.EIO, str(corruption)) from corruption
 
 
 def read_readable(files: Files, fd: int, size: int, position: int) -> bytes:
@@ -154,7 +154,7 @@ def read_readable(files: Files, fd: int, size: int, position: int) -> bytes:
 
 
 def first_timestamp(files: Files, folder: PartitionFolder, segment: SealedSegment) -> int:
-    """The largest timestamp (ms) of a segment's first batch. Raises OSError, DamagedLog."""
+    """The largest timestamp (ms) of a segment's first batch. Raises OSError, CorruptLog."""
     if not segment.size_bytes:
         return NO_TIMESTAMP
     fd = files.open(folder.file(segment.id, LOG, segment.generation))
@@ -176,7 +176,7 @@ class RenumberedEpoch(PicklableError):
 class CompactedFiles:
     """One partition's files in one round. `collect_keys` reads the new records, then `compact` rewrites each segment.
 
-    Every call may raise OSError, DamagedLog, and WorkStopped after `pace.stop()`.
+    Every call may raise OSError, CorruptLog, and WorkStopped after `pace.stop()`.
     """
 
     def __init__(
@@ -271,7 +271,7 @@ class CompactedFiles:
                         raise RenumberedEpoch(piece.id)
                     if header.record_count or self._rules.is_producers_end(header) or piece is pieces[-1]:
                         epochs.add(header.partition_leader_epoch)
-                        writer.add(Kept(data, header, is_as_it_was=True))
+                        writer.add(RetainedBatch(data, header, is_as_it_was=True))
             return replace(writer.finish(), epochs=merged(pieces, epochs).epochs)
         except BaseException:
             writer.discard()
@@ -281,7 +281,7 @@ class CompactedFiles:
         with closing(self._batches(segment)) as batches:
             while size_bytes:
                 header, data = next(batches)
-                writer.add(Kept(data, header, is_as_it_was=True))
+                writer.add(RetainedBatch(data, header, is_as_it_was=True))
                 size_bytes -= len(data)
 
     def _enter(self, segment: SealedSegment) -> Aborts:
@@ -316,9 +316,9 @@ class CompactedFiles:
         try:
             size = self._files.size(fd)
             if size < segment.size_bytes:
-                raise DamagedLog(size, f"{segment.size_bytes - size} bytes are missing")
+                raise CorruptLog(size, f"{segment.size_bytes - size} bytes are missing")
 
-            # Verify every batch: the new generation replaces all replicas, so damage in this one would spread.
+            # Verify every batch: the new generation replaces all replicas, so corruption in this one would spread.
             read = partial(read_exactly, self._files, fd)
             place = self._place(segment)
             for position, header in scan_log(read, 0, segment.size_bytes, segment.first_offset, place):
@@ -358,7 +358,7 @@ class _Writer:
         self._position = 0
         self._fd = -1
 
-    def add(self, kept: Kept) -> None:
+    def add(self, kept: RetainedBatch) -> None:
         header = kept.header
         self._aborts.observe(header, marker_at(lambda size, position: bytes(kept.data), self._position, header))
         self._gaps.add(self._next_offset, header.base_offset)

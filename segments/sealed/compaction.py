@@ -211,7 +211,7 @@ class Outcomes:
         return at < len(first_offsets) and first_offsets[at] <= header.base_offset
 
 
-class Kept(NamedTuple):
+class RetainedBatch(NamedTuple):
     """A batch that stays."""
 
     data: bytes | memoryview
@@ -228,7 +228,7 @@ def compacted(
     last_offset: int,
     pause: Pause = no_pause,
     outcomes: Outcomes | None = None,
-) -> Iterator[Kept]:
+) -> Iterator[RetainedBatch]:
     """The second pass over one segment, whose last batch ends at `last_offset`.
 
     That batch is kept, even if empty, so that readers find the end of the segment. Batches that lose no records come
@@ -238,30 +238,32 @@ def compacted(
     for data in batches:
         header = parse_header(data)
         if header.base_offset >= newest.end_offset:
-            yield Kept(data, header, True)
+            yield RetainedBatch(data, header, True)
             continue
 
         kept = None
         if header.is_control:
             is_needed = header.producer_id in outcomes.have_records
             outcomes.have_records.discard(header.producer_id)
-            kept = Kept(data, header, True) if is_needed else _kept_marker(data, rules)
+            kept = RetainedBatch(data, header, True) if is_needed else _kept_marker(data, rules)
         # In a log with many updates, most batches are superseded. The header shows that, so they aren't unpacked.
         elif not (outcomes.is_aborted(header) or (newest.knows_all_of(header) and newest.are_all_superseded(header))):
             try:
                 kept = _kept(data, newest, rules, pause)
             except KafkaError:
-                kept = Kept(data, header, True)
+                kept = RetainedBatch(data, header, True)
             if kept is not None and header.is_transactional:
                 outcomes.have_records.add(header.producer_id)
 
         if kept is None and (header.last_offset == last_offset or rules.is_producers_end(header)):
-            kept = Kept(data, header, True) if not header.record_count else _emptied(header)
+            kept = RetainedBatch(data, header, True) if not header.record_count else _emptied(header)
         if kept is not None:
             yield kept
 
 
-def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRules, pause: Pause) -> Kept | None:
+def _kept(
+    data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRules, pause: Pause
+) -> RetainedBatch | None:
     """Return the batch without its obsolete records, or None if all are obsolete.
 
     Raises KafkaError if it is malformed.
@@ -289,7 +291,7 @@ def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRule
     begins_to_wait = horizon is None and has_tombstones and rules.may_expire
     expiry_ms = horizon if horizon is not None and has_tombstones and rules.may_expire else FOREVER
     if count == header.record_count and not begins_to_wait:
-        return Kept(data, header, True, expiry_ms)
+        return RetainedBatch(data, header, True, expiry_ms)
 
     after = header._replace(
         record_count=count,
@@ -302,7 +304,7 @@ def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRule
     return _packed(after, kept, Codec(header.codec))._replace(expiry_ms=expiry_ms)
 
 
-def _kept_marker(data: bytes | memoryview, rules: CompactionRules) -> Kept | None:
+def _kept_marker(data: bytes | memoryview, rules: CompactionRules) -> RetainedBatch | None:
     """Return a marker whose transaction has no records left, or None once it has expired.
 
     It is kept as long as a tombstone, for consumers that have already read some of the transaction's records.
@@ -314,17 +316,19 @@ def _kept_marker(data: bytes | memoryview, rules: CompactionRules) -> Kept | Non
             return _with_horizon(header, unpack(data)[1], Codec.NONE, rules, no_pause)
     elif rules.has_expired(horizon) and header.base_offset not in rules.last_markers:
         return None
-    return Kept(data, header, True)
+    return RetainedBatch(data, header, True)
 
 
-def _with_horizon(header: BatchHeader, records: bytes, codec: Codec, rules: CompactionRules, pause: Pause) -> Kept:
+def _with_horizon(
+    header: BatchHeader, records: bytes, codec: Codec, rules: CompactionRules, pause: Pause
+) -> RetainedBatch:
     """Rewrite a batch with the time at which its tombstones expire, in place of its base timestamp (KIP-534)."""
     horizon = rules.now_ms + rules.delete_retention_ms
     after = header._replace(attributes=header.attributes | DELETE_HORIZON, base_timestamp=horizon)
     return _packed(after, rebased(records, header, horizon, pause), codec)
 
 
-def _emptied(header: BatchHeader) -> Kept:
+def _emptied(header: BatchHeader) -> RetainedBatch:
     """Return the batch without its records, but with its largest timestamp.
 
     The result is neither part of a transaction nor a marker.
@@ -335,6 +339,6 @@ def _emptied(header: BatchHeader) -> Kept:
     return _packed(after, b"", Codec.NONE)
 
 
-def _packed(header: BatchHeader, records: bytes | bytearray, codec: Codec) -> Kept:
+def _packed(header: BatchHeader, records: bytes | bytearray, codec: Codec) -> RetainedBatch:
     data = bytes(pack(header, records, codec))
-    return Kept(data, parse_header(data), False)
+    return RetainedBatch(data, parse_header(data), False)

@@ -21,7 +21,7 @@ from walrusmq.segments.log.gaps import Gaps, decode_any_gaps
 from walrusmq.segments.log.partition_folder import CHECKPOINT, GAPS, LOG, PartitionFolder
 from walrusmq.segments.log.scanner import LogPlace
 from walrusmq.segments.sealed.compacted_files import intact_batches, read_readable, write_salvaged
-from walrusmq.segments.sealed.compaction import Kept
+from walrusmq.segments.sealed.compaction import RetainedBatch
 from walrusmq.segments.sealed.replica_files import first_offsets_in
 from walrusmq.segments.segment import NO_TIMESTAMP, EpochSpan, OpenSegment, SealedSegment, extend_spans, span_at
 
@@ -87,7 +87,7 @@ def gather(
     with closing(_in_order(files, folder, sources)) as batches:
         upcoming = next(batches, None)
 
-        def batches_of(segment: SealedSegment) -> Iterator[Kept]:
+        def batches_of(segment: SealedSegment) -> Iterator[RetainedBatch]:
             nonlocal upcoming
             next_offset = segment.first_offset
             while upcoming is not None and upcoming.header.base_offset < segment.end_offset:
@@ -180,7 +180,7 @@ def _spans(files: Files, folder: PartitionFolder, logs: Sequence[StrayLog], firs
     return spans
 
 
-def _belongs(kept: Kept, segment: SealedSegment) -> bool:
+def _belongs(kept: RetainedBatch, segment: SealedSegment) -> bool:
     """A follower's log may end with batches that a failover has dropped. The next epoch has reused their offsets."""
     header = kept.header
     span = span_at(segment.spans, header.base_offset)
@@ -189,16 +189,16 @@ def _belongs(kept: Kept, segment: SealedSegment) -> bool:
     return is_inside and (header.partition_leader_epoch == span.epoch or not has_exact_epochs)
 
 
-def _in_order(files: Files, folder: PartitionFolder, logs: Iterable[StrayLog]) -> Generator[Kept]:
+def _in_order(files: Files, folder: PartitionFolder, logs: Iterable[StrayLog]) -> Generator[RetainedBatch]:
     """The intact batches of all logs by offset, each in its newest generation first.
 
     What a newer log has dropped is left out, since the tombstones for it may be gone too. There may be thousands of
     logs, so each is opened only when its turn has come.
     """
     waiting = deque(sorted(logs, key=lambda stray: stray[:3]))
-    heads: list[tuple[int, int, int, StrayLog, Kept, Iterator[Kept]]] = []
+    heads: list[tuple[int, int, int, StrayLog, RetainedBatch, Iterator[RetainedBatch]]] = []
 
-    def advance(log: StrayLog, batches: Iterator[Kept]) -> None:
+    def advance(log: StrayLog, batches: Iterator[RetainedBatch]) -> None:
         if (kept := next(batches, None)) is not None:
             heapq.heappush(heads, (kept.header.base_offset, -log.generation, log.segment_id, log, kept, batches))
 
@@ -216,7 +216,7 @@ def _in_order(files: Files, folder: PartitionFolder, logs: Iterable[StrayLog]) -
             advance(log, batches)
 
 
-def _batches(files: Files, folder: PartitionFolder, log: StrayLog) -> Generator[Kept]:
+def _batches(files: Files, folder: PartitionFolder, log: StrayLog) -> Generator[RetainedBatch]:
     path = folder.file(log.segment_id, LOG, log.generation)
     fd = files.open(path)
     try:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.log.indexes import OffsetIndex
@@ -83,9 +83,9 @@ class LocalSegments:
             return BatchRange(b"", log.segment.end_offset)
         except IndexBeingRebuilt:
             raise
-        except (DamagedLog, KafkaStorageError, FileNotFoundError) as damage:
+        except (CorruptLog, KafkaStorageError, FileNotFoundError) as corruption:
             log.repair()
-            raise KafkaStorageError(f"{log.file.path} is damaged: {damage}") from damage
+            raise KafkaStorageError(f"{log.file.path} is damaged: {corruption}") from corruption
 
     async def _read_region(
         self, log: SealedLog, region: FileRegion, index: OffsetIndex, place: LogPlace, offset: int
@@ -93,7 +93,7 @@ class LocalSegments:
         """Read a region (a byte range of the log), and find the aborted transactions in it.
 
         A region with aborted transactions may be shortened first, based on its batch headers. The original region is
-        still verified in full, because a damaged header could have put the new end in the wrong place.
+        still verified in full, because a corrupt header could have put the new end in the wrong place.
         """
         end = region.position + region.size
         cut = None
@@ -139,7 +139,7 @@ class LocalSegments:
         return log
 
     def _read(self, region: FileRegion, end: int, index: OffsetIndex, place: LogPlace) -> BatchRange:
-        """Read a region, and verify the log up to `end`. Runs on the search thread. Raises DamagedLog, OSError."""
+        """Read a region, and verify the log up to `end`. Runs on the search thread. Raises CorruptLog, OSError."""
         read = partial(read_exactly, self._files, region.handle.fd)
         pace = Pace()
         next_offset, begin = index.lookup_position(region.position)

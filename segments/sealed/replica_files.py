@@ -12,12 +12,12 @@ from functools import partial
 from itertools import islice
 
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
-from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
+from walrusmq.protocol.records.scan import CorruptLog, Read, scan_headers
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import opened, read_exactly, write_exactly, write_whole
 from walrusmq.segments.log.abort_files import write_aborts
-from walrusmq.segments.log.damage import ByteRange, remove_ranges
+from walrusmq.segments.log.corruption import ByteRange, remove_ranges
 from walrusmq.segments.log.gaps import Gaps, decode_gaps, load_gaps
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
@@ -64,7 +64,7 @@ def first_offsets_in(files: Files, path: str) -> list[int]:
     """
     headers = []
     try:
-        with suppress(DamagedLog), opened(files, path) as fd:
+        with suppress(CorruptLog), opened(files, path) as fd:
             for _, header in islice(scan_log(partial(files.pread, fd), 0, files.size(fd), 0, LogPlace(0, None)), 2):
                 headers.append(header)
     except OSError as error:
@@ -102,7 +102,7 @@ def set_aside_surplus(files: Files, folder: PartitionFolder, segment_id: int, en
     """
     path = folder.file(segment_id, LOG)
     start = None
-    with suppress(FileNotFoundError, DamagedLog), opened(files, path) as fd:
+    with suppress(FileNotFoundError, CorruptLog), opened(files, path) as fd:
         size = files.size(fd)
         headers = scan_headers(partial(files.pread, fd), size_bytes, size)
         start = next((at for at, header in headers if header.base_offset >= end_offset), None)
@@ -130,7 +130,7 @@ def is_intact(files: Files, path: str, place: LogPlace) -> bool:
             end = min(place.size_bytes, files.size(fd))
             for _ in scan_log(partial(files.pread, fd), 0, end, place.first_offset, place):
                 pace.step()
-    except DamagedLog:
+    except CorruptLog:
         return False
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.EIO):
@@ -140,10 +140,10 @@ def is_intact(files: Files, path: str, place: LogPlace) -> bool:
 
 
 class SealedReplica:
-    """Verifies a sealed log from start to end, and replaces its missing or damaged batches.
+    """Verifies a sealed log from start to end, and replaces its missing or corrupt batches.
 
     Call `check` until it reports a problem, then `add` bytes from another node, and repeat until `is_whole`. All
-    replicas have the same bytes at the same positions, so intact batches after a damaged one can stay.
+    replicas have the same bytes at the same positions, so intact batches after a corrupt one can stay.
     """
 
     def __init__(self, files: Files, folder: PartitionFolder, segment: SealedSegment) -> None:
@@ -162,8 +162,8 @@ class SealedReplica:
 
         self.is_unreadable = False
         """Whether `check` has met a read error."""
-        self.was_damaged = False
-        """Whether `check` has ever met a read error or damage. A short file doesn't count: it may be a new replica."""
+        self.was_corrupt = False
+        """Whether `check` has met a read error or corruption. A short file doesn't count: it may be a new replica."""
 
         self._pending = bytearray()
         """Bytes from another node that don't form a whole batch yet. They begin at `position`."""
@@ -216,8 +216,8 @@ class SealedReplica:
         try:
             with opened(files, self.path) as fd:
                 end = min(files.size(fd), self._segment.size_bytes)
-                damage = self._advance(partial(files.pread, fd), end, begin + PART_BYTES)
-                self.was_damaged |= damage is not None and end == self._segment.size_bytes
+                corruption = self._advance(partial(files.pread, fd), end, begin + PART_BYTES)
+                self.was_corrupt |= corruption is not None and end == self._segment.size_bytes
                 # Rewrite the bytes, because after a failed sync the kernel wrongly considers their pages clean.
                 if self._is_unsynced:
                     write_exactly(files, fd, read_exactly(files, fd, self.position - begin, begin), begin)
@@ -225,27 +225,27 @@ class SealedReplica:
             if error.errno not in (errno.ENOENT, errno.EIO):
                 raise
             self.is_unreadable = error.errno == errno.EIO
-            self.was_damaged |= self.is_unreadable
+            self.was_corrupt |= self.is_unreadable
             return "the file is missing" if error.errno == errno.ENOENT else str(error)
 
-        if damage is None and self.position == begin and not self.is_whole:
+        if corruption is None and self.position == begin and not self.is_whole:
             return f"only {end} of its {self._segment.size_bytes} bytes are there"
-        return damage
+        return corruption
 
     def add(self, data: bytes) -> str | None:
-        """Verify bytes from another node, and write the intact batches. Returns a description of any damage in them."""
+        """Verify bytes from another node, and write the intact batches. Returns the corruption in them, if any."""
         pending = self._pending
         begin = self.position
         pending += data
         end = begin + len(pending)
-        damage = self._advance(read_from(pending, begin, self._read_intact), end, end)
+        corruption = self._advance(read_from(pending, begin, self._read_intact), end, end)
         if self.position > begin:
             self.write_unverified(begin, bytes(pending[: self.position - begin]))
             del pending[: self.position - begin]
 
         left_bytes = self._segment.size_bytes - self.position
         is_cut_off = len(pending) < HEADER_BYTES or len(pending) < parse_header(pending).size_bytes <= left_bytes
-        return None if is_cut_off and end < self._segment.size_bytes else damage
+        return None if is_cut_off and end < self._segment.size_bytes else corruption
 
     def forget_added(self) -> None:
         """Drop the bytes that make no whole batch yet, before another node is asked."""
@@ -294,7 +294,7 @@ class SealedReplica:
         return read_part(self._files, self.path, position, position + size) if position < self.position else b""
 
     def _advance(self, read: Read, end: int, enough: int) -> str | None:
-        """Move `position` over intact batches, until it has reached ``enough``. Returns the damage that stops it."""
+        """Move `position` over intact batches, until it reaches ``enough``. Returns the corruption that stops it."""
         pace = Pace()
         segment = self._segment
         place = self._place()
@@ -316,6 +316,6 @@ class SealedReplica:
                 if after >= enough:
                     break
                 pace.step()
-        except DamagedLog as damage:
-            return str(damage)
+        except CorruptLog as corruption:
+            return str(corruption)
         return None

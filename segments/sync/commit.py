@@ -50,7 +50,7 @@ FINAL_SYNCS_AT_ONCE = 16
 """How many logs a round syncs for sealing. A failover seals thousands, and new batches must not wait for them all."""
 
 
-class _Need(Enum):
+class _SyncPriority(Enum):
     """Who waits for a sync, in falling order of priority."""
 
     PRODUCER = auto()
@@ -59,7 +59,7 @@ class _Need(Enum):
 
 
 _Start = tuple[SegmentStart, "asyncio.Future[bool]"]
-_Handed = tuple[list[LogSync], _Need]
+_Handed = tuple[list[LogSync], _SyncPriority]
 
 
 class CommitThread:
@@ -149,7 +149,7 @@ class CommitThread:
             if not ended.done():
                 ended.set_result(sync.error)
 
-        self._put({log: done}, _Need.SEAL, needs_file=True)
+        self._put({log: done}, _SyncPriority.SEAL, needs_file=True)
         return await ended
 
     async def keep_start(self, start: SegmentStart) -> bool:
@@ -158,7 +158,7 @@ class CommitThread:
             return False
         is_kept: asyncio.Future[bool] = self._running_loop().create_future()
         self._starts.append((start, is_kept))
-        self._enqueue([], _Need.PRODUCER)
+        self._enqueue([], _SyncPriority.PRODUCER)
         return await is_kept
 
     def forget(self, log: OpenLog) -> None:
@@ -205,18 +205,18 @@ class CommitThread:
     def _submit_requested(self) -> None:
         requested = self._requested
         self._requested = {}
-        self._put(requested, _Need.PRODUCER, needs_file=self._is_stopping or not self.journal.is_in_use)
+        self._put(requested, _SyncPriority.PRODUCER, needs_file=self._is_stopping or not self.journal.is_in_use)
 
     def _submit_dirty(self) -> None:
         dirty = self._dirty
         self._dirty = {}
-        self._put(dirty, _Need.NOBODY, needs_file=True)
+        self._put(dirty, _SyncPriority.NOBODY, needs_file=True)
 
     def _due(self, log: OpenLog, done: SyncDone) -> None:
         del self._timers[log]
-        self._put({log: done}, _Need.NOBODY, needs_file=True)
+        self._put({log: done}, _SyncPriority.NOBODY, needs_file=True)
 
-    def _put(self, logs: dict[OpenLog, SyncDone], need: _Need, *, needs_file: bool) -> None:
+    def _put(self, logs: dict[OpenLog, SyncDone], need: _SyncPriority, *, needs_file: bool) -> None:
         """Record where each log ends now, and queue its sync. ``needs_file`` rules out the journal."""
         if self._is_closed or not logs:
             return
@@ -237,7 +237,7 @@ class CommitThread:
 
         self._enqueue(syncs, need)
 
-    def _enqueue(self, syncs: list[LogSync], need: _Need) -> None:
+    def _enqueue(self, syncs: list[LogSync], need: _SyncPriority) -> None:
         if self._thread is None:
             self._thread = threading.Thread(target=self._run, name="walrus-commit", daemon=True)
             self._thread.start()
@@ -308,9 +308,9 @@ class CommitThread:
 
             urgent: list[LogSync] = []
             for syncs, need in gathered:
-                if need is _Need.PRODUCER:
+                if need is _SyncPriority.PRODUCER:
                     urgent.extend(syncs)
-                elif need is _Need.SEAL:
+                elif need is _SyncPriority.SEAL:
                     final.extend(syncs)
                 else:
                     later.extend(syncs)

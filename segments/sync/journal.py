@@ -29,7 +29,7 @@ from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.files import Buffer, Files
 from walrusmq.runtime.recovery_table import judge
 from walrusmq.runtime.system import system
-from walrusmq.segments.log.damage import ByteRange, copy_out
+from walrusmq.segments.log.corruption import ByteRange, copy_out
 from walrusmq.segments.log.expected_files import ExpectedFiles
 from walrusmq.segments.log.journal_files import (
     BATCHES,
@@ -147,7 +147,7 @@ class Journal:
 
         self.expected.load(topics_folder, is_void=is_copy)
         found = load_journal(self._pair)
-        has_lost = not is_outdated and self._set_aside_damage(has_lost_power=has_lost_power)
+        has_lost = not is_outdated and self._set_aside_corruption(has_lost_power=has_lost_power)
         if has_lost:
             on_loss()
             is_copy = False  # so that the entries after a hole in a log are replayed too
@@ -176,7 +176,7 @@ class Journal:
         self._needs_replay = False
         return has_lost
 
-    def _set_aside_damage(self, *, has_lost_power: bool) -> bool:
+    def _set_aside_corruption(self, *, has_lost_power: bool) -> bool:
         """Report each file that has lost entries, and keep a copy of it. Returns whether there is one."""
         has_lost = False
         for file in self._pair:

@@ -97,7 +97,7 @@ async def test_a_node_keeps_draining_after_a_pause(tmp_path: Path, monkeypatch, 
             patch.setattr(nodes[3].partitions.rollovers, "begin", fruitless)
             drain = asyncio.create_task(nodes[3].drain())
             await until(lambda: any(RolloverReason.DRAIN in call.args for call in fruitless.call_args_list))
-            pause(2 * draining.MOVE_PATIENCE_S)
+            pause(2 * draining.MOVE_TIMEOUT_S)
         await drain
         assert "no other node has taken over" not in caplog.text
         assert nodes.partition().open.leader != 3
@@ -108,7 +108,7 @@ async def test_a_drain_towards_full_disks_seals_little_and_admits_its_failure(
 ) -> None:
     caplog.set_level(logging.INFO, "walrusmq")
     monkeypatch.setattr(draining, "CHECK_EVERY_S", 0.05)
-    monkeypatch.setattr(draining, "MOVE_PATIENCE_S", 1)
+    monkeypatch.setattr(draining, "MOVE_TIMEOUT_S", 1)
     async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(3, 1, 2, partitions=8)
         monkeypatch.setattr(disk_space, "FULL_BYTES", 1 << 62)

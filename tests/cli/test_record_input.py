@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from walrusmq.cli.record_dumps import Sent
+from walrusmq.cli.record_dumps import InputRecord
 from walrusmq.cli.record_input import CHUNK_BYTES, BadInput, Input, LineReader, Syntax
 from walrusmq.cli.record_lines import json_line
 from walrusmq.client import Record
@@ -24,7 +24,7 @@ KCAT = b'{"topic":"t","partition":2,"offset":0,"tstype":"create","ts":1700000000
 RPK = b'{\n  "topic": "t",\n  %s,\n  "timestamp": 1700000000000,\n  "partition": 2,\n  "offset": 0\n}\n'
 
 
-def parse_lines(data: bytes, syntax: Syntax = JSON, size: int = CHUNK_BYTES) -> list[Sent]:
+def parse_lines(data: bytes, syntax: Syntax = JSON, size: int = CHUNK_BYTES) -> list[InputRecord]:
     reader = LineReader(syntax)
     chunks = [data[at : at + size] for at in range(0, len(data), size)]
     return [sent for chunk in (*chunks, b"") for _, sent in reader.feed(chunk)]
@@ -43,14 +43,14 @@ def parse_lines(data: bytes, syntax: Syntax = JSON, size: int = CHUNK_BYTES) -> 
 def test_saved_files_give_the_same_records(syntax: Syntax, text: str, key: bytes, newline: str, encoding: str) -> None:
     for size in (1, 7, CHUNK_BYTES):
         found = parse_lines(text.replace("\n", newline).encode(encoding), syntax, size)
-        assert found == [Sent(key, "très".encode()), Sent(key, b"figs")]
+        assert found == [InputRecord(key, "très".encode()), InputRecord(key, b"figs")]
 
 
 @pytest.mark.parametrize("syntax", [PLAIN, PAIRS, JSON])
 def test_lines_that_end_in_cr_alone_do_not_become_one_record(syntax: Syntax) -> None:
     with pytest.raises(BadInput, match="CR alone"):
         parse_lines(b'{"value": 1}\r{"value": 2}\r', syntax)
-    assert parse_lines(b"\xff\r\x01", PLAIN) == [Sent(None, b"\xff\r\x01")]
+    assert parse_lines(b"\xff\r\x01", PLAIN) == [InputRecord(None, b"\xff\r\x01")]
 
 
 bytes_or_none = st.none() | st.binary() | st.text().map(str.encode)
@@ -61,14 +61,14 @@ names = st.binary().map(lambda name: name.decode("utf-8", "surrogateescape"))
 def test_a_record_survives_a_json_round_trip(key, value, headers, timestamp) -> None:
     line = json_line(Record("t", 3, 0, timestamp, key, value, tuple(headers)))
     pretty = json.dumps(json.loads(line), indent=2).encode()
-    assert parse_lines(line + b"\n" + pretty) == [Sent(key, value, tuple(headers), 3, timestamp)] * 2
+    assert parse_lines(line + b"\n" + pretty) == [InputRecord(key, value, tuple(headers), 3, timestamp)] * 2
 
 
 @pytest.mark.parametrize("value", [b'{"a":1.10,  "a":[1e400]}', b"0.1234567890123456789012", b"9" * 5000, b"false"])
 def test_a_value_that_is_json_is_stored_as_written(value: bytes) -> None:
     for headers in (b'[{"name": "h", "value": %s}]', b'{"h": [%s]}'):
         line = b'{"key": %s, "value": %s , "partition": 1, "headers": %s}' % (value, value, headers % value)
-        assert parse_lines(line) == [Sent(value, value, (("h", value),), 1)]
+        assert parse_lines(line) == [InputRecord(value, value, (("h", value),), 1)]
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_a_value_that_is_json_is_stored_as_written(value: bytes) -> None:
     ],
 )
 def test_dumps_by_kcat_and_rpk_are_understood(dump: bytes, key, value, headers) -> None:
-    assert parse_lines(dump * 2) == [Sent(key, value, headers, 2, 1_700_000_000_000)] * 2
+    assert parse_lines(dump * 2) == [InputRecord(key, value, headers, 2, 1_700_000_000_000)] * 2
 
 
 @pytest.mark.parametrize(("word", "value"), [("tombstone", None), ("empty", b"")])

@@ -107,7 +107,7 @@ def test_an_interrupted_run_resumes_and_no_run_passes_its_first_end(broker, run,
             write_letters(broker, "busy", "failed again")
         await commit(*arguments)
 
-    monkeypatch.setattr(redrive, "LETTERS_PER_COMMIT", 1)
+    monkeypatch.setattr(redrive, "DEAD_LETTERS_PER_COMMIT", 1)
     monkeypatch.setattr(redrive, "_commit", fail_once)
     run("busy", code=130)
     run("busy")

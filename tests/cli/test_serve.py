@@ -33,7 +33,7 @@ class Node:
     cluster_id, is_stuck, gateway_address = "c", False, None
     addresses, encryption, registry = dict(), types.SimpleNamespace(http=None), types.SimpleNamespace(port=None)
     listener = types.SimpleNamespace(ports=[Port("CLIENT", "listen", listen_address)])
-    disk, hang_up_without_lease = types.SimpleNamespace(check_count=0, is_watching=False), None
+    disk, disconnect_without_lease = types.SimpleNamespace(check_count=0, is_watching=False), None
     def __init__(self, settings):
         self.has_failed = asyncio.Event()
         self.settings = settings

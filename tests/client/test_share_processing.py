@@ -372,7 +372,7 @@ async def test_a_lock_is_renewed_by_the_duration_that_it_was_given_with(walrus):
         await configure(walrus, "share.record.lock.duration.ms", "60000")
         await consumer.getmany()
         hold.is_kept = True
-        hold.session.tend(hold.locked_at + 6)
+        hold.session.maintain_locks(hold.locked_at + 6)
         assert (hold.session.lock_s, hold.is_renewing) == (60, True)
 
 

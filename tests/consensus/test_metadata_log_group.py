@@ -45,7 +45,7 @@ async def test_members_reserve_space_for_catching_up_as_soon_as_they_have_joined
     async with running_group() as group:
         assert (group.disks[1].size_of(f"{FOLDER}/reserve") or 0) < CATCH_UP_BYTES
         await group.grow(2, 3)
-        while any(log._writer._upkeep for log in group.logs.values()):  # noqa: ASYNC110
+        while any(log._writer._maintenance for log in group.logs.values()):  # noqa: ASYNC110
             await asyncio.sleep(0.01)
         assert min(disk.size_of(f"{FOLDER}/reserve") for disk in group.disks.values()) > CATCH_UP_BYTES
 

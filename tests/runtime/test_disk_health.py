@@ -97,11 +97,11 @@ async def test_read_errors_are_damage_until_many_files_have_them(
 
 async def test_timeouts_grow_with_the_latest_syncs_up_to_the_disks_timeout(health: DiskHealth) -> None:
     health.files.recent_syncs_s.extend([0.01] * RECENT_SYNCS)
-    assert health.patience_s(2) == 2
+    assert health.scaled_timeout_s(2) == 2
     health.files.recent_syncs_s.append(1.5)
-    assert (health.patience_s(2), health.usual_sync_s) == (1.5 * SYNCS_IN_A_ROW, 0.01)
+    assert (health.scaled_timeout_s(2), health.usual_sync_s) == (1.5 * SYNCS_IN_A_ROW, 0.01)
     health.files.recent_syncs_s.append(3600)
-    assert health.patience_s(2) == health.timeout_s() * SYNCS_IN_A_ROW
+    assert health.scaled_timeout_s(2) == health.timeout_s() * SYNCS_IN_A_ROW
 
 
 async def test_an_idle_node_notices_that_its_disk_is_fast_again(health: DiskHealth) -> None:

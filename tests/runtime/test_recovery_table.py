@@ -14,8 +14,8 @@ from walrusmq.runtime.recovery_table import Verdict, judge
         (9, 9, {"synced_bytes": 10}, Verdict.SHORT),
         (10, 10, {"synced_bytes": 10}, Verdict.WHOLE),
         (15, 10, {"synced_bytes": 10}, Verdict.TORN),
-        (15, 9, {"synced_bytes": 10}, Verdict.DAMAGED),
-        (15, 10, {"is_followed": True}, Verdict.DAMAGED),
+        (15, 9, {"synced_bytes": 10}, Verdict.CORRUPT),
+        (15, 10, {"is_followed": True}, Verdict.CORRUPT),
     ],
 )
 def test_a_file_is_judged_by_what_is_known_to_have_been_synced(size, intact, proofs, verdict):

@@ -17,7 +17,7 @@ from walrusmq.certificates import _Issuer
 from walrusmq.cli import local_brokers
 from walrusmq.cli.dev_node import DevNode
 from walrusmq.cli.ready_file import JsonFile
-from walrusmq.consensus.transport import made_secret
+from walrusmq.consensus.transport import generated_secret
 from walrusmq.runtime import shared_files
 from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.saved_text import read_text
@@ -83,7 +83,7 @@ def other(monkeypatch):
         ("ready.json", '{"pid": 7}', lambda path: DevNode(path.parent, 1, {}).readiness(), {"pid": 7}),
         ("settings", "a=1\n", read_text, "a=1\n"),
         ("node.pem", "pem", lambda path: credentials._read("setting", str(path)), b"pem"),
-        ("cluster.secret", f"{SECRET}\n", lambda path: made_secret._read(str(path), None), SECRET),
+        ("cluster.secret", f"{SECRET}\n", lambda path: generated_secret._read(str(path), None), SECRET),
     ],
     ids=["ready file", "user's file", "certificate", "secret"],
 )
@@ -102,7 +102,7 @@ def test_a_reader_waits_for_a_rename(tmp_path, other, name, content, read, expec
         lambda path: JsonFile(str(path)).write("new"),
         lambda path: write_whole(OsFiles(), str(path), b"new"),
         lambda path: _Issuer._write(SimpleNamespace(written=[]), path, b"new", 0o600),
-        lambda path: made_secret.MadeSecret._store(SimpleNamespace(_folder=path.parent), path.name, b"new"),
+        lambda path: generated_secret.GeneratedSecret._store(SimpleNamespace(_folder=path.parent), path.name, b"new"),
     ],
     ids=["ready file", "node's file", "certificate", "secret"],
 )

@@ -17,7 +17,7 @@ from support.disks.strict_files import UNSAFE_NAME, StrictFiles
 from walrusmq.broker.partitions.inspection import logs_in
 from walrusmq.cli.blocked_loop import what_blocks
 from walrusmq.cli.client_properties import read_client_properties
-from walrusmq.consensus.transport.made_secret import MadeSecret
+from walrusmq.consensus.transport.generated_secret import GeneratedSecret
 from walrusmq.kafka_images.settings.given import KafkaSetup
 from walrusmq.runtime.disk_health import DiskHealth
 from walrusmq.runtime.files import OsFiles
@@ -135,8 +135,8 @@ def test_the_boot_id_is_the_same_in_another_process() -> None:
 
 
 def test_a_node_says_so_if_its_file_system_cannot_keep_a_secret(tmp_path, monkeypatch, caplog) -> None:
-    MadeSecret(str(tmp_path), is_protected=True)
+    GeneratedSecret(str(tmp_path), is_protected=True)
     assert not caplog.text
     monkeypatch.setattr(system, "is_private", lambda _: False)
-    MadeSecret(str(tmp_path), is_protected=True)
+    GeneratedSecret(str(tmp_path), is_protected=True)
     assert "set cluster.secret" in caplog.text

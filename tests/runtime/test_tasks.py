@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 from support.waiting import PATIENCE_S, until
 
-from walrusmq.runtime.tasks import SharedWork, Tasks, in_step
+from walrusmq.runtime.tasks import SharedWork, Tasks, aligned_delay_s
 
 
 class Work:
@@ -109,7 +109,7 @@ async def test_periodic_work_is_repeated_after_a_failure_until_it_is_ended(caplo
 def test_a_repeating_timer_drifts_to_multiples_of_its_interval_in_small_steps(interval_s, share):
     async def pause_at(now_s):
         with patch.object(asyncio.get_running_loop(), "time", lambda: now_s):
-            return in_step(interval_s)
+            return aligned_delay_s(interval_s)
 
     async def drift():
         now_s = (1000 + share) * interval_s

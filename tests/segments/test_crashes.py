@@ -104,7 +104,7 @@ class _History:
         for model in self.models:
             partition = a_partition(self.store, model.image, model.config, index=model.index)
             self.partitions[model.index] = partition
-            if partition.recovery is not None and partition.recovery.damaged_bytes:
+            if partition.recovery is not None and partition.recovery.corrupt_bytes:
                 await self._skip_hole(model, partition)
             model.cut(partition.log_end_offset)
             if self.is_durable:

@@ -18,7 +18,7 @@ from support.waiting import until
 from support.wire.reading import only_partition
 
 from walrusmq.cli.deliveries import sending
-from walrusmq.cli.record_dumps import Sent
+from walrusmq.cli.record_dumps import InputRecord
 from walrusmq.client import Admin, ConnectError, Consumer, Producer, ShareConsumer
 
 pytestmark = pytest.mark.slow
@@ -102,7 +102,7 @@ async def test_a_slow_link_slows_a_producer_down_and_fails_no_record(world: Time
     if way == "command":
         async with sending(Producer(address, compression_type=None), "t", "line") as deliveries:
             for number in range(BULK_RECORDS):
-                await deliveries.send(number, Sent(key=None, value=VALUE))
+                await deliveries.send(number, InputRecord(key=None, value=VALUE))
     else:
         async with Producer(address, compression_type=None) as producer:
             for number in range(BULK_RECORDS):

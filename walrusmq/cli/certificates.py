@@ -8,13 +8,13 @@ import click
 
 from walrusmq.certificates import DEFAULT_DAYS, MAX_DAYS, CertificateError, Certificates, make_certificates
 from walrusmq.cli.commands import Failed, command, json_option
-from walrusmq.cli.paths import TypedPath
+from walrusmq.cli.paths import ExpandedPath
 from walrusmq.cli.terminal import printable
 from walrusmq.runtime.children import command_line
 
 
 @command("certificates")
-@click.argument("folder", type=TypedPath(), default="certificates")
+@click.argument("folder", type=ExpandedPath(), default="certificates")
 @click.option(
     "--host",
     "hosts",

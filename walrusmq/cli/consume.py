@@ -262,7 +262,7 @@ async def consume(
             raise Failed("a group can't skip partitions: read the others without --group, or wait with --follow")
         try:
             async with printer.consuming(bootstrap, *(() if group is None else topics), **settings) as consumer:
-                reading = Reading(consumer, printer, partitions, follows=follow, is_in_group=group is not None)
+                reading = ConsumeRun(consumer, printer, partitions, follows=follow, is_in_group=group is not None)
                 await reading.run(most, wanted)
                 ends = reading.ends
         except BrokenPipeError:
@@ -444,7 +444,7 @@ class Partitions:
             report(Failed(f"can't read {offsets} of {where}: {nodes} {verb} down (see `walrusmq nodes`)"))
 
 
-class Reading:
+class ConsumeRun:
     """One run of the command. One task prints records, and a second task watches the leaders and commits offsets."""
 
     def __init__(

@@ -16,7 +16,7 @@ from walrusmq.client import Admin, BrokerError, Consumer, Record, TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
 
 
-class LetterKind(NamedTuple):
+class DeadLetterFormat(NamedTuple):
     """How one writer of dead letters names its headers."""
 
     prefix: str
@@ -29,10 +29,10 @@ class LetterKind(NamedTuple):
         return f"{self.prefix}{self.origin}{field}"
 
 
-OF_PROCESS = LetterKind("dead-letter-")
-OF_SHARE_GROUP = LetterKind("__dlq.errors.")
-OF_CONNECT = LetterKind("__connect.errors.")
-OF_SPRING = LetterKind("kafka_dlt-", origin="original-")
+OF_PROCESS = DeadLetterFormat("dead-letter-")
+OF_SHARE_GROUP = DeadLetterFormat("__dlq.errors.")
+OF_CONNECT = DeadLetterFormat("__connect.errors.")
+OF_SPRING = DeadLetterFormat("kafka_dlt-", origin="original-")
 KINDS = {kind.header("topic"): kind for kind in (OF_PROCESS, OF_SHARE_GROUP, OF_CONNECT, OF_SPRING)}
 SPRING_NUMBER_BYTES = {"partition": 4, "offset": 8}
 """Spring writes big-endian numbers. The others write digits."""
@@ -50,7 +50,7 @@ class Undeliverable(Exception):
     """A dead letter can't be sent back. The message says why."""
 
 
-class NotNow(Undeliverable):
+class TemporarilyUndeliverable(Undeliverable):
     """Nothing is wrong with the dead letter, so it is never passed over."""
 
 
@@ -68,13 +68,13 @@ class Origins:
         self._read: dict[tuple[str, int, int], Record] = {}
         """The records of the last read, by topic, partition and offset. The next dead letters probably name them."""
 
-    async def record_of(self, letter: Record) -> Record:
+    async def record_of(self, dead_letter: Record) -> Record:
         """The record to send, with its topic and its partition or `ANY_PARTITION`. Raises Undeliverable."""
-        record = await self._original(letter)
+        record = await self._original(dead_letter)
         if self._to is not None and self._to != record.topic:
             record = record._replace(topic=self._to, partition=ANY_PARTITION)
 
-        if record.topic == letter.topic:
+        if record.topic == dead_letter.topic:
             raise Undeliverable("it names its own topic as its origin")
         if record.partition >= await self._partition_count(record.topic):
             record = record._replace(partition=ANY_PARTITION)
@@ -83,18 +83,18 @@ class Origins:
             await self._check_is_latest(record)
         return record
 
-    async def _original(self, letter: Record) -> Record:
-        kinds = [KINDS[name] for name, _ in letter.headers if name in KINDS]
+    async def _original(self, dead_letter: Record) -> Record:
+        kinds = [KINDS[name] for name, _ in dead_letter.headers if name in KINDS]
         if not kinds and self._to is not None:
-            return letter
+            return dead_letter
         if not kinds:
             raise Undeliverable(
-                f"no header says where it came from, so {letter.topic} may be no dead-letter topic (see --to)"
+                f"no header says where it came from, so {dead_letter.topic} may be no dead-letter topic (see --to)"
             )
 
         # If a record was dead-lettered more than once, only the last set of headers counts.
         kind = kinds[-1]
-        copy = _copy_in(letter, kind)
+        copy = _copy_in(dead_letter, kind)
         if kind != OF_SHARE_GROUP:
             return copy
 
@@ -102,9 +102,9 @@ class Origins:
         exists = where.partition < await self._partition_count(where.topic)
         found = await self._find(where, copy.offset) if exists else None
 
-        if letter.key is not None or letter.value is not None:
-            return found if found and (found.key, found.value) == (letter.key, letter.value) else copy
-        if found is None or found.timestamp > letter.timestamp + MAX_CLOCK_LEAD_MS:
+        if dead_letter.key is not None or dead_letter.value is not None:
+            return found if found and (found.key, found.value) == (dead_letter.key, dead_letter.value) else copy
+        if found is None or found.timestamp > dead_letter.timestamp + MAX_CLOCK_LEAD_MS:
             raise Undeliverable(f"it has no copy of its record, and offset {copy.offset} of {where} is gone")
         return found
 
@@ -121,7 +121,9 @@ class Origins:
     async def _check_is_latest(self, record: Record) -> None:
         advice = "--overwrite sends it anyway"
         if record.partition == ANY_PARTITION:
-            raise NotNow(f"{record.topic} is compacted, and may have a newer value for its key ({advice})")
+            raise TemporarilyUndeliverable(
+                f"{record.topic} is compacted, and may have a newer value for its key ({advice})"
+            )
         if not await self._latest.is_latest(record):
             raise Undeliverable(f"{record.topic} is compacted, and the key has a newer value or was deleted ({advice})")
 
@@ -150,7 +152,7 @@ class Origins:
         if not first[where] <= offset < end[where]:
             return []
         if offset >= (await consumer.end_offsets([where]))[where]:
-            raise NotNow(f"an open transaction hides offset {offset} of {where}")
+            raise TemporarilyUndeliverable(f"an open transaction hides offset {offset} of {where}")
         await consumer.assign([where])
         consumer.seek(where, offset)
         while (position := consumer.position(where)) is None or position == offset:
@@ -159,24 +161,24 @@ class Origins:
         return []
 
 
-def _copy_in(letter: Record, kind: LetterKind) -> Record:
+def _copy_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:
     """A dead letter's key and value at the place that its headers name, without those headers."""
-    first_own = max(index for index, (name, _) in enumerate(letter.headers) if name == kind.header("topic"))
+    first_own = max(index for index, (name, _) in enumerate(dead_letter.headers) if name == kind.header("topic"))
     if kind == OF_SPRING:  # its headers about the exception may come first
         first_own = 0
-    others = [header for header in letter.headers[first_own:] if not header[0].startswith(kind.prefix)]
+    others = [header for header in dead_letter.headers[first_own:] if not header[0].startswith(kind.prefix)]
 
-    return letter._replace(
-        topic=(letter.header(kind.header("topic")) or b"").decode(errors="replace"),
-        partition=_number(letter, kind, "partition"),
-        offset=_number(letter, kind, "offset"),
-        headers=(*letter.headers[:first_own], *others),
+    return dead_letter._replace(
+        topic=(dead_letter.header(kind.header("topic")) or b"").decode(errors="replace"),
+        partition=_number(dead_letter, kind, "partition"),
+        offset=_number(dead_letter, kind, "offset"),
+        headers=(*dead_letter.headers[:first_own], *others),
     )
 
 
-def _number(letter: Record, kind: LetterKind, field: str) -> int:
+def _number(dead_letter: Record, kind: DeadLetterFormat, field: str) -> int:
     header = kind.header(field)
-    text = letter.header(header) or b""
+    text = dead_letter.header(header) or b""
     if kind == OF_SPRING and len(text) == SPRING_NUMBER_BYTES[field]:
         return int.from_bytes(text)
 

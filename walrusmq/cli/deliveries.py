@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 from walrusmq.cli.commands import Failed, count, report
-from walrusmq.cli.record_dumps import Sent
+from walrusmq.cli.record_dumps import InputRecord
 from walrusmq.cli.record_input import BadInput
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ class Deliveries:
         """Whether any record has failed, or was abandoned without an acknowledgement."""
         return bool(self._lost.count or self._unconfirmed.count)
 
-    async def send(self, number: int, sent: Sent) -> Delivery:
+    async def send(self, number: int, sent: InputRecord) -> Delivery:
         """Hand a record to the producer. Raises the error of an earlier record that failed."""
         from walrusmq.client.errors import BufferFull
 

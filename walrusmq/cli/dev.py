@@ -22,7 +22,7 @@ from walrusmq.cli import demo
 from walrusmq.cli.commands import Failed, command, json_option
 from walrusmq.cli.dev_addresses import FIRST_PORT, MAX_PORT, STEP, DevAddresses, choose_ports, registry_ports
 from walrusmq.cli.dev_node import POLL_S, DevNode, NodeEnded, NodeRemoved
-from walrusmq.cli.paths import TypedPath
+from walrusmq.cli.paths import ExpandedPath
 from walrusmq.cli.ready_file import JsonFile
 from walrusmq.cli.terminal import say
 from walrusmq.runtime.folder_lock import is_released, lock_folder
@@ -54,8 +54,8 @@ DEMO_HELP = "Demonstrate segment rotation, failover and repair, with generated t
     "--nodes", "count", type=click.IntRange(1, MAX_NODES), default=DEFAULT_NODES, metavar="N", help=NODES_HELP
 )
 @click.option("--port", type=click.IntRange(1, MAX_PORT), metavar="N", help=PORT_HELP)
-@click.option("--data-dir", type=TypedPath(), metavar="FOLDER", help=f"Default: {DEFAULT_FOLDER}.")
-@click.option("--ready-file", type=TypedPath(), metavar="FILE", help=READY_HELP)
+@click.option("--data-dir", type=ExpandedPath(), metavar="FOLDER", help=f"Default: {DEFAULT_FOLDER}.")
+@click.option("--ready-file", type=ExpandedPath(), metavar="FILE", help=READY_HELP)
 @click.option("--schema-registry", "has_registry", is_flag=True, help=REGISTRY_HELP)
 @json_option
 def dev(

@@ -23,7 +23,7 @@ from walrusmq.cli.explanations import explained
 from walrusmq.cli.login_checks import advice_for, described_login, is_exposed, login_in
 from walrusmq.cli.nodes import described
 from walrusmq.cli.terminal import printable
-from walrusmq.cli.tls_checks import Served, served_by, tls_advice
+from walrusmq.cli.tls_checks import HandshakeResult, served_by, tls_advice
 from walrusmq.cli.transactions import oldest_first
 from walrusmq.client.errors import ClientError, ConnectError
 from walrusmq.findings.applications import OpenTransaction, long_transactions
@@ -144,7 +144,7 @@ async def _check_cluster(admin: Admin, bootstrap: str) -> AsyncIterator[list[Fin
     """Yield the findings of each step, so that they are kept if a later step raises a ClientError."""
     try:
         cluster = await described(admin)
-    except Failed as refusal:  # a user without admin rights still wants to know whether the nodes are reachable
+    except Failed as refusal:  # a user without admin permissions still wants to know whether the nodes are reachable
         cluster = DescribeClusterResponse()
         yield [warning(f"the cluster's health wasn't checked: {refusal.message}", "")]
     else:
@@ -228,7 +228,7 @@ async def _examine(admin: Admin, node: Node) -> NodeFacts:
     began_ms = time.time() * 1000
     details = await _ask_if_offered(admin, node, DescribeClusterRequest(include_details=True))
     if details is not None:
-        facts.entrances = details.entrances
+        facts.port_security = details.port_security
         facts.store_problems = details.store_problems
         facts.unstored_age_ms = details.unstored_age_ms
         if details.clock_ms != UNKNOWN:
@@ -288,7 +288,7 @@ async def _ask_if_offered(admin: Admin, node: Node, request: Any) -> Any:
         return None
 
 
-def expiry(node_id: int, served: Served, now_s: float) -> Finding:
+def expiry(node_id: int, served: HandshakeResult, now_s: float) -> Finding:
     """Check how long a node's certificate is still valid."""
     what = f"node {node_id} speaks {served.version}, and its certificate is valid until {served.until}"
     if served.certificate.not_after_s - now_s >= EXPIRES_SOON_S:

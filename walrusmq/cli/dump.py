@@ -8,10 +8,10 @@ from pathlib import Path
 
 import click
 
-from walrusmq.broker.partitions.inspection import Batch, Damage, Inspection, logs_behind_journal, logs_in
+from walrusmq.broker.partitions.inspection import Batch, Corruption, Inspection, logs_behind_journal, logs_in
 from walrusmq.cli import FAILED
 from walrusmq.cli.commands import Failed, command, count, json_option
-from walrusmq.cli.paths import TypedPath
+from walrusmq.cli.paths import ExpandedPath
 from walrusmq.cli.record_lines import json_line, shown_line
 from walrusmq.cli.terminal import printable
 from walrusmq.client.records import Record
@@ -34,7 +34,7 @@ CODECS = {int(codec): codec.name.lower() for codec in Codec}
 
 
 @command("dump", examples=EXAMPLES)
-@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=TypedPath(exists=True, path_type=Path))
+@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=ExpandedPath(exists=True, path_type=Path))
 @click.option("--records", "with_records", is_flag=True, help="Unpack each batch, and print its records.")
 @click.option("--export", "exports", is_flag=True, help="Print only the records, as `produce --json` reads them.")
 @json_option
@@ -139,7 +139,7 @@ def _show_batches(segment: Inspection, with_records: bool, as_json: bool) -> Non
         headings = "POSITION", "OFFSETS", "RECORDS", "BYTES", "NEWEST", "CODEC", "EPOCH", "PRODUCER/EPOCH/SEQUENCE"
         click.secho(BATCH_ROW.format(*headings), fg="cyan", bold=True)
     for found in segment.scan():
-        if isinstance(found, Damage):
+        if isinstance(found, Corruption):
             text = click.style(f"{found.position:>10}  DAMAGED: {printable(found.reason)}", fg="red")
             _show(as_json, {"type": "damage", **found._asdict()}, text)
             continue

@@ -256,7 +256,7 @@ class Skip:
     async def _keep(self, where: TopicPartition, start: int, end: int, topic: str, verb: str) -> int:
         """Keep the committed records of a span, and count them. ``redrive`` must not revive aborted ones."""
         from walrusmq.cli.dead_letters import CODEC
-        from walrusmq.cli.skipped_records import LetterWriter
+        from walrusmq.cli.skipped_records import DeadLetterWriter
         from walrusmq.client import Consumer, Producer
 
         async with Consumer(self.bootstrap, isolation_level="read_committed") as consumer:
@@ -266,7 +266,7 @@ class Skip:
                 return 0
 
             async with Producer(self.bootstrap, compression_type=CODEC) as producer:
-                writer = LetterWriter(self.admin, consumer, producer)
+                writer = DeadLetterWriter(self.admin, consumer, producer)
                 return await writer.keep(where, start, end, topic=topic, reason=f"{verb} for group {self.group}")
 
     async def _check_unmoved(self, where: TopicPartition, offset: int) -> None:

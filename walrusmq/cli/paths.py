@@ -10,14 +10,14 @@ import click
 from walrusmq.runtime.saved_text import expand_path
 
 
-class TypedPath(click.Path):
+class ExpandedPath(click.Path):
     """A path argument in which ``~`` is expanded."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         return super().convert(_expanded(value), param, ctx)
 
 
-class TypedFile(click.File):
+class ExpandedFile(click.File):
     """A file argument in which ``~`` is expanded."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:

@@ -15,8 +15,8 @@ import click
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, count, show_result
 from walrusmq.cli.deliveries import Deliveries, sending
-from walrusmq.cli.paths import TypedFile
-from walrusmq.cli.record_dumps import MAX_RECORD_BYTES, Headers, Sent
+from walrusmq.cli.paths import ExpandedFile
+from walrusmq.cli.record_dumps import MAX_RECORD_BYTES, Headers, InputRecord
 from walrusmq.cli.record_input import CHUNK_BYTES, PAUSE_S, Input, LineReader, Syntax
 from walrusmq.cli.record_lines import unescaped
 from walrusmq.cli.record_schemas import json_encoder
@@ -56,7 +56,7 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
 @click.option(
     "-p", "--partition", type=click.IntRange(0), metavar="N", help="The partition to send to. Default: chosen by key."
 )
-@click.option("--file", type=TypedFile("rb"), help="Send this file as one record.")
+@click.option("--file", type=ExpandedFile("rb"), help="Send this file as one record.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
 @click.option("--json", "as_json", is_flag=True, help="Read a dump from `consume --json`, kcat or rpk. Print JSON.")
 @click.option("--content-only", is_flag=True, help="For --json: ignore all fields but the key, value and headers.")
@@ -118,7 +118,7 @@ async def produce(
     separator = unescaped(key_separator or "")
     given = [_from_argument(value, separator) for value in values]
     if file or tombstone:
-        given = [Sent(None, await _whole(file) if file else None)]
+        given = [InputRecord(None, await _whole(file) if file else None)]
 
     encode = None if schema is None else await json_encoder(bootstrap, schema, message)
     for index, sent in enumerate(given):
@@ -132,7 +132,7 @@ async def produce(
     except CodecMissing as error:
         raise Failed(str(error)) from None
 
-    defaults = Sent(None if key is None else os.fsencode(key), None, headers, partition)
+    defaults = InputRecord(None if key is None else os.fsencode(key), None, headers, partition)
     async with Admin(bootstrap) as admin, sending(producer, topic, "value" if given else "line") as deliveries:
         target = Target(admin, topic, defaults, keeps_partitions=not repartition)
         for number, sent in enumerate(given, 1):
@@ -147,13 +147,13 @@ async def produce(
     )
 
 
-def _from_argument(text: str, separator: str) -> Sent:
+def _from_argument(text: str, separator: str) -> InputRecord:
     if not separator:
-        return Sent(None, os.fsencode(text))
+        return InputRecord(None, os.fsencode(text))
     key, found, value = text.partition(separator)
     if not found:
         raise click.UsageError(f"{text!r} doesn't contain the --key-separator {separator!r}")
-    return Sent(os.fsencode(key), os.fsencode(value))
+    return InputRecord(os.fsencode(key), os.fsencode(value))
 
 
 async def _whole(file: BinaryIO) -> bytes:
@@ -200,7 +200,7 @@ async def _send_input(syntax: Syntax, target: Target, deliveries: Deliveries) ->
 class Target:
     """The topic that gets the records. ``defaults`` has the key, headers and partition that the options gave."""
 
-    def __init__(self, admin: Admin, topic: str, defaults: Sent, *, keeps_partitions: bool) -> None:
+    def __init__(self, admin: Admin, topic: str, defaults: InputRecord, *, keeps_partitions: bool) -> None:
         self._admin = admin
         self._topic = topic
         self._defaults = defaults
@@ -247,7 +247,7 @@ class Target:
                 err=True,
             )
 
-    def placed(self, sent: Sent) -> Sent:
+    def placed(self, sent: InputRecord) -> InputRecord:
         """Apply the options to a record.
 
         In the result, the partition either exists or is None (the producer chooses).
@@ -258,7 +258,7 @@ class Target:
             partition = self._defaults.partition
         elif self._places_all_by_key or partition >= self._partitions:
             partition = partition % self._partitions if key is None else None  # keyless records keep their order
-        return Sent(key, sent.value, sent.headers or self._defaults.headers, partition, sent.timestamp_ms)
+        return InputRecord(key, sent.value, sent.headers or self._defaults.headers, partition, sent.timestamp_ms)
 
     async def _count_partitions(self) -> int:
         """0 if the topic doesn't exist, or is being created."""

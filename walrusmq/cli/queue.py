@@ -13,7 +13,7 @@ from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, json_option, show_result
 from walrusmq.cli.consume import UNREACHABLE_TIMEOUT_MS
 from walrusmq.cli.deliveries import sending
-from walrusmq.cli.record_dumps import Sent
+from walrusmq.cli.record_dumps import InputRecord
 from walrusmq.cli.record_lines import json_line
 from walrusmq.cli.record_output import Printer, usual_line
 from walrusmq.cli.topics import existing
@@ -57,7 +57,7 @@ async def put(topic: str, value: str, as_json: bool, bootstrap: str) -> None:
     async with Admin(bootstrap) as admin:  # check first, or the broker would auto-create the topic
         await existing(admin, topic)
     async with sending(Producer(bootstrap), topic, "value") as deliveries:
-        delivery = await deliveries.send(1, Sent(None, os.fsencode(value)))
+        delivery = await deliveries.send(1, InputRecord(None, os.fsencode(value)))
     sent = delivery.result()
     show_result(as_json, {"topic": topic, "partition": sent.partition, "offset": sent.offset}, "OK")
 

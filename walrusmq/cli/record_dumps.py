@@ -52,7 +52,7 @@ _NUMBER = re.compile(r"-?[0-9]{1,20}")
 _decode = json.JSONDecoder(parse_int=float).raw_decode
 
 
-class Sent(NamedTuple):
+class InputRecord(NamedTuple):
     """A record to send. A dump also says where and when it was stored."""
 
     key: bytes | None
@@ -92,7 +92,7 @@ class DumpReader:
         """Whether an object has begun, and hasn't ended."""
         return bool(self._begun)
 
-    def parse(self, line: bytes) -> Sent | None:
+    def parse(self, line: bytes) -> InputRecord | None:
         """The record that ends with this line, if one does. Raises BadRecord."""
         if not self._begun:
             line = line.removeprefix("\ufeff".encode())  # each of several joined files may have a byte order mark
@@ -135,7 +135,7 @@ class DumpReader:
         if self._begun:
             raise BadRecord("begins a JSON object that never ends")
 
-    def _record(self, data: bytes) -> Sent:
+    def _record(self, data: bytes) -> InputRecord:
         text = data.decode("utf-8", "surrogateescape")  # kcat prints binary values as they are
         try:
             try:
@@ -145,7 +145,7 @@ class DumpReader:
         except RecursionError:
             raise BadRecord("is nested too deeply") from None
 
-    def _from_fields(self, fields: Fields, text: str) -> Sent:
+    def _from_fields(self, fields: Fields, text: str) -> InputRecord:
         is_kcats = "payload" in fields and fields.keys() >= PLACE
         is_rpks = list(fields)[-len(RPK_LAST_FIELDS) :] == RPK_LAST_FIELDS and "topic" in fields
         known = KCAT_FIELDS if is_kcats else OUR_FIELDS
@@ -175,7 +175,7 @@ class DumpReader:
 
         headers = () if fields.get("headers") is None else tuple(_headers(fields["headers"], errors))
         partition = _number(fields, "partition", MAX_PARTITION)
-        return Sent(_bytes(fields, "key", errors), value, headers, partition, timestamp_ms)
+        return InputRecord(_bytes(fields, "key", errors), value, headers, partition, timestamp_ms)
 
     def _for_missing_value(self, is_rpks: bool) -> bytes | None:
         if not (is_rpks or (self._content_only and self._missing_value)):

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from walrusmq.cli.record_dumps import BadRecord, DumpReader, OtherJson, Sent
+from walrusmq.cli.record_dumps import BadRecord, DumpReader, InputRecord, OtherJson
 from walrusmq.runtime.saved_text import LineSplitter, UnreadableText
 from walrusmq.runtime.streams import thread_reader
 
@@ -49,7 +49,7 @@ class LineReader:
         self._first_line = 0
         """Where the latest record begins."""
 
-    def feed(self, chunk: bytes) -> Iterator[tuple[int, Sent]]:
+    def feed(self, chunk: bytes) -> Iterator[tuple[int, InputRecord]]:
         """Yield each complete record with the number of its last line. An empty chunk is the end. Raises BadInput."""
         lines = self._lines
         dump = self._dump
@@ -71,7 +71,7 @@ class LineReader:
             advice = self._advice() if isinstance(error, OtherJson) else ""
             raise BadInput(f"line {self._first_line} {error}{advice}") from None
 
-    def _from_text(self, line: bytes) -> Sent | None:
+    def _from_text(self, line: bytes) -> InputRecord | None:
         sent = self._split(line)
         encode = self._syntax.encode
         if sent is None or encode is None:
@@ -81,13 +81,13 @@ class LineReader:
         except ValueError as error:
             raise BadRecord(f"doesn't fit the schema: {error}") from None
 
-    def _split(self, line: bytes) -> Sent | None:
+    def _split(self, line: bytes) -> InputRecord | None:
         separator = self._syntax.separator
         if not separator:
-            return Sent(None, line)
+            return InputRecord(None, line)
         key, found, value = line.partition(separator)
         if found:
-            return Sent(key, value)
+            return InputRecord(key, value)
         if line.strip():
             raise BadRecord(f"has no {os.fsdecode(separator)!r} after a key")
         return None

@@ -12,7 +12,7 @@ from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.commands import Failed, command, count, json_option, report, show_result, tell
 from walrusmq.cli.consume import UNREACHABLE_TIMEOUT_MS
-from walrusmq.cli.dead_letters import CODEC, WAIT_MS, NotNow, Origins, Undeliverable
+from walrusmq.cli.dead_letters import CODEC, WAIT_MS, Origins, TemporarilyUndeliverable, Undeliverable
 from walrusmq.cli.topic_readers import TopicReaders
 from walrusmq.cli.topics import existing
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 CURSOR = REDRIVE_CURSOR
 """The consumer group whose offsets say how far each dead-letter topic has been sent back."""
-LETTERS_PER_COMMIT = 100
+DEAD_LETTERS_PER_COMMIT = 100
 """After an interruption, at most this many dead letters are sent a second time."""
 MAX_REPORTS = 20
 """The output names at most this many undeliverable dead letters."""
@@ -75,7 +75,7 @@ async def redrive(
         if to is not None:
             await existing(admin, to)
 
-        letters, records = [
+        dead_letters, records = [
             await stack.enter_async_context(Consumer(bootstrap, unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS))
             for _ in range(2)
         ]
@@ -87,7 +87,7 @@ async def redrive(
             sending = await stack.enter_async_context(Producer(bootstrap, compression_type=CODEC)), cursor
 
         origins = Origins(admin, records, to=to, may_overwrite=overwrite)
-        run = Redrive(letters, origins, readers=TopicReaders(admin), sending=sending, most=most, skips=skip)
+        run = Redrive(dead_letters, origins, readers=TopicReaders(admin), sending=sending, most=most, skips=skip)
 
         done = await admin.group_offsets(CURSOR)  # first, since another run may move it past our ends
         ends = await admin.find_offsets(topic, isolation_level="read_committed")
@@ -104,8 +104,8 @@ async def redrive(
         "skipped": run.skipped,
         "stopped_at": [{"partition": where.partition, "offset": offset} for where, offset in run.stopped_at.items()],
     }
-    parts = [f"{count(number, 'letter')} to {name}" for name, number in sorted(run.sent.items())]
-    text = f"{'would send' if dry_run else 'sent'} {', '.join(parts) or 'no letters'}"
+    parts = [f"{count(number, 'dead_letter')} to {name}" for name, number in sorted(run.sent.items())]
+    text = f"{'would send' if dry_run else 'sent'} {', '.join(parts) or 'no dead_letters'}"
     show_result(as_json, result, text + (f", passing over {run.skipped:,}" if run.skipped else ""))
     return FAILED if run.stopped_at else 0
 
@@ -115,7 +115,7 @@ class Redrive:
 
     def __init__(
         self,
-        letters: Consumer,
+        dead_letters: Consumer,
         origins: Origins,
         *,
         readers: TopicReaders,
@@ -124,7 +124,7 @@ class Redrive:
         skips: bool,
     ) -> None:
         """``sending`` is None in a dry run. Its cluster commits the cursor."""
-        self._letters = letters
+        self._consumer = dead_letters
         self._origins = origins
         self._readers = readers
         self._sending = sending
@@ -144,43 +144,43 @@ class Redrive:
         if start >= end or self._left == 0:
             return
         at_once = 1
-        await self._letters.assign([where])
-        self._letters.seek(where, start)
-        while self._left != 0 and where not in self.stopped_at and (self._letters.position(where) or 0) < end:
+        await self._consumer.assign([where])
+        self._consumer.seek(where, start)
+        while self._left != 0 and where not in self.stopped_at and (self._consumer.position(where) or 0) < end:
             most = min(at_once, self._left or at_once)
-            found = await self._letters.getmany(timeout_ms=WAIT_MS, max_records=most)
-            if letters := [letter for letter in found.get(where, ()) if letter.offset < end]:
-                await self._send(where, letters)
-                at_once = LETTERS_PER_COMMIT
-                self._left = None if self._left is None else self._left - len(letters)
-                if self.stopped_at.get(where) != letters[0].offset:
-                    await self._move_cursor(where, self.stopped_at.get(where, letters[-1].offset + 1))
+            found = await self._consumer.getmany(timeout_ms=WAIT_MS, max_records=most)
+            if dead_letters := [dead_letter for dead_letter in found.get(where, ()) if dead_letter.offset < end]:
+                await self._send(where, dead_letters)
+                at_once = DEAD_LETTERS_PER_COMMIT
+                self._left = None if self._left is None else self._left - len(dead_letters)
+                if self.stopped_at.get(where) != dead_letters[0].offset:
+                    await self._move_cursor(where, self.stopped_at.get(where, dead_letters[-1].offset + 1))
 
     async def _move_cursor(self, where: TopicPartition, offset: int) -> None:
         if self._sending is not None:
             await _commit(self._sending[1], where, offset)
         self._can_commit = True
 
-    async def _send(self, where: TopicPartition, letters: list[Record]) -> None:
+    async def _send(self, where: TopicPartition, dead_letters: list[Record]) -> None:
         under_way: list[tuple[Record, str, Delivery | None]] = []
-        for letter in letters:
+        for dead_letter in dead_letters:
             try:
-                record = await self._origins.record_of(letter)
+                record = await self._origins.record_of(dead_letter)
                 if not self._can_commit:  # nothing is sent unless the cursor can follow
-                    await self._move_cursor(where, letter.offset)
-                under_way.append((letter, record.topic, await self._enqueue(record)))
+                    await self._move_cursor(where, dead_letter.offset)
+                under_way.append((dead_letter, record.topic, await self._enqueue(record)))
             except (Undeliverable, BrokerError) as error:
-                self._give_up(where, letter, error)
+                self._give_up(where, dead_letter, error)
                 if where in self.stopped_at:
                     break
 
-        for letter, topic, delivery in under_way:
+        for dead_letter, topic, delivery in under_way:
             try:
                 if delivery is not None:
                     await delivery
                 self.sent[topic] += 1
             except BrokerError as error:
-                self._give_up(where, letter, error)
+                self._give_up(where, dead_letter, error)
 
     async def _enqueue(self, record: Record) -> Delivery | None:
         """The record gets a new timestamp, or retention might delete it before any group has read it."""
@@ -197,14 +197,18 @@ class Redrive:
         partition = record.partition if record.partition >= 0 else None
         return await self._sending[0].enqueue(record.topic, record.value, record.key, partition, None, record.headers)
 
-    def _give_up(self, where: TopicPartition, letter: Record, why: Undeliverable | BrokerError) -> None:
+    def _give_up(self, where: TopicPartition, dead_letter: Record, why: Undeliverable | BrokerError) -> None:
         """Stop the partition at a dead letter, or skip it if it is itself at fault."""
-        problem = f"offset {letter.offset} of {where} can't be sent back: {why}"
-        is_for_good = why.code in REFUSED_FOR_GOOD if isinstance(why, BrokerError) else not isinstance(why, NotNow)
-        if letter.offset > self.stopped_at.get(where, letter.offset):
+        problem = f"offset {dead_letter.offset} of {where} can't be sent back: {why}"
+        is_for_good = (
+            why.code in REFUSED_FOR_GOOD
+            if isinstance(why, BrokerError)
+            else not isinstance(why, TemporarilyUndeliverable)
+        )
+        if dead_letter.offset > self.stopped_at.get(where, dead_letter.offset):
             return
         if not (self._skips and is_for_good):
-            self.stopped_at[where] = letter.offset
+            self.stopped_at[where] = dead_letter.offset
             report(Failed(f"{problem}. The next run begins there" + ", and --skip passes over it" * is_for_good))
             return
         self.skipped += 1

@@ -10,7 +10,7 @@ import click
 
 from walrusmq.cli import FAILED
 from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
-from walrusmq.cli.paths import TypedPath
+from walrusmq.cli.paths import ExpandedPath
 from walrusmq.cli.registries import named_registry, named_url, registry_options, schema_errors
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ def _file_options(function: Command) -> Command:
         _options(function)
     )
     function = click.option("-s", "--subject", callback=_subject, help="Default: NAME-value for NAME.avsc.")(function)
-    return click.argument("file", type=TypedPath(dir_okay=False, path_type=Path))(function)
+    return click.argument("file", type=ExpandedPath(dir_okay=False, path_type=Path))(function)
 
 
 @click.group("schemas", cls=Group)

@@ -23,7 +23,7 @@ from walrusmq.cli import FAILED, REMOVED
 from walrusmq.cli.blocked_loop import watch_loop
 from walrusmq.cli.local_brokers import published
 from walrusmq.cli.log_lines import log_to_stderr
-from walrusmq.cli.paths import TypedPath
+from walrusmq.cli.paths import ExpandedPath
 from walrusmq.cli.ready_file import JsonFile, Readiness
 from walrusmq.cli.settings_command import PRESET, settings_command
 from walrusmq.cli.terminal import say
@@ -73,7 +73,7 @@ def _preset_dev_node(ctx: click.Context, _: click.Parameter, folder: str | None)
 @settings_command("serve", examples=EXAMPLES)
 @click.option("--json", "as_json", is_flag=True, help="Print the ready line as JSON.")
 @click.option("--stop-at-eof", is_flag=True, hidden=True)
-@click.option("--dev-node", "wait_for_dev", type=TypedPath(), callback=_preset_dev_node, hidden=True)
+@click.option("--dev-node", "wait_for_dev", type=ExpandedPath(), callback=_preset_dev_node, hidden=True)
 def serve(settings: Settings, as_json: bool, stop_at_eof: bool, wait_for_dev: Callable[[], None] | None) -> int:
     """Run a broker.
 
@@ -128,7 +128,7 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
 
 
 async def _started(node: Node) -> Node:
-    watch_loop(node.disk, node.hang_up_without_lease)
+    watch_loop(node.disk, node.disconnect_without_lease)
     await node.start()
     return node
 

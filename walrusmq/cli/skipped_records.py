@@ -17,13 +17,13 @@ HEADER_ROOM_BYTES = 64 * 1024
 """How much larger than its record a dead letter may be."""
 MAX_BATCH_BYTES = 2**31 - 1
 """The highest value of ``max.message.bytes``."""
-MAX_COMPARED_LETTERS = 100_000
+MAX_COMPARED_DEAD_LETTERS = 100_000
 MAX_COMPARED_AGE = timedelta(hours=1)
 """An older dead letter doesn't count as a record's copy, because retention may delete it soon."""
 ORIGIN_HEADERS = (OF_PROCESS.header("topic"), OF_PROCESS.header("partition"), OF_PROCESS.header("offset"))
 
 
-class LetterWriter:
+class DeadLetterWriter:
     """Copies records into dead-letter topics. ``consumer`` must read only committed records."""
 
     def __init__(self, admin: Admin, consumer: Consumer, producer: Producer) -> None:
@@ -34,21 +34,25 @@ class LetterWriter:
     async def keep(self, where: TopicPartition, start: int, end: int, *, topic: str, reason: str) -> int:
         """Make sure that ``topic`` has a dead letter for each record of a span. Returns the number of records."""
         await self._prepare(topic, origin=where.topic)
-        waiting = await self._waiting_letters(topic)
+        waiting = await self._pending_dead_letters(topic)
 
         kept = 0
         async for records in read_span(self._consumer, where, start, end):
-            letters = [_letter_for(record, reason) for record in records]
-            await self._send(topic, [letter for letter in letters if _identity(letter) not in waiting])
-            kept += len(letters)
+            dead_letters = [_dead_letter_for(record, reason) for record in records]
+            await self._send(
+                topic, [dead_letter for dead_letter in dead_letters if _identity(dead_letter) not in waiting]
+            )
+            kept += len(dead_letters)
 
         return kept
 
-    async def _send(self, topic: str, letters: list[Record]) -> None:
+    async def _send(self, topic: str, dead_letters: list[Record]) -> None:
         """One partition keeps the dead letters in order. New timestamps give them the topic's whole retention."""
         deliveries = [
-            await self._producer.enqueue(topic, letter.value, key=letter.key, partition=0, headers=letter.headers)
-            for letter in letters
+            await self._producer.enqueue(
+                topic, dead_letter.value, key=dead_letter.key, partition=0, headers=dead_letter.headers
+            )
+            for dead_letter in dead_letters
         ]
         for delivery in deliveries:
             await delivery
@@ -70,7 +74,7 @@ class LetterWriter:
             if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
 
-    async def _waiting_letters(self, topic: str) -> set[bytes]:
+    async def _pending_dead_letters(self, topic: str) -> set[bytes]:
         """The recent dead letters that ``redrive`` has yet to send.
 
         A bad record often stops several groups. With a dead letter from each, every group would get it several times.
@@ -79,21 +83,21 @@ class LetterWriter:
         sent = await self._admin.group_offsets(REDRIVE_CURSOR)
         recent = await self._admin.find_offsets(topic, datetime.now(UTC) - MAX_COMPARED_AGE, partitions=[0])
         ends = await self._consumer.end_offsets([where])
-        start = max(sent.get(where, 0), recent[where], ends[where] - MAX_COMPARED_LETTERS)
+        start = max(sent.get(where, 0), recent[where], ends[where] - MAX_COMPARED_DEAD_LETTERS)
 
         waiting: set[bytes] = set()
-        async for letters in read_span(self._consumer, where, start, ends[where]):
-            waiting.update(map(_identity, letters))
+        async for dead_letters in read_span(self._consumer, where, start, ends[where]):
+            waiting.update(map(_identity, dead_letters))
 
         return waiting
 
 
-def _letter_for(record: Record, reason: str) -> Record:
+def _dead_letter_for(record: Record, reason: str) -> Record:
     origin = (record.topic.encode(), b"%d" % record.partition, b"%d" % record.offset)
     error = (OF_PROCESS.header("error"), reason.encode())
     return record._replace(headers=(*record.headers, *zip(ORIGIN_HEADERS, origin, strict=True), error))
 
 
-def _identity(letter: Record) -> bytes:
-    origin = [letter.header(name) for name in ORIGIN_HEADERS]
-    return hashlib.sha256(repr((origin, letter.key, letter.value)).encode()).digest()
+def _identity(dead_letter: Record) -> bytes:
+    origin = [dead_letter.header(name) for name in ORIGIN_HEADERS]
+    return hashlib.sha256(repr((origin, dead_letter.key, dead_letter.value)).encode()).digest()

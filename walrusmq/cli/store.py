@@ -18,7 +18,7 @@ from walrusmq.cli.log_lines import log_to_stderr
 from walrusmq.cli.settings_command import SettingOption, SettingsCommand
 
 if TYPE_CHECKING:
-    from walrusmq.broker.restore.check import Checked
+    from walrusmq.broker.restore.check import CheckResult
 
 EXAMPLES = """
     walrusmq store check s3://records/production --remote-storage-region eu-west-1
@@ -57,7 +57,7 @@ def check(url: str | None, as_json: bool, settings: Settings) -> int:
     except (NotRestorable, KafkaError, SettingError) as error:
         raise Failed(f"a restore from {url} would fail: {error}") from None
     (_print_json if as_json else _print)(checked, f"{parts.root}/{checked.survey.source.name.key}")
-    return FAILED if checked.survey.missing or checked.damaged_snapshot else 0
+    return FAILED if checked.survey.missing or checked.corrupt_snapshot else 0
 
 
 for _option in check.params:
@@ -65,7 +65,7 @@ for _option in check.params:
         _option.is_rare = _option.setting not in SHOWN_SETTINGS
 
 
-def _print(checked: Checked, snapshot_url: str) -> None:
+def _print(checked: CheckResult, snapshot_url: str) -> None:
     survey = checked.survey
     now_ms = int(time.time() * 1000)
     tell(f"snapshot: {snapshot_url}")
@@ -76,15 +76,15 @@ def _print(checked: Checked, snapshot_url: str) -> None:
         tell(f"this cluster no longer needs the folder that it was restored from: {checked.old_folder}")
     elif checked.old_folder:
         tell(f"keep the folder {checked.old_folder}: {checked.why_needed}")
-    if checked.damaged_snapshot:
-        tell(f"a restore would lack the latest changes, since this snapshot can't be read: {checked.damaged_snapshot}")
+    if checked.corrupt_snapshot:
+        tell(f"a restore would lack the latest changes, since this snapshot can't be read: {checked.corrupt_snapshot}")
     if survey.missing:
         tell(f"a restore would lack {count(len(survey.missing), 'segment')}")
-    elif not checked.damaged_snapshot:
+    elif not checked.corrupt_snapshot:
         tell("all objects are intact")
 
 
-def _print_json(checked: Checked, snapshot_url: str) -> None:
+def _print_json(checked: CheckResult, snapshot_url: str) -> None:
     survey = checked.survey
     name = checked.survey.source.name
     old = {"name": checked.old_folder, "needed": checked.why_needed is not None, "why": checked.why_needed}
@@ -99,7 +99,7 @@ def _print_json(checked: Checked, snapshot_url: str) -> None:
             {"topic": stale.topic, "partition": stale.partition, "as_of_ms": stale.as_of_ms}
             for stale in survey.stale.values()
         ],
-        "damaged_snapshot": checked.damaged_snapshot,
+        "damaged_snapshot": checked.corrupt_snapshot,
         "old_folder": old if checked.old_folder else None,
     }
     click.echo(json.dumps(result))

@@ -17,7 +17,7 @@ PROBE_TIMEOUT_S = 3.0
 MAX_SHOWN_HOSTS = 10
 
 
-class Served(NamedTuple):
+class HandshakeResult(NamedTuple):
     """The TLS version, certificate and host names that a port presented in a handshake."""
 
     version: str
@@ -30,7 +30,7 @@ class Served(NamedTuple):
         return day_of(self.certificate.not_after_s)
 
 
-async def served_by(host: str, port: int, bootstrap: str) -> Served | None:
+async def served_by(host: str, port: int, bootstrap: str) -> HandshakeResult | None:
     """A node's certificate. None if the command doesn't use TLS, or can't connect."""
     context = _context_of(bootstrap)
     return None if context is None else await _probe(host, port, context)
@@ -71,7 +71,7 @@ def _context_of(bootstrap: str) -> ssl.SSLContext | None:
     return bootstrap.ssl_context if isinstance(bootstrap, SecuredServers) else None
 
 
-async def _probe(host: str, port: int, context: ssl.SSLContext) -> Served | None:
+async def _probe(host: str, port: int, context: ssl.SSLContext) -> HandshakeResult | None:
     try:
         addresses = await resolve(host)
         async with asyncio.timeout(PROBE_TIMEOUT_S):
@@ -81,7 +81,7 @@ async def _probe(host: str, port: int, context: ssl.SSLContext) -> Served | None
     try:
         session = transport.get_extra_info("ssl_object")
         der = session.getpeercert(True) or b""
-        return Served(session.version(), read_certificate(der), host_names(der))
+        return HandshakeResult(session.version(), read_certificate(der), host_names(der))
     except ValueError:
         return None
     finally:

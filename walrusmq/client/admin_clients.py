@@ -53,7 +53,7 @@ async def list_rebalances(self: Any, group: str) -> list[Rebalance]:
 async def list_clients(
     self: Any, *, topic: str | None = None, group: str | None = None, user: str | None = None, node: int | None = None
 ) -> list[ClientDescription]:
-    """The connections to all live nodes, or to one. It needs the right to describe the cluster.
+    """The connections to all live nodes, or to one. It needs the permission to describe the cluster.
 
     The filters keep the connections that have written or read ``topic``, act as members of ``group``, or belong to
     ``user``. Apache Kafka has no equivalent, and raises BrokerError.

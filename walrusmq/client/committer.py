@@ -96,15 +96,15 @@ class Committer:
     def is_held_up(self) -> bool:
         """Whether no commit would move the group forward, but only because records are still in progress."""
         is_busy = any(position.is_in_progress for position in self._fetcher.positions.values())
-        return is_busy and all(position.committed is None for position in self._news())
+        return is_busy and all(position.committed is None for position in self._changed_offsets())
 
-    def _news(self) -> Offsets:
+    def _changed_offsets(self) -> Offsets:
         return {position: offset for position, offset in self._handled().items() if offset != position.committed}
 
     async def commit_automatically(self, *, retries: bool) -> None:
         """Commit the newly handled records. If the group has rebalanced, their new owner will handle them again."""
         try:
-            await (self._send_until_stored(self._news) if retries else self._send(self._news))
+            await (self._send_until_stored(self._changed_offsets) if retries else self._send(self._changed_offsets))
         except ClientError as error:
             if not may_pass(error):
                 raise

@@ -78,7 +78,7 @@ log = logging.getLogger("walrusmq.client")
 
 
 @dataclass(slots=True)
-class Unanswered:
+class InFlightRequest:
     """A request whose response a caller waits for."""
 
     correlation_id: int
@@ -93,10 +93,10 @@ class Unanswered:
     """When it was written, plus the pauses that the broker has asked for since."""
 
 
-class Held(NamedTuple):
+class DelayedRequest(NamedTuple):
     """A request that can't be sent until throttling has ended, or the connection has re-authenticated."""
 
-    request: Unanswered
+    request: InFlightRequest
     frame: bytes
     expects_response: bool
 
@@ -134,7 +134,7 @@ class Connection(asyncio.BufferedProtocol):
 
         self._ip_address = ""
 
-        self._held: deque[Held] = deque()
+        self._held: deque[DelayedRequest] = deque()
         self._pause: asyncio.TimerHandle | None = None
         self._has_reported_pause = False
         self._session: ExpiringLogin | None = None
@@ -145,8 +145,8 @@ class Connection(asyncio.BufferedProtocol):
         self._loop = asyncio.get_running_loop()
         self._frames = FrameReader(memoryview(bytearray(RECEIVE_BUFFER_BYTES)), MAX_RESPONSE_BYTES)
         self._transport: asyncio.Transport | None = None
-        self._unanswered: deque[Unanswered] = deque()
-        self._unwritten: deque[Unanswered] = deque()
+        self._unanswered: deque[InFlightRequest] = deque()
+        self._unwritten: deque[InFlightRequest] = deque()
         """Requests that get no response. They are done once the kernel has their bytes."""
         self._is_congested = False
         self._correlation_id = 0
@@ -330,14 +330,14 @@ class Connection(asyncio.BufferedProtocol):
             self._frames.max_bytes = LARGEST_FRAME_BYTES
 
         response = self._loop.create_future()
-        unsent = Unanswered(correlation_id, response, api_key, version, timeout_s, limit_s)
+        unsent = InFlightRequest(correlation_id, response, api_key, version, timeout_s, limit_s)
         if (self._pause is None and not self._awaits_login()) or api_key in (SASL_HANDSHAKE, SASL_AUTHENTICATE):
             self._write(unsent, frame, expects_response)
         else:
-            self._held.append(Held(unsent, frame, expects_response))
+            self._held.append(DelayedRequest(unsent, frame, expects_response))
         return response
 
-    def _write(self, request: Unanswered, frame: bytes, expects_response: bool) -> None:
+    def _write(self, request: InFlightRequest, frame: bytes, expects_response: bool) -> None:
         assert self._transport is not None
         self._transport.write(frame)
         request.sent_at = self._written_at = self._loop.time()
@@ -445,7 +445,7 @@ class Connection(asyncio.BufferedProtocol):
             return False
         return system.retransmissions(self._transport.get_extra_info("socket")) >= MAX_RETRANSMISSIONS
 
-    def _deadline_of(self, request: Unanswered) -> float:
+    def _deadline_of(self, request: InFlightRequest) -> float:
         progressed_at = max(request.sent_at, self._progressed_at)
         return min(progressed_at + request.timeout_s, request.sent_at + request.limit_s)
 

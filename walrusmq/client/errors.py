@@ -114,7 +114,7 @@ class Closed(ClientError):
 
 
 class Unreadable(ClientError):
-    """A record can't be read: its batch is damaged, its codec isn't installed, or a deserializer raised.
+    """A record can't be read: its batch is corrupt, its codec isn't installed, or a deserializer raised.
 
     Skip the record with `Consumer.seek`. A `ShareConsumer` has already released the record, and can continue.
 

@@ -36,7 +36,7 @@ class Aborts:
     def hides(self, batch: memoryview) -> bool:
         """Whether a batch is a transaction marker, or was aborted. Call this for the batches in offset order.
 
-        A damaged batch isn't hidden, since its header may be wrong. Reading it raises the error.
+        A corrupt batch isn't hidden, since its header may be wrong. Reading it raises the error.
         """
         header = parse_header(batch)
         while self._ahead and self._ahead[-1][0] <= header.last_offset:

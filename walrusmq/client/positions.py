@@ -388,7 +388,9 @@ class Position:
                     self._after = max(start, batch.stop)
                     return
                 self.buffered_bytes -= len(batch)
-                if self._skips and (end := _end_of(batch)) <= start:  # don't unpack a skipped batch: it may be damaged
+                if (
+                    self._skips and (end := _end_of(batch)) <= start
+                ):  # don't unpack a skipped batch: it may be corrupted
                     self._after = max(self._after or 0, end)
                     return
 

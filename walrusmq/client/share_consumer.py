@@ -37,7 +37,7 @@ from walrusmq.client.share_configs import ShareConfigs
 from walrusmq.client.share_fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share_member import ShareMember
 from walrusmq.client.share_processing import DEFAULT_RETRY_DELAY_MS, DEFAULT_STOP_TIMEOUT_MS, IN_HANDLER, Rules, Worker
-from walrusmq.client.share_records import Answer, Hold, ShareRecord, held
+from walrusmq.client.share_records import AcknowledgeType, AcquisitionLock, ShareRecord, held
 from walrusmq.client.share_session import Acknowledgement
 from walrusmq.client.subscription import Subscription
 from walrusmq.client.tracing import Tracer, for_client
@@ -76,7 +76,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         *topics: The topics to read, each as a separate argument.
         group: The share group to join.
         auto_offset_reset: Where a new group begins. This sets the group's config ``share.auto.offset.reset`` for all
-            members, and needs the right to alter the group's configs. To move a group that has already begun, use
+            members, and needs the permission to alter the group's configs. To move a group that has already begun, use
             `Admin.reset_share_group`.
         isolation_level: Sets the group's config ``share.isolation.level``, which needs the same right. By default, an
             existing group keeps its level, and a new group gets ``"read_committed"``. If the consumer isn't allowed to
@@ -279,7 +279,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
                 try:
                     records.append(held(self._deserializers.of_one(record), hold))
                 except Unreadable as error:
-                    fetcher.acknowledge(hold, Answer.RELEASE)
+                    fetcher.acknowledge(hold, AcknowledgeType.RELEASE)
                     fetcher.raise_later(error)
 
         if self._tracer is not None:
@@ -287,39 +287,39 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
                 self._tracer.receive(own, self._group)
         return records
 
-    async def _load_schemas(self, fetcher: ShareFetcher, taken: list[tuple[Record, Hold]]) -> None:
+    async def _load_schemas(self, fetcher: ShareFetcher, taken: list[tuple[Record, AcquisitionLock]]) -> None:
         try:
             for record, _ in taken:
                 await self._deserializers.load(record, self._running)
         except BaseException:
             for _, hold in taken:
-                fetcher.answer(hold, Answer.PUT_BACK)
+                fetcher.answer(hold, AcknowledgeType.PUT_BACK)
             raise
 
     def accept(self, record: ShareRecord[K, V]) -> None:
         """Mark the record as done. Acknowledgements are sent in the background, and `commit` waits for them."""
-        self._acknowledge(record, Answer.ACCEPT)
+        self._acknowledge(record, AcknowledgeType.ACCEPT)
 
     def release(self, record: ShareRecord[K, V]) -> None:
         """Give the record back for another attempt, unless the group's limit on deliveries is reached."""
-        self._acknowledge(record, Answer.RELEASE)
+        self._acknowledge(record, AcknowledgeType.RELEASE)
 
     def put_back(self, record: ShareRecord[K, V]) -> None:
         """Return an unprocessed record without raising its delivery count. With Apache Kafka, this equals `release`."""
-        self._acknowledge(record, Answer.PUT_BACK)
+        self._acknowledge(record, AcknowledgeType.PUT_BACK)
 
     def reject(self, record: ShareRecord[K, V]) -> None:
         """Give the record up. It goes to the group's dead-letter topic, if there is one."""
-        self._acknowledge(record, Answer.REJECT)
+        self._acknowledge(record, AcknowledgeType.REJECT)
 
     def renew(self, record: ShareRecord[K, V]) -> None:
         """Restart the timer of the record's lock, for work that would outlast the lock."""
-        self._acknowledge(record, Answer.RENEW)
+        self._acknowledge(record, AcknowledgeType.RENEW)
 
-    def _acknowledge(self, record: ShareRecord[K, V], answer: Answer) -> None:
+    def _acknowledge(self, record: ShareRecord[K, V], answer: AcknowledgeType) -> None:
         self._cluster.check_caller()
         fetcher = self._open()
-        hold: Hold | None = getattr(record, "_hold", None)
+        hold: AcquisitionLock | None = getattr(record, "_hold", None)
         if hold is None or hold.session.member_id != self._member.member_id:
             raise ValueError(f"{answer.name.lower()}() takes one record, just as this consumer has returned it")
         if hold.answer is not None:
@@ -339,7 +339,10 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     def _record_failures(self, acknowledgements: list[Acknowledgement], error: ClientError) -> None:
         failures = [
             FailedAcknowledgement(
-                *hold.where, hold.offset, "release" if answer is Answer.PUT_BACK else answer.name.lower(), error
+                *hold.where,
+                hold.offset,
+                "release" if answer is AcknowledgeType.PUT_BACK else answer.name.lower(),
+                error,
             )
             for hold, answer in acknowledgements
         ]
@@ -400,7 +403,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         fetcher = self._running()
         self._cluster.check_caller()
 
-        async def handle_one(record: Record, hold: Hold) -> None:
+        async def handle_one(record: Record, hold: AcquisitionLock) -> None:
             if self._deserializers.is_loading:
                 await self._deserializers.load(record, self._running)
             with self._tracer.process(record, self._group) if self._tracer else contextlib.nullcontext():
@@ -457,9 +460,9 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         return fetcher
 
 
-def _is_callers(hold: Hold, answer: Answer) -> bool:
+def _is_callers(hold: AcquisitionLock, answer: AcknowledgeType) -> bool:
     """Whether the caller has asked for this acknowledgement. `process` renews the locks of its records by itself."""
-    return hold.is_with_caller if answer is Answer.RENEW else not hold.is_automatic
+    return hold.is_with_caller if answer is AcknowledgeType.RENEW else not hold.is_automatic
 
 
 def _awaitable(result: object) -> Awaitable[object]:

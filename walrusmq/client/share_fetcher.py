@@ -27,7 +27,7 @@ from walrusmq.client.outages import Outages
 from walrusmq.client.reconciliation import Assigned
 from walrusmq.client.records import Record
 from walrusmq.client.share_member import HEARTBEATS, ShareMember
-from walrusmq.client.share_records import Answer, Hold, Limit, acquired_in
+from walrusmq.client.share_records import AcknowledgeType, AcquisitionLock, Limit, acquired_in
 from walrusmq.client.share_session import OPEN, Report, Sent, ShareSession
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
@@ -94,7 +94,7 @@ class ShareFetcher:
         """For how long callers have waited while the group gave this member no partition."""
         self._loop = asyncio.get_running_loop()
         self._links: dict[int, Link] = {}
-        self._arrived: deque[tuple[Record, Hold]] = deque()
+        self._arrived: deque[tuple[Record, AcquisitionLock]] = deque()
         self._arrived_at = 0.0
         self._error: ClientError | None = None
         """The error that the next caller gets, once all fetched records have been handed out."""
@@ -158,7 +158,7 @@ class ShareFetcher:
         *,
         only: Assigned | None = None,
         is_wanted: Callable[[], bool] = lambda: True,
-    ) -> list[tuple[Record, Hold]]:
+    ) -> list[tuple[Record, AcquisitionLock]]:
         """Wait for up to ``max_records`` records.
 
         Every leader is asked at least once, even after the timeout, unless ``is_wanted`` returns False. ``only`` limits
@@ -196,7 +196,7 @@ class ShareFetcher:
             wait_s = 0 if is_busy else max(min(max(MAX_WAIT_S / len(links), MIN_WAIT_S), left_s), 0)
             self._fetching = self._spawn(self._fetch(link, leaders[link.node_id], max_records, wait_s))
 
-    def _claim(self, max_records: int) -> list[tuple[Record, Hold]]:
+    def _claim(self, max_records: int) -> list[tuple[Record, AcquisitionLock]]:
         taken = [self._arrived.popleft() for _ in range(min(max_records, len(self._arrived)))]
         return [(record, hold) for record, hold in taken if hold.lost is None]
 
@@ -351,12 +351,12 @@ class ShareFetcher:
         link.had_records = True
         holds = session.acquire(assigned, where, counts, limit, link.fetched_at, self._arrived_at)
 
-        rest = Answer.GAP
+        rest = AcknowledgeType.GAP
         try:
             for record in acquired_in(memoryview(part.records or b""), where, holds):
                 self._arrived.append((record, holds.pop(record.offset)))
         except KafkaError as error:  # another worker may be able to read these records, if it has their codec
-            rest = Answer.RELEASE
+            rest = AcknowledgeType.RELEASE
             self.raise_later(Unreadable(*where, min(holds, default=max(counts)), str(error)))
         for hold in holds.values():
             session.acknowledge(hold, rest)
@@ -385,14 +385,14 @@ class ShareFetcher:
             link.session.connection.close()
             link.session.end(why)
 
-    def acknowledge(self, hold: Hold, answer: Answer) -> None:
+    def acknowledge(self, hold: AcquisitionLock, answer: AcknowledgeType) -> None:
         """Send an answer or a renewal within a moment."""
         hold.session.acknowledge(hold, answer)
         for link in self._links.values():
             if link.session is hold.session:
                 self._send_soon(link)
 
-    def answer(self, hold: Hold, answer: Answer) -> None:
+    def answer(self, hold: AcquisitionLock, answer: AcknowledgeType) -> None:
         """Acknowledge a record on the user's behalf, unless it is already answered or the consumer is closed."""
         if hold.answer is None and not self._is_closed:
             hold.is_automatic = True
@@ -402,7 +402,7 @@ class ShareFetcher:
         """Put back all unanswered records, because the program is exiting for an unrelated reason, such as Ctrl-C."""
         for link in self._links.values():
             for hold in list(link.session.holds.values()):
-                self.answer(hold, Answer.PUT_BACK)
+                self.answer(hold, AcknowledgeType.PUT_BACK)
 
     def _send_soon(self, link: Link) -> None:
         def send() -> None:
@@ -441,13 +441,13 @@ class ShareFetcher:
             while self._arrived and now - self._arrived_at >= UNCLAIMED_S:
                 _, hold = self._arrived.popleft()
                 if hold.lost is None:
-                    self.answer(hold, Answer.PUT_BACK)
+                    self.answer(hold, AcknowledgeType.PUT_BACK)
 
             for link in list(self._links.values()):
                 if (lost := link.session.connection.lost) is not None:
                     self._drop(link, lost)
                 else:
-                    link.session.tend(now)
+                    link.session.maintain_locks(now)
                     self._send_soon(link)
 
     async def close(self, why: Closed) -> None:
@@ -471,7 +471,7 @@ class ShareFetcher:
             for hold in link.session.holds.values():
                 if hold.answer is None and not hold.is_with_caller:
                     hold.is_automatic = True
-                    link.session.acknowledge(hold, Answer.PUT_BACK)
+                    link.session.acknowledge(hold, AcknowledgeType.PUT_BACK)
         await self._send(link)
         async with link.lock:
             link.session.abandon(why)

@@ -25,7 +25,7 @@ from walrusmq.client.processing import LAST_RETRY_S, described
 from walrusmq.client.reconciliation import Assigned
 from walrusmq.client.records import Record
 from walrusmq.client.share_fetcher import MAX_RECORDS, ShareFetcher
-from walrusmq.client.share_records import Answer, Hold
+from walrusmq.client.share_records import AcknowledgeType, AcquisitionLock
 from walrusmq.runtime.clock import perf_counter
 
 DEFAULT_RETRY_DELAY_MS = 100
@@ -47,7 +47,7 @@ IN_HANDLER: ContextVar[Worker | None] = ContextVar("in a handler", default=None)
 
 log = logging.getLogger("walrusmq.client")
 
-Job = tuple[Record, Hold]
+Job = tuple[Record, AcquisitionLock]
 
 
 class Rules(NamedTuple):
@@ -73,15 +73,15 @@ class Rules(NamedTuple):
     def delay_s(self, delivery_count: int, limit: int) -> float:
         """How long a failed job waits for its release. Before its last delivery, that is at least ``outage_s``."""
         doubled_s = self.retry_delay_s * 2.0 ** min(delivery_count - 1, MAX_DOUBLINGS)
-        patient_s = self.outage_s / float(OUTAGE_GROWTH) ** min(limit - 1 - delivery_count, MAX_DOUBLINGS)
-        return max(min(doubled_s, LAST_RETRY_S), self.retry_delay_s, patient_s)
+        outage_delay_s = self.outage_s / float(OUTAGE_GROWTH) ** min(limit - 1 - delivery_count, MAX_DOUBLINGS)
+        return max(min(doubled_s, LAST_RETRY_S), self.retry_delay_s, outage_delay_s)
 
 
 class Worker:
     """The state of one ``process`` call. Until it is acknowledged, a job is queued, running, or waiting for a retry."""
 
     def __init__(
-        self, fetcher: ShareFetcher, handle: Callable[[Record, Hold], Awaitable[object]], rules: Rules
+        self, fetcher: ShareFetcher, handle: Callable[[Record, AcquisitionLock], Awaitable[object]], rules: Rules
     ) -> None:
         self.has_ended = asyncio.Event()
         self._fetcher = fetcher
@@ -92,13 +92,13 @@ class Worker:
 
         They are kept, because Kafka would count a delivery if they were put back.
         """
-        self._running: dict[asyncio.Task[None], Hold] = {}
+        self._running: dict[asyncio.Task[None], AcquisitionLock] = {}
         self._hung: set[asyncio.Task[None]] = set()
         """Handlers that seem to hang.
 
         A job on its last delivery doesn't wait for them, but stopping the worker does.
         """
-        self._waiting: dict[Hold, asyncio.TimerHandle] = {}
+        self._waiting: dict[AcquisitionLock, asyncio.TimerHandle] = {}
         self._is_alone = False
         """Whether the running job is on its last delivery."""
         self._due: Assigned | None = None
@@ -236,7 +236,7 @@ class Worker:
             if hold.lost is None and hold.answer is None:  # closing the consumer may have put the job back
                 self._start(record, hold)
 
-    def _start(self, record: Record, hold: Hold) -> None:
+    def _start(self, record: Record, hold: AcquisitionLock) -> None:
         if hold.is_last:
             self._is_alone = True
             log.warning(
@@ -246,7 +246,7 @@ class Worker:
         self._running[task] = hold
         task.add_done_callback(self._end)
 
-    async def _do(self, record: Record, hold: Hold) -> None:
+    async def _do(self, record: Record, hold: AcquisitionLock) -> None:
         IN_HANDLER.set(self)
         try:
             await self._handle(record, hold)
@@ -260,9 +260,9 @@ class Worker:
                 self._fatal = self._fatal or error
         else:
             self._probe_at = None
-            self._fetcher.answer(hold, Answer.ACCEPT)
+            self._fetcher.answer(hold, AcknowledgeType.ACCEPT)
 
-    def _fail(self, hold: Hold, error: BaseException) -> None:
+    def _fail(self, hold: AcquisitionLock, error: BaseException) -> None:
         if self._has_cancelled:  # our cancellation may have caused the failure, so the job is put back
             log.warning("handling %s failed as the worker stopped: %r", hold, described(error), exc_info=error)
             return
@@ -276,11 +276,11 @@ class Worker:
         if delay_s:
             self._waiting[hold] = asyncio.get_running_loop().call_later(delay_s, self._release, hold)
         else:
-            self._fetcher.answer(hold, Answer.RELEASE)
+            self._fetcher.answer(hold, AcknowledgeType.RELEASE)
 
-    def _release(self, hold: Hold) -> None:
+    def _release(self, hold: AcquisitionLock) -> None:
         del self._waiting[hold]
-        self._fetcher.answer(hold, Answer.RELEASE)
+        self._fetcher.answer(hold, AcknowledgeType.RELEASE)
         self._changed()
 
     def _end(self, task: asyncio.Task[None]) -> None:
@@ -301,11 +301,11 @@ class Worker:
             hold, timer = self._waiting.popitem()
             timer.cancel()
             is_last_next = hold.delivery_count + 1 >= hold.limit.deliveries
-            self._fetcher.answer(hold, Answer.PUT_BACK if is_last_next else Answer.RELEASE)
+            self._fetcher.answer(hold, AcknowledgeType.PUT_BACK if is_last_next else AcknowledgeType.RELEASE)
 
-    def _put_back(self, holds: list[Hold]) -> None:
+    def _put_back(self, holds: list[AcquisitionLock]) -> None:
         for hold in holds:
-            self._fetcher.answer(hold, Answer.PUT_BACK)
+            self._fetcher.answer(hold, AcknowledgeType.PUT_BACK)
 
     async def _wait_for_handlers(
         self, why: str, change: Callable[[], Awaitable[object]], end_at: float = math.inf

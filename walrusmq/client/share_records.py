@@ -24,7 +24,7 @@ from walrusmq.protocol.records.record_bytes import unpack
 from walrusmq.runtime.clock import perf_counter
 
 
-class Answer(IntEnum):
+class AcknowledgeType(IntEnum):
     """The types of acknowledgements. A gap is an offset without a record, such as a transaction's marker."""
 
     GAP = 0
@@ -43,7 +43,7 @@ class Limit(NamedTuple):
     is_known: bool = False
     """Whether the broker has reported the limit. Otherwise ``deliveries`` is Kafka's default."""
     can_put_back: bool = False
-    """Whether the leader supports `Answer.PUT_BACK`. Other brokers treat it as a release."""
+    """Whether the leader supports `AcknowledgeType.PUT_BACK`. Other brokers treat it as a release."""
 
 
 class LockSession(Protocol):
@@ -52,11 +52,11 @@ class LockSession(Protocol):
     member_id: str
     connection: Connection
 
-    def acknowledge(self, hold: Hold, answer: Answer) -> None: ...
+    def acknowledge(self, hold: AcquisitionLock, answer: AcknowledgeType) -> None: ...
 
 
 @dataclass(slots=True, eq=False)
-class Hold:
+class AcquisitionLock:
     """One delivery of a record: the lock that a session has on it.
 
     Times come from `perf_counter`, which keeps running even if a test freezes the clock.
@@ -74,7 +74,7 @@ class Hold:
     """When the request for the lock or its last renewal was sent. The broker's timer began no earlier."""
     expires_at: float
     """The time by which the broker's lock has certainly expired."""
-    answer: Answer | None = None
+    answer: AcknowledgeType | None = None
     """How the record was answered. Renewing its lock isn't an answer."""
     is_automatic: bool = False
     """Whether the client chose the answer on the user's behalf. A failure of such an answer is only logged."""
@@ -108,7 +108,7 @@ class ShareRecord(Record[K, V]):
 
     delivery_count: int
     """How often the group has handed this record out, this time included."""
-    _hold: Hold | None = None
+    _hold: AcquisitionLock | None = None
 
     @property
     def is_held(self) -> bool:
@@ -127,7 +127,7 @@ class ShareRecord(Record[K, V]):
         return f"{super().__repr__()[:-1]}{count})"
 
 
-def held(record: Record[Any, Any], hold: Hold) -> ShareRecord[Any, Any]:
+def held(record: Record[Any, Any], hold: AcquisitionLock) -> ShareRecord[Any, Any]:
     """A record with its lock."""
     result: ShareRecord[Any, Any] = ShareRecord(*record)
     result.delivery_count = hold.delivery_count

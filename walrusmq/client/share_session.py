@@ -16,7 +16,7 @@ from walrusmq.client.connection import Connection
 from walrusmq.client.errors import BrokerError, ClientError, counted
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.reconciliation import Assigned
-from walrusmq.client.share_records import Answer, Hold, Limit
+from walrusmq.client.share_records import AcknowledgeType, AcquisitionLock, Limit
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages import share_acknowledge, share_fetch
 from walrusmq.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
@@ -42,8 +42,8 @@ log = logging.getLogger("walrusmq.client")
 class Acknowledgement(NamedTuple):
     """An answer or a renewal on its way to the leader."""
 
-    hold: Hold
-    answer: Answer
+    hold: AcquisitionLock
+    answer: AcknowledgeType
 
 
 Sent = dict[Assigned, list[Acknowledgement]]
@@ -60,7 +60,7 @@ class ShareSession:
         self.epoch = OPEN
         self.lock_s = 0.0
         """How long a lock lasts, as the leader last said."""
-        self.holds: dict[tuple[Assigned, int], Hold] = {}
+        self.holds: dict[tuple[Assigned, int], AcquisitionLock] = {}
 
         self._group = group
         self.member_id = member_id
@@ -68,7 +68,7 @@ class ShareSession:
 
         self._partitions: frozenset[Assigned] = frozenset()
         """The partitions that the leader remembers."""
-        self._queued: dict[Hold, None] = {}
+        self._queued: dict[AcquisitionLock, None] = {}
         self._suspects: dict[Assigned, deque[list[Acknowledgement]]] = {}
         """Refused acknowledgements, split into halves for a retry. If one lock has expired, the leader refuses all of
         the partition's acknowledgements in that request. Repeated halving isolates the expired lock.
@@ -79,14 +79,14 @@ class ShareSession:
         """Whether acknowledgements are waiting for a request."""
         return bool(self._queued or self._suspects)
 
-    def acknowledge(self, hold: Hold, answer: Answer) -> None:
+    def acknowledge(self, hold: AcquisitionLock, answer: AcknowledgeType) -> None:
         """Queue an answer or a renewal. An answer replaces a renewal that hasn't been sent."""
-        if answer is not Answer.RENEW:
+        if answer is not AcknowledgeType.RENEW:
             hold.answer = answer
         if hold.lost is not None:
             self._fail([Acknowledgement(hold, answer)], hold.lost)
-        elif answer is not Answer.RENEW or not hold.is_renewing:
-            hold.is_renewing = answer is Answer.RENEW
+        elif answer is not AcknowledgeType.RENEW or not hold.is_renewing:
+            hold.is_renewing = answer is AcknowledgeType.RENEW
             self._queued[hold] = None
 
     def abandon(self, why: ClientError) -> None:
@@ -97,7 +97,7 @@ class ShareSession:
             if hold.is_last:
                 self._report_given_up(hold, "the consumer was closed in its last delivery")
 
-    def tend(self, now: float) -> None:
+    def maintain_locks(self, now: float) -> None:
         """Queue the automatic renewals that are due, and forget the locks that have expired."""
         expired = []
         for hold in self.holds.values():
@@ -107,7 +107,7 @@ class ShareSession:
                 expired.append(hold)
             elif hold.is_kept and now >= max(hold.locked_at + hold.lock_s * RENEW_AT, hold.next_renewal_at):
                 hold.next_renewal_at = now + hold.lock_s * RETRY_RENEWAL_AT
-                self.acknowledge(hold, Answer.RENEW)
+                self.acknowledge(hold, AcknowledgeType.RENEW)
                 if now >= hold.noted_at + LONG_HOLD_S:
                     hold.noted_at = now
                     log.warning("share group %s is still waiting for the handler of %s", self._group, hold)
@@ -119,7 +119,7 @@ class ShareSession:
         while self.has_unsent:
             self._pop_unsent()
 
-    def _lose(self, holds: list[Hold], why: ClientError) -> None:
+    def _lose(self, holds: list[AcquisitionLock], why: ClientError) -> None:
         for hold in holds:
             hold.lost = why
             del self.holds[hold.assigned, hold.offset]
@@ -131,29 +131,29 @@ class ShareSession:
 
     def _fail(self, acknowledgements: list[Acknowledgement], why: ClientError) -> None:
         for hold, answer in acknowledgements:
-            if answer is Answer.RENEW:
+            if answer is AcknowledgeType.RENEW:
                 hold.is_renewing = False
                 hold.is_doubtful = True
                 hold.is_kept &= why.is_retriable
             else:
                 self._forget(hold)
-                if answer is Answer.REJECT or (hold.is_last and answer is not Answer.GAP):
+                if answer is AcknowledgeType.REJECT or (hold.is_last and answer is not AcknowledgeType.GAP):
                     self._report_given_up(hold, f"its last answer wasn't confirmed ({why})", is_sure=False)
         if failed := [
-            acknowledgement for acknowledgement in acknowledgements if acknowledgement.answer is not Answer.GAP
+            acknowledgement for acknowledgement in acknowledgements if acknowledgement.answer is not AcknowledgeType.GAP
         ]:
             self._report(failed, why)
 
-    def _report_given_up(self, hold: Hold, why: str, *, is_sure: bool = True) -> None:
+    def _report_given_up(self, hold: AcquisitionLock, why: str, *, is_sure: bool = True) -> None:
         if not hold.is_reported:
             hold.is_reported = True
-            is_rejected = hold.answer is Answer.REJECT
+            is_rejected = hold.answer is AcknowledgeType.REJECT
             verb = "has" if is_sure and (is_rejected or hold.limit.is_known) else "may have"
             level = logging.WARNING if is_rejected else logging.ERROR
             what = f"{hold} in delivery {hold.delivery_count}"
             log.log(level, "share group %s %s given up %s: %s", self._group, verb, what, why)
 
-    def _forget(self, hold: Hold) -> None:
+    def _forget(self, hold: AcquisitionLock) -> None:
         if self.holds.get((hold.assigned, hold.offset)) is hold:
             del self.holds[hold.assigned, hold.offset]
 
@@ -165,7 +165,7 @@ class ShareSession:
 
         for hold in [hold for hold in self._queued if hold.assigned not in searched]:
             del self._queued[hold]
-            answer = Answer.RENEW if hold.answer is None else hold.answer
+            answer = AcknowledgeType.RENEW if hold.answer is None else hold.answer
             sent.setdefault(hold.assigned, []).append(Acknowledgement(hold, answer))
 
         lost: dict[ClientError, list[Acknowledgement]] = {}
@@ -234,7 +234,7 @@ class ShareSession:
         request = self.close_request()
         request.share_session_epoch = self.epoch
         request.is_renew_ack = any(
-            acknowledgement.answer is Answer.RENEW for own in sent.values() for acknowledgement in own
+            acknowledgement.answer is AcknowledgeType.RENEW for own in sent.values() for acknowledgement in own
         )
         for topic_id, numbers in _by_topic(sent).items():
             partitions = [
@@ -276,15 +276,17 @@ class ShareSession:
 
     def _confirm(self, acknowledgements: list[Acknowledgement], sent_at: float, now: float) -> None:
         for hold, answer in acknowledgements:
-            if answer is Answer.RENEW:
+            if answer is AcknowledgeType.RENEW:
                 hold.is_renewing = hold.is_doubtful = False
                 hold.locked_at = sent_at
                 hold.expires_at = now + self.lock_s
                 hold.lock_s = self.lock_s
                 continue
             self._forget(hold)
-            is_spent = answer is Answer.RELEASE or (answer is Answer.PUT_BACK and not hold.limit.can_put_back)
-            if answer is Answer.REJECT:
+            is_spent = answer is AcknowledgeType.RELEASE or (
+                answer is AcknowledgeType.PUT_BACK and not hold.limit.can_put_back
+            )
+            if answer is AcknowledgeType.REJECT:
                 self._report_given_up(hold, "it was rejected")
             elif is_spent and hold.is_last:
                 self._report_given_up(hold, "it has no delivery left")
@@ -297,13 +299,13 @@ class ShareSession:
         limit: Limit,
         sent_at: float,
         now: float,
-    ) -> dict[int, Hold]:
+    ) -> dict[int, AcquisitionLock]:
         """Hold these offsets, each with its delivery count. If one was held already, that lock has expired."""
         self._lose(
             [self.holds[assigned, offset] for offset in counts if (assigned, offset) in self.holds], _lock_expired()
         )
         holds = {
-            offset: Hold(
+            offset: AcquisitionLock(
                 self, assigned, where, offset, count, limit, self.lock_s, sent_at, now + self.lock_s, noted_at=now
             )
             for offset, count in counts.items()
@@ -339,9 +341,9 @@ def _ranges(acknowledgements: Iterable[Acknowledgement]) -> list[share_fetch.Ack
         if answer is before and ranges[-1].last_offset + 1 == hold.offset:
             ranges[-1].last_offset = hold.offset
         else:
-            is_put_back = answer is Answer.PUT_BACK
+            is_put_back = answer is AcknowledgeType.PUT_BACK
             before = answer
-            kinds = [int(Answer.RELEASE if is_put_back else answer)]
+            kinds = [int(AcknowledgeType.RELEASE if is_put_back else answer)]
             ranges.append(
                 share_fetch.AcknowledgementBatch(
                     first_offset=hold.offset, last_offset=hold.offset, acknowledge_types=kinds, is_put_back=is_put_back

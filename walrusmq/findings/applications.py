@@ -67,9 +67,9 @@ class OpenTransaction(NamedTuple):
 def about_applications(
     reports: Sequence[ClientReport], stuck: Sequence[StuckGroup], lags: Sequence[Lag]
 ) -> list[Finding]:
-    """Check the producers and groups. A group that is restless or stuck isn't reported as behind too."""
+    """Check the producers and groups. A group that is flapping or stuck isn't reported as behind too."""
     explained = {group.group for group in stuck}
-    explained.update(group.group_id for report in reports for group in report.restless_groups)
+    explained.update(group.group_id for report in reports for group in report.flapping_groups)
     unexplained = [lag for lag in lags if lag.group not in explained]
 
     overloads = overloaded_nodes(reports)
@@ -78,7 +78,7 @@ def about_applications(
     return [
         *overloads,
         *one_record_producers(reports),
-        *restless_groups(reports),
+        *flapping_groups(reports),
         *stuck_groups(stuck),
         *lagging,
         *groups_without_commits(reports, unexplained),
@@ -108,7 +108,7 @@ def one_record_producers(reports: Sequence[ClientReport], topic: str | None = No
     ]
 
 
-def restless_groups(reports: Sequence[ClientReport]) -> list[Finding]:
+def flapping_groups(reports: Sequence[ClientReport]) -> list[Finding]:
     """Report the groups whose members keep coming and going."""
     return [
         warning(
@@ -118,7 +118,7 @@ def restless_groups(reports: Sequence[ClientReport]) -> list[Finding]:
             f"causes. {_skip_advice(group.group_id)}",
         )
         for report in reports
-        for group in report.restless_groups
+        for group in report.flapping_groups
     ]
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from walrusmq.findings.finding import Finding, ok, problem, warning
 from walrusmq.findings.wording import count
-from walrusmq.protocol.messages.describe_cluster import UNKNOWN, Entrance
+from walrusmq.protocol.messages.describe_cluster import UNKNOWN, PortSecurity
 from walrusmq.runtime.disk_space import FULL_BYTES, DiskSpace
 
 MAX_CLOCK_DIFFERENCE_MS = 1_000
@@ -24,7 +24,7 @@ class NodeFacts:
     store_problems: Sequence[str] = ()
     set_aside_count: int = 0
     unstored_age_ms: int = UNKNOWN
-    entrances: Sequence[Entrance] = ()
+    port_security: Sequence[PortSecurity] = ()
     disks: dict[str, DiskSpace] = field(default_factory=dict)
     """The space of each data folder."""
     clock_ahead_ms: float | None = None
@@ -41,7 +41,7 @@ def about_nodes(nodes: Sequence[NodeFacts]) -> list[Finding]:
 def about_node(node: NodeFacts) -> list[Finding]:
     """Check one node."""
     node_id = node.node_id
-    findings = [ok(_port(node_id, entrance)) for entrance in node.entrances]
+    findings = [ok(_port(node_id, port)) for port in node.port_security]
 
     if node.clock_ahead_ms is not None:
         findings.append(clock(node_id, node.clock_ahead_ms))
@@ -53,7 +53,7 @@ def about_node(node: NodeFacts) -> list[Finding]:
     findings += [problem(f"node {node_id}: {what}", "the node's log says more") for what in node.problems]
 
     if node.set_aside_count:
-        what = f"node {node_id} has set aside {count(node.set_aside_count, 'damaged or unknown file')}"
+        what = f"node {node_id} has set aside {count(node.set_aside_count, 'corrupt or unknown file')}"
         advice = "its log says whether records are lost. Check each file in topics/set-aside, and then delete it"
         findings.append(warning(what, advice))
 
@@ -107,16 +107,16 @@ def disk(node_id: int, folder: str, space: DiskSpace) -> Finding:
 
 def weakest_port(nodes: Sequence[NodeFacts]) -> list[Finding]:
     """Report the most exposed of the ports that their nodes warn of."""
-    weak = [(node.node_id, entrance) for node in nodes for entrance in node.entrances if entrance.advice]
+    weak = [(node.node_id, port) for node in nodes for port in node.port_security if port.advice]
     if not weak:
         return []
 
-    node_id, entrance = max(weak, key=lambda pair: pair[1].exposure)
-    return [warning(f"the weakest port: {_port(node_id, entrance)}", entrance.advice)]
+    node_id, port = max(weak, key=lambda pair: pair[1].exposure)
+    return [warning(f"the weakest port: {_port(node_id, port)}", port.advice)]
 
 
-def _port(node_id: int, entrance: Entrance) -> str:
-    return f"{entrance.name} of node {node_id} ({entrance.address}) lets in {entrance.who}"
+def _port(node_id: int, port: PortSecurity) -> str:
+    return f"{port.name} of node {node_id} ({port.address}) lets in {port.who}"
 
 
 def authorizers(nodes: Sequence[NodeFacts]) -> list[Finding]:

@@ -9,8 +9,8 @@
   without our GIL. ``bursts`` pace a backlog while clients are active.
 - Disk: all calls go through ``files``. ``whole_files`` writes atomically, and ``saved_text`` reads users' files.
   Some of those are Java's ``properties``. ``disk_space`` says when a disk counts as full, and ``disk_health`` when
-  it is failing, from what the ``watched_files`` have seen. The ``recovery_table`` distinguishes a crash from damage.
-  ``shared_files`` are those that another process may be reading or replacing.
+  it is failing, from what the ``watched_files`` have seen. The ``recovery_table`` distinguishes a crash from
+  corruption. ``shared_files`` are those that another process may be reading or replacing.
 - Clients' regular expressions are ``patterns``, with their ``character_classes``.
 - Network: an ``address``, ``sockets``, the ``resolver``, ``dialing``, and ``tls``.
 - All that differs between Linux, macOS and Windows is in ``system``.

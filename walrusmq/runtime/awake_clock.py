@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from math import inf
 
-from walrusmq.runtime.tasks import in_step
+from walrusmq.runtime.tasks import aligned_delay_s
 
 PULSE_S = 0.25
 """How often a started clock reads itself. An idle node wakes up this often anyway."""
@@ -54,7 +54,7 @@ class AwakeClock:
         """Read the clock every `PULSE_S`, so that a longer gap between two readings proves a pause."""
         self.monotonic()
         self._max_step_s = MAX_STEP_S
-        self._pulse = asyncio.get_running_loop().call_later(in_step(PULSE_S), self._beat)
+        self._pulse = asyncio.get_running_loop().call_later(aligned_delay_s(PULSE_S), self._beat)
 
     def _beat(self) -> None:
         assert self._pulse is not None

@@ -156,7 +156,7 @@ def _new_socket(address: str, timeout_s: float) -> Iterator[socket.socket]:
     try:
         connection.settimeout(timeout_s)
         if _refuses_slowly(address):
-            system.hasten_refusal(connection)
+            system.fail_fast_if_refused(connection)
         yield connection
     except BaseException:
         connection.close()

@@ -4,10 +4,10 @@ A disk is failing if a call has taken too long, if a write has failed for a reas
 metadata log can't be written. It is healthy again once the problem is over, and a *probe* has written and read a small
 file.
 
-A read error usually means that one file is damaged, so that file is reported for repair. The disk is failing only
+A read error usually means that one file is corrupt, so that file is reported for repair. The disk is failing only
 if many files have read errors, or if the probe fails too.
 
-A disk that is only *slow* stays in service. Every timeout that waits for a disk grows with it: see `patience_s`.
+A disk that is only *slow* stays in service. Every timeout that waits for a disk grows with it: see `scaled_timeout_s`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from typing import NamedTuple
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.tasks import in_step
+from walrusmq.runtime.tasks import aligned_delay_s
 from walrusmq.runtime.watched_files import NOT_THE_DISKS_FAULT, Call, WatchedFiles
 from walrusmq.runtime.whole_files import UNFINISHED, write_exactly
 
@@ -114,7 +114,7 @@ class DiskHealth:
         recent = sorted(self.files.recent_syncs_s.copy())
         return recent[(len(recent) - 1) // 2] if recent else 0.0
 
-    def patience_s(self, usual_s: float, steps: int = 1) -> float:
+    def scaled_timeout_s(self, usual_s: float, steps: int = 1) -> float:
         """The timeout for work that waits for any node's disk: ``usual_s``, or more while this disk is slow.
 
         ``steps`` is how many nodes' answers the work needs, one after the other. Disks often slow down together, and
@@ -149,7 +149,7 @@ class DiskHealth:
         self._schedule_check()
 
     def _schedule_check(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(in_step(CHECK_S), self._check_and_reschedule)
+        self._timer = asyncio.get_running_loop().call_later(aligned_delay_s(CHECK_S), self._check_and_reschedule)
 
     async def stop(self) -> None:
         """Stop checking, and wait for the probe."""

@@ -170,7 +170,7 @@ class OsFiles:
 
 
 def keep_to_owner(path: str) -> None:
-    """Take all rights on a file or folder away from its group and from others. Raises OSError."""
+    """Take all permissions on a file or folder away from its group and from others. Raises OSError."""
     mode = stat.S_IMODE(os.stat(path).st_mode)
     if mode & (stat.S_IRWXG | stat.S_IRWXO):
         os.chmod(path, mode & ~(stat.S_IRWXG | stat.S_IRWXO))

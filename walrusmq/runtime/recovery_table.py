@@ -1,4 +1,4 @@
-"""Distinguishes a crash from damage in each append-only file: segment logs, the journal and the metadata log.
+"""Distinguishes a crash from corruption in each append-only file: segment logs, the journal and the metadata log.
 
     found at startup                                                    it is     what happens
     bad bytes, and no proof that they were synced                       TORN      they are cut
@@ -21,7 +21,7 @@ class Verdict(Enum):
 
     WHOLE = "is whole"
     TORN = "ends in a torn write"
-    DAMAGED = "is damaged"
+    CORRUPT = "is damaged"
     SHORT = "is shorter than it was"
     MISSING = "is gone"
 
@@ -51,4 +51,4 @@ def judge(
         return Verdict.SHORT
     if intact_bytes == size_bytes:
         return Verdict.WHOLE
-    return Verdict.DAMAGED if is_followed or intact_bytes < synced_bytes else Verdict.TORN
+    return Verdict.CORRUPT if is_followed or intact_bytes < synced_bytes else Verdict.TORN

@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 MAX_SHIFT_S = 0.02
-"""How much `in_step` changes a pause, at most."""
+"""How much `aligned_delay_s` changes a pause, at most."""
 
 
-def in_step(interval_s: float) -> float:
+def aligned_delay_s(interval_s: float) -> float:
     """The next delay for a repeating timer: about ``interval_s``, nudged to end at a multiple of that interval.
 
     All such timers soon fire together. That saves CPU in an idle process, where a wake-up costs more than the work.
@@ -64,7 +64,7 @@ class Tasks:
         async def repeat() -> None:
             while True:
                 pause_s = interval_s()
-                await asyncio.sleep(in_step(pause_s) if pause_s > 0 else 0)
+                await asyncio.sleep(aligned_delay_s(pause_s) if pause_s > 0 else 0)
                 try:
                     await work()
                 except Exception:

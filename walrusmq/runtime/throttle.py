@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from walrusmq.runtime.tasks import in_step
+from walrusmq.runtime.tasks import aligned_delay_s
 
 SLACK_S = 0.005
 """The work may run this far ahead of its rate, because shorter sleeps take longer than they should."""
@@ -29,7 +29,7 @@ class Throttle:
             self._count()
             self._owed_bytes += size_bytes
             while self._owed_bytes > (rate := self._count()) * SLACK_S:
-                longest_s = in_step(MAX_SLEEP_S)
+                longest_s = aligned_delay_s(MAX_SLEEP_S)
                 await asyncio.sleep(min(self._owed_bytes / rate, longest_s) if rate else longest_s)
                 self._count()
 

@@ -25,7 +25,7 @@ from walrusmq.schemas.schema import DoesNotFit
 
 MAX_CACHED_CLASSES = 1024
 """Reading a class's annotations is slow, so they are cached."""
-STEPS_PER_MISFIT = 4
+STEPS_PER_MISMATCH = 4
 """A union's branch that doesn't fit costs more than a value that does, because of its error."""
 
 _FROM_TEXT: dict[type, Callable[[str], Any]] = {
@@ -108,7 +108,7 @@ class _Conversion:
             prepared = self._prepared(kind, value, path)
             return _made(lambda: kind.model_validate(prepared, strict=False), path)
         if not isinstance(value, dict):
-            raise _misfit(kind, value, path)
+            raise _mismatch(kind, value, path)
 
         fields = _fields_of(kind)
         values = {}
@@ -168,7 +168,7 @@ class _Conversion:
             }
 
         if origin in _COLLECTIONS or origin in _MAPPINGS:
-            raise _misfit(origin, value, path)
+            raise _mismatch(origin, value, path)
         return _scalar(hint, value, path)
 
     def _key(self, hint: Any, key: str, path: str) -> Any:
@@ -189,9 +189,9 @@ class _Conversion:
         for branch in sorted(branches, key=lambda branch: self._rank(branch, value)):
             try:
                 return self._converted(branch, value, path)
-            except DoesNotFit as misfit:
-                misfits.append(misfit)
-                self._budget.spend(STEPS_PER_MISFIT)
+            except DoesNotFit as mismatch:
+                misfits.append(mismatch)
+                self._budget.spend(STEPS_PER_MISMATCH)
                 if _is_named_by(branch, value):
                     break
         raise misfits[0]
@@ -333,7 +333,7 @@ def _scalar(hint: Any, value: Any, path: str) -> Any:
             return str(value)
 
     if hint in _FROM_TEXT or hint in (bool, int, float, str, bytes, NoneType) or issubclass(hint, Enum):
-        raise _misfit(hint, value, path)
+        raise _mismatch(hint, value, path)
     return _unnamed(value)
 
 
@@ -352,5 +352,5 @@ def _made(make: Callable[[], Any], path: str) -> Any:
         raise DoesNotFit(f"{path}: {error}") from error
 
 
-def _misfit(kind: Any, value: Any, path: str) -> DoesNotFit:
+def _mismatch(kind: Any, value: Any, path: str) -> DoesNotFit:
     return DoesNotFit(f"{path}: expected {kind.__name__}, got {shown(value)}.")

@@ -50,7 +50,7 @@ Chooses = Callable[[str, int | None], bool]
 """Chooses parts of a request, by topic and partition. The partition is None if the request names whole topics."""
 
 
-class Aim(NamedTuple):
+class RequestFilter(NamedTuple):
     """What a request must be about. None matches anything."""
 
     topic: str | None = None

@@ -30,7 +30,7 @@ from walrusmq.runtime.system.piped_process import claim_pipes
 from walrusmq.testing.child import remove_folders
 from walrusmq.testing.disk import FOLDER_PREFIX
 from walrusmq.testing.hosted import Hosted
-from walrusmq.testing.messages import GREETING, Kind, Surroundings, encode, read_messages, write_all
+from walrusmq.testing.messages import GREETING, InheritedState, Kind, encode, read_messages, write_all
 
 MAX_UNSENT = 10_000
 """While this many messages wait for a suspended parent, log entries are dropped."""
@@ -218,7 +218,7 @@ class Server:
             if all(other.done() for other in self._starts.copy().values()) and not self._hosted.running():
                 os.chdir(os.sep)  # Windows can't remove a test's folder while a process is in it
 
-    def _adopt(self, surroundings: Surroundings) -> None:
+    def _adopt(self, surroundings: InheritedState) -> None:
         environment, self._working_folder, temporary, log_level = surroundings
         with self._surroundings_lock:
             for name in os.environ.keys() - environment.keys() - {"SYSTEMROOT"}:  # Windows' sockets need that one

@@ -364,5 +364,5 @@ def _value(value: bytes | None) -> str:
 def _first_value(batches: bytes) -> str:
     try:
         return _value(next(record.value for batch in decode_batches(batches) for record in batch.records))
-    except (KafkaError, StopIteration):  # it is damaged, or its codec isn't installed
+    except (KafkaError, StopIteration):  # it is corrupt, or its codec isn't installed
         return f"a batch of {len(batches)} bytes"

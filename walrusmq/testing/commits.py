@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.client.share_records import Answer
+from walrusmq.client.share_records import AcknowledgeType
 from walrusmq.testing.aims import api_name, topic_name
 
 
@@ -60,6 +60,6 @@ def _finished_ranges(batch: Any) -> Iterator[range]:
     """A batch has one acknowledge type for all its offsets, or one for each."""
     is_uniform = len(batch.acknowledge_types) == 1
     for offset, acknowledge_type in enumerate(batch.acknowledge_types, batch.first_offset):
-        if acknowledge_type in (Answer.ACCEPT, Answer.REJECT):
+        if acknowledge_type in (AcknowledgeType.ACCEPT, AcknowledgeType.REJECT):
             last_offset = batch.last_offset if is_uniform else offset
             yield range(offset, last_offset + 1)

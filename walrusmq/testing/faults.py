@@ -17,7 +17,7 @@ from walrusmq.protocol.messages import API_BY_KEY, Api
 from walrusmq.protocol.messages.fetch import FetchResponse
 from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.waits import Deferred
-from walrusmq.testing.aims import Aim
+from walrusmq.testing.aims import RequestFilter
 from walrusmq.testing.contents import OWN_CLIENT_ID
 from walrusmq.testing.planned_fault import Fault, Request
 from walrusmq.testing.refusals import refuse, refuse_part
@@ -93,7 +93,7 @@ def _hits(fault: Fault, api_key: int, request: Any, context: Context) -> bool:
     return is_its_type and fault.is_due and context.client_id != OWN_CLIENT_ID and fault._is_aimed_at(request, context)
 
 
-def refusal(request: Request, error: str, times: int | None, aim: Aim) -> Fault:
+def refusal(request: Request, error: str, times: int | None, aim: RequestFilter) -> Fault:
     """A fault that responds with an error. Raises ValueError for an unknown error name."""
     api = api_named(request)
     if error not in ErrorCode.__members__ or error == "NONE":
@@ -109,7 +109,7 @@ def refusal(request: Request, error: str, times: int | None, aim: Aim) -> Fault:
     return _aimed(Fault(f"fail({request!r}, error={error!r}{aim})", api.key, times, effect), aim)
 
 
-def delay(request: Request, seconds: float, times: int | None, aim: Aim) -> Fault:
+def delay(request: Request, seconds: float, times: int | None, aim: RequestFilter) -> Fault:
     """A fault that delays responses."""
 
     def effect(handle: Handler, request: Any, context: Context, plan: FaultPlan) -> Any:
@@ -118,7 +118,7 @@ def delay(request: Request, seconds: float, times: int | None, aim: Aim) -> Faul
     return _aimed(Fault(f"delay({request!r}, {seconds:g}{aim})", api_named(request).key, times, effect), aim)
 
 
-def lost_connection(request: Request, after: str, times: int | None, aim: Aim) -> Fault:
+def lost_connection(request: Request, after: str, times: int | None, aim: RequestFilter) -> Fault:
     """A fault that closes the connection instead of responding."""
     effects = {"request": cut_off, "append": cut_off_after}
     if after not in effects:
@@ -127,16 +127,16 @@ def lost_connection(request: Request, after: str, times: int | None, aim: Aim) -
     return _aimed(Fault(text, api_named(request).key, times, effects[after]), aim)
 
 
-def lost_commit_response(times: int | None, aim: Aim) -> Fault:
+def lost_commit_response(times: int | None, aim: RequestFilter) -> Fault:
     """A fault that lets commits happen, and closes the connection instead of responding."""
     text = f"lose_commit_response({str(aim).removeprefix(', ')})"
     return _aimed(Fault(text, api_named("EndTxn").key, times, cut_off_after, lambda request: request.committed), aim)
 
 
-def _aimed(fault: Fault, aim: Aim) -> Fault:
+def _aimed(fault: Fault, aim: RequestFilter) -> Fault:
     aim.check(API_BY_KEY[fault.api_key].name)
     fault._is_aimed_at = aim.hits
-    fault._has_aim = aim != Aim()
+    fault._has_aim = aim != RequestFilter()
     return fault
 
 

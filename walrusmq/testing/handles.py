@@ -16,7 +16,7 @@ from walrusmq.runtime.system.piped_process import working_folder
 from walrusmq.testing.arguments import portable
 from walrusmq.testing.child import Child, NoChild, current_child
 from walrusmq.testing.errors import Forked, ProcessDied
-from walrusmq.testing.messages import Reference, Surroundings
+from walrusmq.testing.messages import InheritedState, Reference
 from walrusmq.testing.planned_fault import Fault
 
 __tracebackhide__ = True
@@ -64,7 +64,7 @@ class Handle:
     def prepare_start(self) -> None:
         """Send the test's environment to the child. If that child has died, re-create the object in a new child."""
         temporary = getattr(sys.modules.get("tempfile"), "tempdir", None)
-        surroundings = Surroundings(dict(os.environ), working_folder(), temporary, _logger.getEffectiveLevel())
+        surroundings = InheritedState(dict(os.environ), working_folder(), temporary, _logger.getEffectiveLevel())
 
         def send() -> None:
             if self._recipe is not None and not self.is_reachable:

@@ -117,7 +117,7 @@ class Host:
 
     @property
     def own_address(self) -> str:
-        """The address for the test kit's own clients, which need no login and have all rights."""
+        """The address for the test kit's own clients, which need no login and have all permissions."""
         node = self.last_node
         if node and self.security.is_on:
             return "{}:{}".format(*node.addresses[OWN_LISTENER])

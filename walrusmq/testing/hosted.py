@@ -14,7 +14,7 @@ from walrusmq.testing.commit_check import CommitCheck
 from walrusmq.testing.crashes.supervisor import Supervisor
 from walrusmq.testing.local_broker import LocalBroker
 from walrusmq.testing.local_controls import LocalControls, Undo
-from walrusmq.testing.messages import Reference, Surroundings
+from walrusmq.testing.messages import InheritedState, Reference
 from walrusmq.testing.planned_fault import Fault
 
 logger = logging.getLogger("walrusmq.testing")
@@ -23,7 +23,7 @@ logger = logging.getLogger("walrusmq.testing")
 class Hosted:
     """The child's brokers, clusters and faults, which the parent refers to by number. Any thread may call this."""
 
-    def __init__(self, tests_now_ms: Callable[[], int | None], adopt: Callable[[Surroundings], None]) -> None:
+    def __init__(self, tests_now_ms: Callable[[], int | None], adopt: Callable[[InheritedState], None]) -> None:
         """``tests_now_ms`` reads the test's clock, and ``adopt`` gives this process the test's surroundings."""
         self._tests_now_ms = tests_now_ms
         self._adopt = adopt
@@ -43,7 +43,7 @@ class Hosted:
         self._objects[number] = self._created[number] = create(Clock(self._tests_now_ms), **arguments)
         return Reference(number)
 
-    def prepare_start(self, target: Reference, surroundings: Surroundings) -> None:
+    def prepare_start(self, target: Reference, surroundings: InheritedState) -> None:
         """Adopt the test's environment, and stop any abandoned broker that has one of the target's ports.
 
         A notebook leaves such a broker behind when it runs a cell again.

@@ -28,7 +28,7 @@ from walrusmq.protocol.errors import CoordinatorLoadInProgress, NotCoordinator, 
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.testing import faults, maintenance, shares
-from walrusmq.testing.aims import Aim
+from walrusmq.testing.aims import RequestFilter
 from walrusmq.testing.commit_check import CommitCheck
 from walrusmq.testing.contents import OWN_CLIENT_ID, Span, View, no_group
 from walrusmq.testing.crashes.status import Command
@@ -225,10 +225,10 @@ class LocalControls(Supervisable):
             host.ask(keep)
 
     def fail(self, request: Request, *, error: str, times: int | None = 1, **aim: Any) -> Fault:
-        return self._plan(faults.refusal(request, error, times, Aim(**aim)))
+        return self._plan(faults.refusal(request, error, times, RequestFilter(**aim)))
 
     def delay(self, request: Request, seconds: float, *, times: int | None = 1, **aim: Any) -> Fault:
-        return self._plan(faults.delay(request, seconds, times, Aim(**aim)))
+        return self._plan(faults.delay(request, seconds, times, RequestFilter(**aim)))
 
     def drop_connection(
         self,
@@ -238,7 +238,7 @@ class LocalControls(Supervisable):
         times: int | None = 1,
         **aim: Any,
     ) -> Fault:
-        return self._plan(faults.lost_connection(request, after, times, Aim(**aim)))
+        return self._plan(faults.lost_connection(request, after, times, RequestFilter(**aim)))
 
     def wait_until_reading(self, group: str, *, timeout: float = 10) -> None:
         readers = Readers(self, group)
@@ -366,7 +366,7 @@ class LocalControls(Supervisable):
         self._ask_transaction_coordinator(transactional_id, lambda node, _: fence(node, transactional_id))
 
     def lose_commit_response(self, *, times: int | None = 1, client_id: str | None = None) -> Fault:
-        return self._plan(faults.lost_commit_response(times, Aim(client_id=client_id)))
+        return self._plan(faults.lost_commit_response(times, RequestFilter(client_id=client_id)))
 
     def roll_over(self, topic: str) -> None:
         self._wait_for_leaders(of_topic(topic))

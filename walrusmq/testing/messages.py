@@ -45,7 +45,7 @@ class Reference(NamedTuple):
     number: int
 
 
-class Surroundings(NamedTuple):
+class InheritedState(NamedTuple):
     """What a broker inherits from its test when it starts, as a new process would."""
 
     environment: dict[str, str]

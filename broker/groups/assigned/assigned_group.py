@@ -14,15 +14,15 @@ from dataclasses import replace
 from walrusmq.broker.coordination.effects import Pause, Reply, Work, Write
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.groups.assigned.consumer_members import (
-    AWAY_EPOCH,
     JOIN_EPOCH,
+    STATIC_LEAVE_EPOCH,
     ConsumerMember,
     ConsumerRoster,
     MemberProgress,
 )
 from walrusmq.broker.groups.assigned.consumer_records import StoredGroup
 from walrusmq.broker.groups.assigned.consumer_rules import GroupRules
-from walrusmq.broker.groups.assigned.reconciliation import gone_away
+from walrusmq.broker.groups.assigned.reconciliation import left_temporarily
 from walrusmq.broker.groups.assigned.rounds import Request, Rounds
 from walrusmq.broker.groups.assigned.targets import FIRST_EPOCH, UNKNOWN_TOPICS, Plan, Planner
 from walrusmq.broker.groups.causes import Cause, Change
@@ -99,8 +99,8 @@ class AssignedGroup(ABC):
         self._causes: list[Change] = []
         """The causes of this round's changes. They are reported once those are stored."""
         self._is_expiring = False
-        self._calm_epoch = self._counted_epoch = 0
-        self._calm_since_ms = 0
+        self._stable_epoch = self._counted_epoch = 0
+        self._stable_since_ms = 0
 
         self._charged_bytes = 0
         self._charge()
@@ -170,8 +170,8 @@ class AssignedGroup(ABC):
 
         Raises UnreleasedInstanceId, GroupMaxSizeReached.
         """
-        namesake = self.members.get(joining.member_id)
-        old = self.members.static(joining.instance_id) or namesake
+        same_id = self.members.get(joining.member_id)
+        old = self.members.static(joining.instance_id) or same_id
         if old is None or old.seat != joining.seat:
             if old is None and len(self.members) >= self.rules.max_size:
                 raise GroupMaxSizeReached(f"group {self.group_id} has {len(self.members)} members, which is the limit")
@@ -181,10 +181,14 @@ class AssignedGroup(ABC):
             return joining
 
         # The classic protocol has no temporary leave for static members, so there the newest instance always wins.
-        if old is not namesake and old.classic is None and joining.classic is None and old.epoch != AWAY_EPOCH:
+        if old is not same_id and old.classic is None and joining.classic is None and old.epoch != STATIC_LEAVE_EPOCH:
             raise UnreleasedInstanceId(f"member {old.member_id} still has the instance id {old.instance_id}")
 
-        position = old if old is namesake and old.epoch != AWAY_EPOCH else replace(gone_away(old), epoch=JOIN_EPOCH)
+        position = (
+            old
+            if old is same_id and old.epoch != STATIC_LEAVE_EPOCH
+            else replace(left_temporarily(old), epoch=JOIN_EPOCH)
+        )
         member = replace(
             joining,
             epoch=position.epoch,
@@ -272,16 +276,16 @@ class AssignedGroup(ABC):
 
     def heartbeat_interval_ms(self) -> int:
         """The time until a member's next heartbeat. It equals the time since the last rebalance, within bounds."""
-        if self.generation != self._calm_epoch or not self._is_calm:
-            self._calm_epoch = self.generation
-            self._calm_since_ms = self.now_ms
+        if self.generation != self._stable_epoch or not self._is_stable:
+            self._stable_epoch = self.generation
+            self._stable_since_ms = self.now_ms
 
-        calm_ms = self.now_ms - self._calm_since_ms
+        stable_ms = self.now_ms - self._stable_since_ms
         for_size_ms = QUICK_INTERVAL_MS * max(1, len(self.members) / SMALL_GROUP_MEMBERS) ** 2
         for_load_ms = DELAYS_PER_INTERVAL * self.rules.delay_s() * 1000
 
         configured_ms = self.rules.timing(self.group_id).heartbeat_interval_ms
-        return min(round(max(calm_ms, for_size_ms, for_load_ms)), configured_ms)
+        return min(round(max(stable_ms, for_size_ms, for_load_ms)), configured_ms)
 
     @property
     def has_room(self) -> bool:
@@ -330,7 +334,7 @@ class AssignedGroup(ABC):
         self.members.keep_changes()
         self._report_causes()
         self._end_round(changed, now_ms)
-        if self._counted_epoch != self.generation and self.members and self._is_calm:
+        if self._counted_epoch != self.generation and self.members and self._is_stable:
             self._counted_epoch = self.generation
             self._rebalanced()
 
@@ -371,10 +375,10 @@ class AssignedGroup(ABC):
         """The records that change a stored member from ``old`` to ``new``. None means that the member is absent."""
 
     @property
-    def _is_calm(self) -> bool:
+    def _is_stable(self) -> bool:
         """Whether all members have reached their targets, apart from static members that have left temporarily."""
         settled = self.members.settled
-        return settled[self.generation] + settled[AWAY_EPOCH] == len(self.members)
+        return settled[self.generation] + settled[STATIC_LEAVE_EPOCH] == len(self.members)
 
     def _start_from_members(self, epoch: int, topics_hash: int) -> Steps[None]:
         for member in self.members.values():

@@ -53,12 +53,12 @@ def uniform(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> St
     # Members keep what they have.
     pools = yield from _pools(subscribers, sizes)
     loads = [0] * len(subscribers)
-    holdings = []
+    total_replica_size = []
     for pool in pools:
-        holdings.append((yield from _kept(pool, sizes, owners, loads)))
+        total_replica_size.append((yield from _kept(pool, sizes, owners, loads)))
 
     # Each partition without an owner goes to the member with the fewest.
-    for pool, held in zip(pools, holdings, strict=True):
+    for pool, held in zip(pools, total_replica_size, strict=True):
         lightest = sorted((loads[member], member) for member in pool.members)
         for partition in ((topic_id, index) for topic_id in pool.topic_ids for index in range(sizes[topic_id])):
             if partition not in owners:
@@ -68,13 +68,13 @@ def uniform(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> St
     # Move partitions until the loads are even.
     for _ in range(MAX_BALANCING_PASSES):
         moves = 0
-        for pool, held in zip(pools, holdings, strict=True):
+        for pool, held in zip(pools, total_replica_size, strict=True):
             moves += yield from _balance(pool, held, loads)
         if not moves:
             break
 
     target: list[set[PartitionId]] = [set() for _ in subscribers]
-    for held in holdings:
+    for held in total_replica_size:
         for member, partitions in held.items():
             target[member].update(partitions)
             yield

@@ -16,7 +16,7 @@ from walrusmq.protocol.errors import FencedInstanceId, InvalidRequest, UnknownMe
 JOIN_EPOCH = 0
 LEAVE_EPOCH = -1
 #: A static member leaves with this epoch if it means to return. It keeps its partitions until its session ends.
-AWAY_EPOCH = -2
+STATIC_LEAVE_EPOCH = -2
 
 #: A member that wants more topics can use a pattern.
 MAX_SUBSCRIBED_TOPICS = 20_000

@@ -10,7 +10,12 @@ from collections.abc import Iterable, Set
 from dataclasses import replace
 
 from walrusmq.broker.groups.assigned.assignors import PartitionId
-from walrusmq.broker.groups.assigned.consumer_members import AWAY_EPOCH, JOIN_EPOCH, ConsumerMember, MemberProgress
+from walrusmq.broker.groups.assigned.consumer_members import (
+    JOIN_EPOCH,
+    STATIC_LEAVE_EPOCH,
+    ConsumerMember,
+    MemberProgress,
+)
 from walrusmq.broker.groups.assigned.targets import Target
 from walrusmq.protocol.errors import FencedMemberEpoch, IllegalGeneration, KafkaError, StaleMemberEpoch
 from walrusmq.runtime.time_slicer import Steps
@@ -58,10 +63,10 @@ def reconciled(
     )
 
 
-def gone_away(member: ConsumerMember) -> ConsumerMember:
+def left_temporarily(member: ConsumerMember) -> ConsumerMember:
     """Mark a static member as temporarily gone. Its next instance may commit offsets for its partitions at once."""
     assigned = dict.fromkeys(member.assigned, JOIN_EPOCH)
-    return replace(member, epoch=AWAY_EPOCH, progress=MemberProgress.STABLE, assigned=assigned, revoking={})
+    return replace(member, epoch=STATIC_LEAVE_EPOCH, progress=MemberProgress.STABLE, assigned=assigned, revoking={})
 
 
 def check_heartbeat_epoch(member: ConsumerMember, epoch: int, owned: Owned, *, has_reconnected: bool) -> None:

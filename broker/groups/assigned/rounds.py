@@ -38,7 +38,7 @@ class Request:
     response: Any = None
 
 
-class Changing(Protocol):
+class MutableGroup(Protocol):
     """The state that the requests change."""
 
     @property
@@ -66,7 +66,7 @@ class Rounds:
         self._delay: KafkaError | None = None
         """The error of a write that has timed out, but is still pending. New requests fail with it at once."""
 
-    def add(self, request: Request, state: Changing) -> None:
+    def add(self, request: Request, state: MutableGroup) -> None:
         """Queue a request. Its answer comes as a Reply."""
         if request.to is not None and (self._delay is not None or len(self._waiting) >= MAX_WAITING):
             self._refuse([request], self._delay or CoordinatorNotAvailable("too many requests wait for the group"))
@@ -85,12 +85,12 @@ class Rounds:
         self.refuse_all(error)
         self._waiting.clear()
 
-    def _begin(self, state: Changing) -> None:
+    def _begin(self, state: MutableGroup) -> None:
         if self._waiting and not self.is_busy:
             self.is_busy = True
             self.effects.append(Work(self._run_round(state)))
 
-    def _run_round(self, state: Changing) -> Steps[None]:
+    def _run_round(self, state: MutableGroup) -> Steps[None]:
         yield  # the group may be gone by now, and then these steps are abandoned
         for _ in range(len(self._waiting)):
             request = self._waiting.popleft()
@@ -114,7 +114,7 @@ class Rounds:
             state.keep(None)
             self._begin(state)
 
-    def _written(self, state: Changing, outcome: int | KafkaError, now_ms: int) -> None:
+    def _written(self, state: MutableGroup, outcome: int | KafkaError, now_ms: int) -> None:
         self._delay = None
         if isinstance(outcome, KafkaError):
             self._refuse(self._in_round, self._refusal(outcome))

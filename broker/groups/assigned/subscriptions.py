@@ -67,7 +67,7 @@ class TopicChanges:
         return set(islice(reversed(self._names), count)) if count <= len(self._names) else None
 
 
-class Resolved(NamedTuple):
+class ResolvedTopics(NamedTuple):
     """The existing topics of some subscriptions."""
 
     topic_ids: Mapping[Subscription, frozenset[bytes]]
@@ -96,7 +96,7 @@ class Resolver:
         """The names that a pattern matched when it was last resolved. None if it hasn't been."""
         return self._matches[pattern][1] if pattern in self._matches else None
 
-    def resolve(self, subscriptions: Iterable[Subscription]) -> Steps[Resolved]:
+    def resolve(self, subscriptions: Iterable[Subscription]) -> Steps[ResolvedTopics]:
         """Find the topics. If they change meanwhile, the result may have only some of the changes."""
         matches: dict[str, tuple[int, frozenset[str]]] = {}
         topic_ids: dict[Subscription, frozenset[bytes]] = {}
@@ -131,7 +131,7 @@ class Resolver:
             topic_ids[subscription] = frozenset(found)
 
         self._matches = {pattern: match for pattern, match in matches.items() if match[0] >= 0}
-        return Resolved(topic_ids, sizes, reduce(xor, hashes, 0))
+        return ResolvedTopics(topic_ids, sizes, reduce(xor, hashes, 0))
 
     def _search(self, text: str) -> Steps[tuple[int, frozenset[str]]]:
         """The version of the topics and the matching names. The version is -1 if the search was abandoned."""

@@ -10,14 +10,14 @@ from typing import NamedTuple, TypeVar
 from walrusmq.broker.groups.assigned.assigned_group import AssignedGroup
 from walrusmq.broker.groups.assigned.assignors import PartitionId
 from walrusmq.broker.groups.assigned.consumer_members import (
-    AWAY_EPOCH,
     JOIN_EPOCH,
     LEAVE_EPOCH,
+    STATIC_LEAVE_EPOCH,
     ConsumerMember,
     check_texts,
 )
 from walrusmq.broker.groups.assigned.consumer_records import by_topic
-from walrusmq.broker.groups.assigned.reconciliation import Owned, check_heartbeat_epoch, gone_away
+from walrusmq.broker.groups.assigned.reconciliation import Owned, check_heartbeat_epoch, left_temporarily
 from walrusmq.broker.groups.assigned.rounds import Request
 from walrusmq.broker.groups.assigned.subscriptions import Subscription, Viewer
 from walrusmq.broker.groups.consumer.consumer_group import Connection, ConsumerGroup
@@ -75,9 +75,9 @@ def check_heartbeat(request: ConsumerGroupHeartbeatRequest, assignors: Collectio
             raise InvalidRequest("A member that joins must give an empty list as TopicPartitions.")
         if request.subscribed_topic_names is None and request.subscribed_topic_regex is None:
             raise InvalidRequest("A member that joins must give SubscribedTopicNames or SubscribedTopicRegex.")
-    elif request.member_epoch == AWAY_EPOCH and request.instance_id is None:
-        raise InvalidRequest(f"Only a member with an InstanceId can leave with epoch {AWAY_EPOCH}.")
-    elif request.member_epoch < AWAY_EPOCH:
+    elif request.member_epoch == STATIC_LEAVE_EPOCH and request.instance_id is None:
+        raise InvalidRequest(f"Only a member with an InstanceId can leave with epoch {STATIC_LEAVE_EPOCH}.")
+    elif request.member_epoch < STATIC_LEAVE_EPOCH:
         raise InvalidRequest(f"MemberEpoch can't be {request.member_epoch}.")
 
     if request.server_assignor is not None and request.server_assignor not in assignors:
@@ -106,7 +106,7 @@ def _leave(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest) -> Step
     if request.member_epoch == LEAVE_EPOCH:
         group.remove(member.member_id)
     else:
-        group.members.put(gone_away(member))
+        group.members.put(left_temporarily(member))
         group.release(member)
     return ConsumerGroupHeartbeatResponse(member_id=member.member_id, member_epoch=request.member_epoch)
 

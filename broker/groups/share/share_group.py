@@ -46,7 +46,7 @@ class ShareGroupState(Enum):
     STABLE = "Stable"
 
 
-class Removed(NamedTuple):
+class RemovedStates(NamedTuple):
     """The states that one request has removed. ``is_complete`` is False if more remain to be removed."""
 
     states: dict[PartitionId, ShareState]
@@ -153,20 +153,20 @@ class ShareGroup(AssignedGroup):
             yield
         return old
 
-    def remove_topic(self, topic_id: bytes) -> Steps[Removed]:
+    def remove_topic(self, topic_id: bytes) -> Steps[RemovedStates]:
         """Remove up to `STATES_PER_REQUEST` of a topic's states. Raises NonEmptyGroup, unless the topic was deleted."""
         if topic_id in self.rules.image.topics:
             self._check_no_members()
         indexes = islice(self.states.by_topic.get(topic_id, ()), STATES_PER_REQUEST)
         removed = yield from self._remove_states([(topic_id, index) for index in indexes])
-        return Removed(removed, topic_id not in self.states.by_topic)
+        return RemovedStates(removed, topic_id not in self.states.by_topic)
 
-    def delete(self) -> Steps[Removed]:
+    def delete(self) -> Steps[RemovedStates]:
         """Remove up to `STATES_PER_REQUEST` states, and the group itself once none is left. Raises NonEmptyGroup."""
         self._check_no_members()
         removed = yield from self._remove_states(list(islice(self.states, STATES_PER_REQUEST)))
         self._is_ending = not self.states
-        return Removed(removed, self._is_ending)
+        return RemovedStates(removed, self._is_ending)
 
     def copy_states(self) -> Steps[dict[bytes, dict[int, ShareState]]]:
         """All states, by topic id and partition index."""

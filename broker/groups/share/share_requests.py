@@ -47,7 +47,7 @@ def heartbeat(group: ShareGroup, request: ShareGroupHeartbeatRequest, client: Cl
     member = group.members.get(request.member_id)
     if member is not None and request.member_epoch in (member.epoch, member.previous_epoch):
         group.touch(member, now_ms)  # extend the session now: the request may have to queue
-    steps = _leave(group, request) if request.member_epoch == LEAVE_EPOCH else _stay(group, request, client)
+    steps = _leave(group, request) if request.member_epoch == LEAVE_EPOCH else _join_or_stay(group, request, client)
     group.submit(Request(steps, to, refused_heartbeat), now_ms)
 
 
@@ -57,7 +57,9 @@ def _leave(group: ShareGroup, request: ShareGroupHeartbeatRequest) -> Steps[Shar
     return ShareGroupHeartbeatResponse(member_id=request.member_id, member_epoch=LEAVE_EPOCH)
 
 
-def _stay(group: ShareGroup, request: ShareGroupHeartbeatRequest, client: Client) -> Steps[ShareGroupHeartbeatResponse]:
+def _join_or_stay(
+    group: ShareGroup, request: ShareGroupHeartbeatRequest, client: Client
+) -> Steps[ShareGroupHeartbeatResponse]:
     if request.member_epoch == JOIN_EPOCH:
         blank = ConsumerMember(request.member_id, client_id=client.client_id, client_host=client.host)
         before = group.admit(_updated(blank, request))

@@ -1,10 +1,10 @@
-"""Enforces ACLs. Each handler declares the rights that it *needs*, and a guard checks them before the handler runs.
+"""Enforces ACLs. Each handler declares the permissions that it *needs*, and a guard checks them first.
 
     @handles(OffsetCommitRequest, needs=(on_group(READ), each_topic(READ)))
 
 Needs are checked in their order. ``on_…`` refuses the whole request. ``each_…`` removes only the refused items, and
 adds their errors to the handler's response. So the handler never sees those items, and can't reveal whether they exist.
-A handler whose rights depend on what it finds says so with `in_handler`, and asks ``context.access`` itself.
+A handler whose permissions depend on what it finds says so with `in_handler`, and asks ``context.access`` itself.
 
 A node without an authorizer has no guards.
 """
@@ -24,9 +24,9 @@ from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
     NO_RESPONSE,
     FastPath,
+    FastPathFactory,
     Function,
     Outcome,
-    Remember,
     Response,
     Route,
     when_ready,
@@ -52,7 +52,7 @@ TRANSACTIONAL_ID = ResourceType.TRANSACTIONAL_ID
 
 #: The value of an ``authorized_operations`` field if the client didn't ask for it (KIP-430).
 NOT_ASKED_FOR = -0x8000_0000
-#: The ACL resource type for each of Kafka's config resource types. All other types need a right on the cluster.
+#: The ACL resource type for each of Kafka's config resource types. All other types need a permission on the cluster.
 _CONFIG_OWNERS = {2: TOPIC, 32: GROUP}
 
 Check = Callable[[Any, Context], KafkaError | None]
@@ -61,8 +61,8 @@ Refuse = Callable[[Any, KafkaError, Context], Outcome]
 """Makes the response that refuses a whole request, where `refused_responses` can't."""
 
 
-class Whole(NamedTuple):
-    """A right without which the whole request is refused."""
+class RequestPermission(NamedTuple):
+    """A permission without which the whole request is refused."""
 
     check: Check
     refuse: Refuse | None = None
@@ -70,49 +70,51 @@ class Whole(NamedTuple):
     """Whether a refusal repeats the error for each item, even though the response has a top-level error code."""
 
 
-class Each(NamedTuple):
-    """A right for each item in the request's first list."""
+class ItemPermission(NamedTuple):
+    """A permission for each item in the request's first list."""
 
     check: Check
 
 
 class InHandler(NamedTuple):
-    """Rights that the guard leaves to the handler."""
+    """Permissions that the guard leaves to the handler."""
 
     description: str
 
 
-Need = Whole | Each | InHandler
+Need = RequestPermission | ItemPermission | InHandler
 
 
 def on_cluster(
     operation: Operation, refuse: Refuse | None = None, *, lists_items: bool = False, or_else: Operation | None = None
-) -> Whole:
+) -> RequestPermission:
     """The request needs this right on the cluster."""
 
     def check(request: Any, context: Context) -> KafkaError | None:
         has_other = or_else is not None and context.access.allows(or_else, CLUSTER)
         return None if has_other else context.access.refusal(operation, CLUSTER)
 
-    return Whole(check, refuse, lists_items)
+    return RequestPermission(check, refuse, lists_items)
 
 
-def on_group(operation: Operation, refuse: Refuse | None = None) -> Whole:
+def on_group(operation: Operation, refuse: Refuse | None = None) -> RequestPermission:
     """The request needs this right on its ``group_id``."""
-    return Whole(lambda request, context: context.access.refusal(operation, GROUP, request.group_id), refuse)
+    return RequestPermission(
+        lambda request, context: context.access.refusal(operation, GROUP, request.group_id), refuse
+    )
 
 
-def on_transactional_id(operation: Operation, refuse: Refuse | None = None) -> Whole:
+def on_transactional_id(operation: Operation, refuse: Refuse | None = None) -> RequestPermission:
     """The request needs this right on its ``transactional_id``, if it has one."""
 
     def check(request: Any, context: Context) -> KafkaError | None:
         name = request.transactional_id
         return None if name is None else context.access.refusal(operation, TRANSACTIONAL_ID, name)
 
-    return Whole(check, refuse)
+    return RequestPermission(check, refuse)
 
 
-def each_topic(operation: Operation, *, or_on_cluster: Operation | None = None) -> Each:
+def each_topic(operation: Operation, *, or_on_cluster: Operation | None = None) -> ItemPermission:
     """Each topic needs this right, unless the client has ``or_on_cluster``."""
 
     def check(topic: Any, context: Context) -> KafkaError | None:
@@ -125,30 +127,30 @@ def each_topic(operation: Operation, *, or_on_cluster: Operation | None = None) 
         )
         return topic_refusal(operation, getattr(topic, field), context)
 
-    return Each(check)
+    return ItemPermission(check)
 
 
-def each_name(operation: Operation, resource_type: ResourceType) -> Each:
+def each_name(operation: Operation, resource_type: ResourceType) -> ItemPermission:
     """Each name in the request's list needs this right."""
-    return Each(lambda name, context: context.access.refusal(operation, resource_type, name))
+    return ItemPermission(lambda name, context: context.access.refusal(operation, resource_type, name))
 
 
-def each_config_resource(operation: Operation) -> Each:
+def each_config_resource(operation: Operation) -> ItemPermission:
     """Each resource needs this right: on its topic or group, or else on the cluster."""
 
     def check(resource: Any, context: Context) -> KafkaError | None:
         owner = _CONFIG_OWNERS.get(resource.resource_type, CLUSTER)
         return context.access.refusal(operation, owner, CLUSTER_NAME if owner is CLUSTER else resource.resource_name)
 
-    return Each(check)
+    return ItemPermission(check)
 
 
 def in_handler(description: str) -> InHandler:
-    """Declare that the handler checks these rights itself. A gateway function that replaces it must do so too."""
+    """Declare that the handler checks these permissions itself. A gateway function that replaces it must do so too."""
     return InHandler(description)
 
 
-NO_RIGHTS = in_handler("none")
+NO_PERMISSIONS = in_handler("none")
 
 
 def topic_refusal(operation: Operation, topic: str | bytes, context: Context) -> KafkaError | None:
@@ -175,8 +177,8 @@ def cluster_operations(context: Context) -> int:
 
 def guard(route: Route) -> None:
     """Make a route enforce its handler's needs. A handler that declares none serves only super users."""
-    declared = route.needs or Whole(_refuse_undeclared)
-    needs = [declared] if isinstance(declared, Whole | Each | InHandler) else declared
+    declared = route.needs or RequestPermission(_refuse_undeclared)
+    needs = [declared] if isinstance(declared, RequestPermission | ItemPermission | InHandler) else declared
     if checked := [need for need in needs if not isinstance(need, InHandler)]:
         guarding = _Guard(route, checked)
         route.function = partial(guarding.serve, route.function)
@@ -192,7 +194,7 @@ def _refuse_undeclared(request: Any, context: Context) -> KafkaError:
 class _Guard:
     """Wraps the handler functions of one route in the checks of its needs."""
 
-    def __init__(self, route: Route, needs: list[Whole | Each]) -> None:
+    def __init__(self, route: Route, needs: list[RequestPermission | ItemPermission]) -> None:
         self._route = route
         self._needs = needs
         self._was_all_allowed = False
@@ -212,7 +214,7 @@ class _Guard:
         return await outcome if type(outcome) is CoroutineType else outcome
 
     def remember(
-        self, remember: Remember, request: Any, frame: memoryview, context: Context, route: Route
+        self, remember: FastPathFactory, request: Any, frame: memoryview, context: Context, route: Route
     ) -> FastPath | None:
         """Create a fast path only if the request was fully allowed. The node drops all fast paths when ACLs change."""
         return remember(request, frame, context, route) if self._was_all_allowed else None
@@ -220,7 +222,7 @@ class _Guard:
     def _serve(self, handler: Function, request: Any, context: Context) -> Steps[Outcome]:
         refusals: list[Any] = []
         for need in self._needs:
-            if isinstance(need, Each):
+            if isinstance(need, ItemPermission):
                 request = yield from self._without_refused(need, request, context, refusals)
             elif (error := need.check(request, context)) is not None:
                 self._count_refusal(error, context)
@@ -233,7 +235,7 @@ class _Guard:
         if not self._route.counts_errors:
             context.node.metrics.count_error(self._route.api_key, error.code)
 
-    def _refusal(self, need: Whole, request: Any, error: KafkaError, context: Context) -> Steps[Outcome]:
+    def _refusal(self, need: RequestPermission, request: Any, error: KafkaError, context: Context) -> Steps[Outcome]:
         if self._route.is_produce and not request.acks:
             for topic in request.topic_data:
                 yield from report_dropped_topic(topic, error, context)
@@ -250,7 +252,7 @@ class _Guard:
             yield from error_results.add_parts(response, request)
         return response
 
-    def _without_refused(self, need: Each, request: Any, context: Context, refusals: list[Any]) -> Steps[Any]:
+    def _without_refused(self, need: ItemPermission, request: Any, context: Context, refusals: list[Any]) -> Steps[Any]:
         version = self._route.version
         items = first_list(self._route.request, version)
         results = first_list(self._route.response, version)

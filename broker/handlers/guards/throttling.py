@@ -17,9 +17,9 @@ from walrusmq.broker.server.handling import (
     FETCH_KEY,
     SHARE_FETCH_KEY,
     FastPath,
+    FastPathFactory,
     Function,
     Outcome,
-    Remember,
     Route,
     when_ready,
 )
@@ -53,7 +53,9 @@ async def _in_slices(function: Function, request: Any, context: Context) -> Outc
     return await outcome if type(outcome) is CoroutineType else outcome
 
 
-def _remember(remember: Remember, request: Any, frame: memoryview, context: Context, route: Route) -> FastPath | None:
+def _remember(
+    remember: FastPathFactory, request: Any, frame: memoryview, context: Context, route: Route
+) -> FastPath | None:
     """Only a client without a quota gets a fast path. The node drops all fast paths when the quotas change."""
     return remember(request, frame, context, route) if _quota(PRODUCER_BYTE_RATE, context) is None else None
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def records_in(batch: memoryview | bytes | None) -> int:
-    """Return the record count in a batch's header. It may be damaged, so it is kept between 1 and the batch's size."""
+    """Return the record count in a batch's header. It may be corrupt, so it is kept between 1 and the batch's size."""
     if batch is None or len(batch) < HEADER_BYTES:
         return 1
     return max(1, min(parse_header(batch).record_count, len(batch)))

@@ -18,7 +18,7 @@ MAX_HOLD_MS = 5_000
 #: The first delay. It is short, because this node may be about to learn that it leads the partition.
 FIRST_HOLD_MS = 4
 #: A client that asks again within this time has no backoff of its own.
-AT_ONCE_S = 0.25
+IMMEDIATE_RETRY_S = 0.25
 #: The limit on connections whose last error is remembered. Over this limit, tracking starts over.
 MAX_CONNECTIONS = 10_000
 
@@ -32,7 +32,9 @@ class FetchErrors:
         self._context = context
         reported = context.node.failed_fetches.get(context.connection.sender)
         self._reported = (
-            reported if reported is not None and context.node.clock.monotonic() - reported.at_s <= AT_ONCE_S else None
+            reported
+            if reported is not None and context.node.clock.monotonic() - reported.at_s <= IMMEDIATE_RETRY_S
+            else None
         )
         self._digest = 0
         """A hash of each failed partition's offset, epoch, error and leader, or 0. Storage errors are left out."""

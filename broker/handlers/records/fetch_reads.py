@@ -43,7 +43,8 @@ READ_COMMITTED = 1
 class FetchReader:
     """Reads for one request: when it arrives, and again after each wait.
 
-    ``request`` gives the limits and the isolation level, ``plan`` the partitions, and ``context`` the client's rights.
+    ``request`` gives the limits and the isolation level, ``plan`` the partitions, and ``context`` the client's
+    permissions.
     """
 
     __slots__ = (

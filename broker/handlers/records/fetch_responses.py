@@ -110,7 +110,7 @@ def _track_progress(wanted: WantedPartition, context: Context) -> None:
 def _check_last_served(wanted: WantedPartition, context: Context) -> None:
     """Check the records that a consumer got before it jumped out of range.
 
-    A damaged batch may have given the consumer a wrong offset.
+    A corrupt batch may have given the consumer a wrong offset.
     """
     progress = context.fetch_progress
     if progress is not None and (offset := progress.last_served((wanted.topic, wanted.index))) is not None:

@@ -172,7 +172,7 @@ class ProduceFastPath:
             partition = self._led_topics[self._topic_key][index]
         except KeyError:
             return None
-        if not partition.takes_directly or (self._led.hand_overs.forwarded and self._led.must_wait(self._sender)):
+        if not partition.takes_directly or (self._led.batch_forwarder.forwarded and self._led.must_wait(self._sender)):
             return None
 
         suffix_bytes = self._suffix_bytes

@@ -9,7 +9,7 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.stale_clients import (
     FIRST_PRODUCE_WITH_LEADERS,
 )
-from walrusmq.broker.partitions.hand_overs import UNKNOWN_OUTCOMES
+from walrusmq.broker.partitions.batch_forwarder import UNKNOWN_OUTCOMES
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
     NO_RESPONSE,

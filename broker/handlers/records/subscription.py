@@ -7,7 +7,7 @@ partition due:
 1. The consumer asks for something else, such as the next offset (`Subscription.update`).
 2. The partition notifies its watchers, as it does whenever its high watermark moves.
 3. The conditions that all answers depend on change (`Subscription.due_under`). They include the index of the metadata
-   log, which covers rights, leaders, epochs, log starts and deletions, and the validity of the node's lease.
+   log, which covers permissions, leaders, epochs, log starts and deletions, and the validity of the node's lease.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from walrusmq.broker.handlers.cluster_view.addresses import addresses_of, leader_hint
 from walrusmq.broker.handlers.context import Context, note_read
-from walrusmq.broker.handlers.guards.needs import GROUP, READ, Whole, in_handler, topic_refusal
+from walrusmq.broker.handlers.guards.needs import GROUP, READ, RequestPermission, in_handler, topic_refusal
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.shares.deliveries import FetchingMember
 from walrusmq.broker.shares.sessions import CLOSING_EPOCH, OPENING_EPOCH, MemberSession, PartitionKey, Sessions
@@ -28,7 +28,7 @@ BATCH_OPTIMIZED = 0
 RECORD_LIMIT = 1
 ACQUIRE_MODES = (BATCH_OPTIMIZED, RECORD_LIMIT)
 NEEDS = (
-    Whole(lambda request, context: context.access.refusal(READ, GROUP, request.group_id or "")),
+    RequestPermission(lambda request, context: context.access.refusal(READ, GROUP, request.group_id or "")),
     in_handler("READ on each topic, each time that it is read or acknowledged"),
 )
 

@@ -6,7 +6,7 @@ of the same length, which are decoded at once.
 
 from __future__ import annotations
 
-from walrusmq.protocol.messages.describe_cluster import Entrance, ReportedWarning
+from walrusmq.protocol.messages.describe_cluster import PortSecurity, ReportedWarning
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
 
@@ -130,7 +130,7 @@ class LongTransaction:
 
 
 @struct
-class SickNode:
+class DiskFailure:
     """A node whose disk hangs or fails, with a description of the failure."""
 
     node_id: int = field(Int32, "0+")
@@ -149,7 +149,7 @@ class NodeHealth:
     problems: list[str] = field(Array(ErrorText), "0+")
     store_problems: list[str] = field(Array(ErrorText), "0+")
     set_aside_count: int = field(Int32, "0+")
-    entrances: list[Entrance] = field(Array(Entrance), "0+")
+    port_security: list[PortSecurity] = field(Array(PortSecurity), "0+")
     folder: str = field(ErrorText, "0+")
     clock_ms: int = field(Int64, "0+")
     enforces_acls: bool = field(Bool, "0+")
@@ -185,7 +185,7 @@ class DescribeActivityResponse:
     transactional: list[TransactionalPartition] = field(Array(TransactionalPartition), "0+", tag=4)
     transactions: list[LongTransaction] = field(Array(LongTransaction), "0+", tag=5)
     in_flight: list[InFlight] = field(Array(InFlight), "0+", tag=6)
-    sick_nodes: list[SickNode] = field(Array(SickNode), "0+", tag=7)
+    disk_failures: list[DiskFailure] = field(Array(DiskFailure), "0+", tag=7)
     """Set only by the controller. A node with a failing disk isn't live, so the overview doesn't ask it directly."""
     unstored_age_ms: int = field(Int64, "0+", tag=9, default=-1)
     running_groups_left_out: int = field(Int32, "0+", tag=20)

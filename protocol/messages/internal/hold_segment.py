@@ -31,7 +31,7 @@ class HoldSegmentRequest:
 class HoldSegmentResponse:
     """If there is no error and ``is_held`` is false, the copy is still in progress, and the sender asks again.
 
-    CORRUPT_MESSAGE means that part of the segment is damaged on every node. REPLICA_NOT_AVAILABLE means that a node
+    CORRUPT_MESSAGE means that part of the segment is corrupt on every node. REPLICA_NOT_AVAILABLE means that a node
     that may have that part intact is unreachable.
     """
 

@@ -90,7 +90,7 @@ def watching(
     watch = Membership(
         fake, transport,  # type: ignore[arg-type]
         request=request, admit=admit, introduce=node.introduced.append,
-        withdraw=node.withdraw, expelled=node.expelled,
+        withdraw=node.withdraw, removal_confirmed=node.expelled,
     )  # fmt: skip
     return watch, asked_here
 

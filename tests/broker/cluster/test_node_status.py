@@ -9,7 +9,7 @@ from support.nodes.embedded import Wire
 from support.nodes.embedded_clusters import members, others, three_nodes
 from support.waiting import until
 
-from walrusmq.broker.cluster.node_status import Described
+from walrusmq.broker.cluster.node_status import DescribedNodes
 from walrusmq.broker.metadata.commands import UnregisterNode
 from walrusmq.broker.node import Node
 from walrusmq.consensus.raft.configuration import AddLearner
@@ -17,7 +17,7 @@ from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
 
-async def described(node: Node) -> Described:
+async def described(node: Node) -> DescribedNodes:
     """The cluster description that the node gives to clients."""
     async with await Wire.to(node) as wire:
         await wire.ask(MetadataRequest(topics=[]), 12)

@@ -56,7 +56,7 @@ async def started(folder):
 
 async def written(node):
     all_shards = node.coordinator.shards, node.services.transactions().shards
-    await until(lambda: not any(it.is_writing_snapshot for each in all_shards for it in each._tenures.values()))
+    await until(lambda: not any(it.is_writing_snapshot for each in all_shards for it in each._ownerships.values()))
 
 
 async def commit_many(wire):
@@ -137,7 +137,7 @@ async def test_a_sealed_tail_gets_a_new_snapshot_but_an_idle_partition_stays_idl
         await commit_many(wire)
         await written(node)
         partition = node.coordinator.shards.log.led(0)
-        await node.coordinator.shards._tenures[0].snapshots.write()
+        await node.coordinator.shards._ownerships[0].snapshots.write()
         assert await commit(wire, "busy", 1) == 0
         for grows in (True, False):
             end_offset = partition.log_end_offset

@@ -76,7 +76,7 @@ async def wire(nodes: Nodes) -> AsyncIterator[Wire]:
 @pytest.fixture(autouse=True)
 def _patient_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a slow disk, a node may need seconds to learn that it leads."""
-    for module in ("partitions.hand_overs", "gateway.by_partition"):
+    for module in ("partitions.batch_forwarder", "gateway.by_partition"):
         monkeypatch.setattr(f"walrusmq.broker.{module}.RETRY_PAUSES_S", (0.01,) * 1000)
 
 
@@ -313,13 +313,13 @@ async def test_a_slow_leader_applies_backpressure(tmp_path: Path, monkeypatch: p
         await Wire.through(nodes[0]) as wire,
     ):
         request = produce(await spread_topic(wire, nodes), batch_of(bytes(100_000)), partition=2, timeout_ms=FOREVER_MS)
-        (connection,), send_request = gateway(nodes[0]).connections, nodes[0].led.hand_overs._send_request
+        (connection,), send_request = gateway(nodes[0]).connections, nodes[0].led.batch_forwarder._send_request
 
         async def slowly(*arguments: Any) -> Any:
             await may_arrive.wait()
             return await send_request(*arguments)
 
-        monkeypatch.setattr(nodes[0].led.hand_overs, "_send_request", slowly)
+        monkeypatch.setattr(nodes[0].led.batch_forwarder, "_send_request", slowly)
         for _ in range(100):
             wire.send(request, 9)
         await until(lambda: connection.outgoing.unanswered_bytes >= limit_bytes // 2 and not connection._is_reading)

@@ -94,7 +94,7 @@ def rolling_restart(first: int) -> list[tuple[int, Cause, int]]:
 
 
 @pytest.mark.parametrize(
-    ("events", "is_restless"),
+    ("events", "is_flapping"),
     [
         pytest.param(lives(LEFT, 5, 2), True, id="a crash loop"),
         pytest.param(lives(EXPIRED, 5, 300), True, id="timeouts"),
@@ -106,14 +106,14 @@ def rolling_restart(first: int) -> list[tuple[int, Cause, int]]:
         pytest.param([(0, Cause.NEW_SUBSCRIPTION, each) for each in range(50)], False, id="a pattern finds a topic"),
     ],
 )
-async def test_only_members_that_come_and_go_again_and_again_make_a_group_restless(events, is_restless) -> None:
+async def test_only_members_that_come_and_go_again_and_again_make_a_group_restless(events, is_flapping) -> None:
     now_ms = 0
     history = Rebalances(lambda: now_ms)
     for pause_s, cause, number in events:
         now_ms += 1000 * pause_s
         history.record(Change("g", cause, SimpleNamespace(member_id=str(number), client_id="c", client_host="/h"), 1))
     history.lines.flush()
-    assert history.of("g").is_restless(now_ms) == is_restless
+    assert history.of("g").is_flapping(now_ms) == is_flapping
     assert len(history.of("g").last) == min(len(events), rebalances.KEPT_PER_GROUP)
 
 

@@ -24,7 +24,7 @@ WAIT_MS = 100
 
 @pytest.fixture(autouse=True)
 def _any_pause_is_a_repeat(monkeypatch):
-    monkeypatch.setattr(fetch_errors, "AT_ONCE_S", 3600)
+    monkeypatch.setattr(fetch_errors, "IMMEDIATE_RETRY_S", 3600)
 
 
 @asynccontextmanager

@@ -178,7 +178,7 @@ async def test_all_fsync_and_acks_modes_work_during_and_after_a_slowdown(
             request = produce("t", batch_of(b"x"), acks=acks)
             assert only_partition(await wire.ask(request, VERSION)).base_offset == number
         assert node.store.slow_writes.is_slow()
-        monkeypatch.setattr(slow_writes, "CALM_S", 0.0)
+        monkeypatch.setattr(slow_writes, "RECOVERY_S", 0.0)
         for number in range(4, 7):
             request = produce("t", batch_of(b"x"), acks=acks)
             assert only_partition(await wire.ask(request, VERSION)).base_offset == number

@@ -91,7 +91,7 @@ async def test_a_node_says_what_it_waits_for_and_gives_up_without_progress(tmp_p
             await until(lambda: three.monitoring.readiness.unready() == [waiting])
             assert (await get(three, "/readyz"))[::2] == (503, f"{waiting}\n")
             assert {"walrus_ready 1.0", "walrus_catching_up 1.0"} <= set((await get(three, "/metrics"))[2].splitlines())
-            monkeypatch.setattr(catching_up, "PATIENCE_S", 0)
+            monkeypatch.setattr(catching_up, "NO_PROGRESS_TIMEOUT_S", 0)
             await until(lambda: not three.monitoring.readiness.unready())
             assert (await get(three, "/readyz"))[::2] == (200, f"ready\nwarning: it is still {waiting}\n")
     assert "this node now counts as ready, but it has made no progress" in caplog.text

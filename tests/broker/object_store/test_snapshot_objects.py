@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from support.nodes.restores import decoded_snapshot, encoded_snapshot
 
 from walrusmq.broker.object_store.lineage import Description
-from walrusmq.broker.object_store.objects import DamagedObject
+from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.broker.object_store.snapshot_objects import SnapshotDecoder, encode_snapshot
 from walrusmq.runtime.time_slicer import run_to_end
 
@@ -32,5 +32,5 @@ def test_each_damaged_byte_and_each_cut_is_noticed():
     data = encoded_snapshot(["a", "b"], b"image")
     for at in range(len(data)):
         for damaged in (data[:at], data[:at] + bytes([data[at] ^ 64]) + data[at + 1 :]):
-            with pytest.raises(DamagedObject):
+            with pytest.raises(CorruptObject):
                 decoded_snapshot(damaged)

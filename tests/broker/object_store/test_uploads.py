@@ -27,7 +27,7 @@ from support.wire.reading import only_partition, read_compacted
 from support.wire.wire_transactions import Route
 
 from walrusmq.broker.metadata.commands import MarkLeaving, NamedValue, RemoveNode, ResourceType, SetConfigs
-from walrusmq.broker.object_store import stand_ins
+from walrusmq.broker.object_store import upload_takeover
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.batch import Record, encode_batch
@@ -147,7 +147,7 @@ async def test_another_holder_stores_what_the_first_cannot(tmp_path: Path, monke
     async def refuse(*_: object) -> None:
         raise StoreError("this node's key may only read")
 
-    monkeypatch.setattr(stand_ins, "PATIENCE_S", 0.1)
+    monkeypatch.setattr(upload_takeover, "TAKEOVER_DELAY_S", 0.1)
     async with three_nodes(tmp_path, **in_memory(MemoryBucket(), replica_rejoin_ms=0)) as nodes:
         await create(nodes, remote_storage_enable="false")
         await write_segment(nodes)

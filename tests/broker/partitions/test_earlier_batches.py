@@ -50,7 +50,7 @@ async def put_sequence(node, sequence):
 
 async def held_back(node, sequence):
     """Send a batch, and return its task once the leader has asked the others and keeps it waiting."""
-    earlier = node.partitions.hand_overs.earlier
+    earlier = node.partitions.batch_forwarder.earlier
     sending = asyncio.create_task(put_sequence(node, sequence))
     await until(lambda: sending.done() or (node.store.appends.waiting_batches and earlier._noted))
     await until(lambda: not earlier._questions)
@@ -83,14 +83,18 @@ async def test_a_producer_that_was_never_seen_begins_anywhere_and_keeps_its_orde
 @pytest.mark.parametrize("leaders", [[2], [2, 3]])
 async def test_a_batch_stays_behind_one_that_is_being_handed_over(tmp_path, monkeypatch, first, leaders):
     async with led_by_one(tmp_path) as nodes:
-        ask, is_on_its_way, may_arrive = nodes[0].partitions.hand_overs._send_request, asyncio.Event(), asyncio.Event()
+        ask, is_on_its_way, may_arrive = (
+            nodes[0].partitions.batch_forwarder._send_request,
+            asyncio.Event(),
+            asyncio.Event(),
+        )
 
         async def slowly(*given):
             is_on_its_way.set()
             await may_arrive.wait()
             return await ask(*given)
 
-        monkeypatch.setattr(nodes[0].partitions.hand_overs, "_send_request", slowly)
+        monkeypatch.setattr(nodes[0].partitions.batch_forwarder, "_send_request", slowly)
         for leader in leaders:
             await roll(nodes, "t", leader)
         overtaken = asyncio.create_task(put_sequence(nodes[0], first))
@@ -109,7 +113,9 @@ async def test_a_batch_stays_behind_one_that_was_refused_or_may_have_been(tmp_pa
                 assert (await put_sequence(nodes[0], 0))[0] == ErrorCode.KAFKA_STORAGE_ERROR
         elif why == "no answer":
             monkeypatch.setattr(
-                nodes[1].partitions.hand_overs.earlier, "_send_request", Mock(side_effect=PeerUnreachable("cut off"))
+                nodes[1].partitions.batch_forwarder.earlier,
+                "_send_request",
+                Mock(side_effect=PeerUnreachable("cut off")),
             )
         else:
             monkeypatch.setattr(earlier_batches, "MAX_NOTED", 0 if why == "too many notes" else 10)

@@ -68,7 +68,7 @@ async def test_reads_are_limited_for_each_holder_and_each_partition() -> None:
 
 
 async def test_a_dead_holder_is_asked_last_and_a_silent_one_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(holder_requests, "PATIENCE_S", 0.01)
+    monkeypatch.setattr(holder_requests, "HEDGE_DELAY_S", 0.01)
     asked: list[int] = []
 
     async def ask(holder: int, *_: object) -> Mock:

@@ -28,8 +28,8 @@ from support.processes.broker_process import free_address
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import ALL_NODES, MarkLeaving, NamedValue, ResourceType, SetConfigs
-from walrusmq.broker.partitions.partition_sizes import Held
-from walrusmq.broker.repair import repair_room
+from walrusmq.broker.partitions.partition_sizes import ReplicaSize
+from walrusmq.broker.repair import repair_space
 from walrusmq.broker.repair.before_replication import BeforeReplication
 from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.protocol.errors import CorruptMessage, UnknownTopicId
@@ -213,7 +213,7 @@ async def test_an_earlier_release_is_sent_no_request_that_it_does_not_know(tmp_p
 
 
 async def test_repair_leaves_a_share_of_the_disk_unless_a_segment_has_too_few_replicas(tmp_path, monkeypatch):
-    monkeypatch.setattr(repair_room, "holdings", lambda *_: asyncio.sleep(0, Held(1, 1 << 30)))
+    monkeypatch.setattr(repair_space, "total_replica_size", lambda *_: asyncio.sleep(0, ReplicaSize(1, 1 << 30)))
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         await create(nodes)
         await write_segment(nodes)

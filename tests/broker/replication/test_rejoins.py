@@ -5,7 +5,7 @@ from walrusmq.broker.replication.rejoins import FORGIVEN_S, Rejoins
 
 def rest_s(rejoins: Rejoins, now_s: int) -> int:
     rejoins.failed(2, now_s)
-    return next(seconds for seconds in range(1000) if not rejoins.resting(now_s + seconds))
+    return next(seconds for seconds in range(1000) if not rejoins.backing_off(now_s + seconds))
 
 
 def test_the_rest_doubles_with_each_failure_up_to_a_limit_and_is_forgiven_in_time() -> None:
@@ -26,7 +26,7 @@ def test_a_node_that_has_started_may_be_chosen_but_causes_no_rollover_yet() -> N
     rejoins = Rejoins(lambda: 10.0)
     rejoins.failed(2, 0.0)
     rejoins.started(2, 1.0)
-    assert (rejoins.resting(2.0), rejoins.unproven(10.5), rejoins.unproven(11.0)) == (set(), {2}, set())
+    assert (rejoins.backing_off(2.0), rejoins.unproven(10.5), rejoins.unproven(11.0)) == (set(), {2}, set())
 
 
 def test_failures_before_and_right_after_a_restart_do_not_delay_the_return() -> None:

@@ -30,7 +30,7 @@ from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.object_store.bucket import ObjectArchived, Refused, Throttled
-from walrusmq.broker.restore import patience
+from walrusmq.broker.restore import retrying_bucket
 from walrusmq.broker.restore.check import check_store
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.client import Consumer
@@ -160,7 +160,7 @@ async def test_throttling_is_waited_out_and_an_unreadable_object_costs_only_itse
                 raise fault("it is out of reach")
             return await super().get(key, start, end)
 
-    monkeypatch.setattr(patience, "FIRST_RETRY_S", 0)
+    monkeypatch.setattr(retrying_bucket, "FIRST_RETRY_S", 0)
     (tmp_path / "bucket").mkdir()
     async with old_node(tmp_path, bucket=(bucket := Busy())) as old:
         await seal(old)

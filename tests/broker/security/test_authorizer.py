@@ -16,7 +16,7 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.quotas import Entity, SetQuotas, saved_entity
 from walrusmq.broker.security import authorizer
 from walrusmq.broker.security.authorizer import Access, Authorizer
-from walrusmq.broker.security.dead_letter_rights import would_gain_copies
+from walrusmq.broker.security.dead_letter_acls import would_gain_copies
 from walrusmq.protocol.acls import Operation, Permission, ResourceType
 from walrusmq.protocol.errors import PolicyViolation, TopicAuthorizationFailed, UnsupportedVersion
 from walrusmq.runtime.time_slicer import run_to_end

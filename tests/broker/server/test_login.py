@@ -311,7 +311,7 @@ async def test_a_right_password_is_held_back_for_less_than_the_time_for_a_login(
     monkeypatch.setattr(logins, "HELD_BACK_FRACTION", logins.HELD_BACK_FRACTION / 10)
     monkeypatch.setattr(logins, "FAILURES_PER_S", 0.01)
     async with node_with_logins(tmp_path, login_timeout_ms=10_000) as node:
-        guesses = (node.services.logins.check_token("wrong", "127.0.0.1") for _ in range(2 * logins.FAILURES_AT_ONCE))
+        guesses = (node.services.logins.check_token("wrong", "127.0.0.1") for _ in range(2 * logins.FAILURE_BURST))
         await asyncio.gather(*guesses, return_exceptions=True)
         async with await Wire.to(node) as wire:
             assert (await log_in(wire, mechanism))[-1].error_code == 0
@@ -386,8 +386,8 @@ async def test_settings_with_which_nobody_could_log_in_are_refused(tmp_path, giv
     ],
 )
 def test_a_node_names_a_port_that_is_open_to_other_machines_or_beside_a_login(tmp_path, caplog, listeners, named):
-    from walrusmq.broker.assembly.entrances import entrances, report_open_ports
+    from walrusmq.broker.assembly.port_security import describe_ports, report_open_ports
 
-    report_open_ports(entrances(login_settings(tmp_path, listeners=listeners), {}, needs_secret=True))
+    report_open_ports(describe_ports(login_settings(tmp_path, listeners=listeners), {}, needs_secret=True))
     said = [record.message.partition(": see")[0] for record in caplog.records]
     assert said == ([f"anybody who reaches {named} gets in without a login"] if named else [])

@@ -485,9 +485,9 @@ async def test_a_dead_letter_waits_until_the_rejection_is_stored(node: Node, mon
     await configure([node], errors_deadletterqueue_topic_name="dlq.t")
     await put([node], "t", b"0")
     store, deliveries, held, letters = node.services.share_store(), node.services.shares(), [], []
-    write, write_letters = store.write, deliveries._parts.letters.write
+    write, write_letters = store.write, deliveries._parts.dead_letters.write
     monkeypatch.setattr(
-        deliveries._parts.letters, "write", lambda *given: letters.append(given) or write_letters(*given)
+        deliveries._parts.dead_letters, "write", lambda *given: letters.append(given) or write_letters(*given)
     )
     async with await Sharer.at(node) as a:
         await a.take(1)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from walrusmq.consensus.transport.keepalive import RESTING_PINGS, Keepalive, Verdict
+from walrusmq.consensus.transport.keepalive import IDLE_PING_FACTOR, Keepalive, Verdict
 from walrusmq.consensus.transport.limits import TransportTimes
 
 SILENCE_MS = 1_000
@@ -73,7 +73,7 @@ def test_a_resting_connection_is_pinged_less_often() -> None:
     keepalive = Keepalive(SILENCE_MS, IDLE_PING_MS, CHECK_MS, 0.0)
     times_ms = range(CHECK_MS, 10 * IDLE_PING_MS, CHECK_MS)
     pinged_ms = next(ms for ms in times_ms if keepalive.check(ms, is_waiting=False, may_rest=True) is Verdict.PING)
-    assert pinged_ms == RESTING_PINGS * IDLE_PING_MS
+    assert pinged_ms == IDLE_PING_FACTOR * IDLE_PING_MS
 
 
 @pytest.mark.parametrize("asked_ms", range(0, 250, 25))

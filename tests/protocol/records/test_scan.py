@@ -10,7 +10,7 @@ from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.protocol.records.scan import (
     HEADER_SCAN_BLOCK_BYTES,
     VERIFIED_SCAN_BLOCK_BYTES,
-    DamagedLog,
+    CorruptLog,
     scan_headers,
     scan_verified,
 )
@@ -50,7 +50,7 @@ def outcome(scan: Scan, log: bytes, start: int = 0, end: int | None = None) -> t
         for position, header in scan(CountingFile(log).read, start, len(log) if end is None else end):
             assert header.base_offset == len(found) or start
             found.append(position)
-    except DamagedLog as damage:
+    except CorruptLog as damage:
         return found, damage.position
     return found, None
 
@@ -100,7 +100,7 @@ def test_a_verified_scan_stops_at_a_flipped_bit(flipped: int, bit: int) -> None:
     try:
         for position, _ in scan_verified(CountingFile(bytes(damaged)).read, 0, len(damaged)):
             found.append(position)
-    except DamagedLog as error:
+    except CorruptLog as error:
         damage = error.position
     if within < 8 or 12 <= within < 16:
         assert (found, damage) == (positions[:-1], None), "base offset and epoch are under no checksum"
@@ -124,7 +124,7 @@ def test_a_damaged_log_says_where_and_why() -> None:
         (log[:16] + b"\x01" + log[17:], "a batch of magic 1"),
         (log[:-1] + b"\x01", "a batch doesn't match its checksum"),
     ]:
-        with pytest.raises(DamagedLog) as damage:
+        with pytest.raises(CorruptLog) as damage:
             list(scan_verified(CountingFile(log + tail).read, 0, len(log + tail)))
         assert (damage.value.position, damage.value.reason) == (positions[1], reason)
         assert str(damage.value) == f"{reason} at position {positions[1]}"
@@ -133,7 +133,7 @@ def test_a_damaged_log_says_where_and_why() -> None:
 def test_a_batch_that_claims_2_gb_is_torn_and_not_read() -> None:
     log, _ = log_of(5)
     file = CountingFile(log[:8] + struct.pack(">i", 2**31 - 1) + log[12:])
-    with pytest.raises(DamagedLog, match="of a batch's 2147483659 bytes"):
+    with pytest.raises(CorruptLog, match="of a batch's 2147483659 bytes"):
         list(scan_verified(file.read, 0, len(log)))
     assert file.bytes_read <= VERIFIED_SCAN_BLOCK_BYTES
 

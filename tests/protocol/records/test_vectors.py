@@ -13,7 +13,7 @@ from walrusmq.protocol.records.batch import Producer, decode_batch, decode_batch
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import CONTROL, LOG_APPEND_TIME, TRANSACTIONAL, check_batch
 from walrusmq.protocol.records.legacy import entry_magics
-from walrusmq.protocol.records.scan import DamagedLog, scan_headers, scan_verified
+from walrusmq.protocol.records.scan import CorruptLog, scan_headers, scan_verified
 
 FILE = Path(__file__).parents[2] / "data" / "records" / "record-batches.jsonl.gz"
 VECTORS = [json.loads(line) for line in gzip.decompress(FILE.read_bytes()).splitlines()]
@@ -80,7 +80,7 @@ def test_a_batch_that_is_not_valid_is_refused(row: dict[str, Any]) -> None:
     for refuse in (decode_batch, check_batch):
         with pytest.raises((CorruptMessage, InvalidRecord)):
             refuse(memoryview(data))
-    with pytest.raises(DamagedLog):
+    with pytest.raises(CorruptLog):
         list(scan_verified(lambda size, position: data[position : position + size], 0, len(data)))
 
 

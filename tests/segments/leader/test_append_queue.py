@@ -42,7 +42,7 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.runtime.time_slicer import SLICE_S
 from walrusmq.segments.leader import append_queue
 from walrusmq.segments.leader.partition import OPEN, STOPPED, Partition
-from walrusmq.segments.leader.preparation import RecordsOutOfTime
+from walrusmq.segments.leader.preparation import TimestampsOutOfRange
 from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
@@ -144,7 +144,7 @@ async def test_a_timestamp_error_identifies_the_offending_records(tmp_path: Path
     store = a_store(tmp_path)
     partition = a_partition(store, config=LogConfig(durability=Durability.NEVER, timestamp_before_max_ms=1000))
     error = await refusal(send(store, partition, "a", "b", timestamp=5))
-    assert isinstance(error, RecordsOutOfTime)
+    assert isinstance(error, TimestampsOutOfRange)
     assert list(error.faults) == [0, 1]
     assert await offset(send(store, partition, "c")) == 0
     await store.stop()

@@ -140,7 +140,7 @@ class _History:
 async def test_appends_keep_their_promises(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(append_queue, "MAX_INLINE_BYTES", LARGE_BYTES)
     monkeypatch.setattr(append_queue, "MAX_WAITING_BATCHES_PER_PARTITION", 8)
-    monkeypatch.setattr(slow_writes, "CALM_S", 3600)
+    monkeypatch.setattr(slow_writes, "RECOVERY_S", 3600)
     history = _History(tmp_path, seed, monkeypatch)
     for _ in range(LIVES):
         await history.live(history.chance.randint(1, STEPS))

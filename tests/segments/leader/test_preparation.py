@@ -15,8 +15,8 @@ from walrusmq.protocol.records.header import check_batch, set_max_timestamp
 from walrusmq.protocol.records.record_bytes import pack, unpack
 from walrusmq.segments.leader.preparation import (
     MAX_REPORTED_FAULTS,
-    RecordsOutOfTime,
     RecordsWithoutKey,
+    TimestampsOutOfRange,
     needs_preparation,
     prepared,
 )
@@ -84,7 +84,7 @@ def test_an_empty_key_is_a_key() -> None:
 def test_timestamp_errors_take_precedence_over_key_errors_and_both_are_listed() -> None:
     config = LogConfig(compaction=Compaction(), timestamp_before_max_ms=1000, timestamp_after_max_ms=1000)
     times = [NOW_MS - 1001, NOW_MS, NOW_MS + 1001, NOW_MS]
-    with pytest.raises(RecordsOutOfTime) as caught:
+    with pytest.raises(TimestampsOutOfRange) as caught:
         prepared(of_keys(b"k", None, None, b"k", timestamps=times), config, NOW_MS)
     assert isinstance(caught.value, InvalidTimestamp)
     assert sorted(caught.value.faults) == [0, 1, 2]
@@ -106,7 +106,7 @@ def test_timestamps_are_not_checked_if_the_broker_sets_them_or_they_are_absent(c
 
 def test_the_error_for_timestamps_names_the_records() -> None:
     config = LogConfig(timestamp_before_max_ms=1000)
-    with pytest.raises(RecordsOutOfTime) as caught:
+    with pytest.raises(TimestampsOutOfRange) as caught:
         prepared(memoryview(batch("a", "b", "c", timestamps=[NOW_MS, 5, NOW_MS - 1000])), config, NOW_MS)
     assert list(caught.value.faults) == [1]
 

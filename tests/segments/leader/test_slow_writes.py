@@ -71,7 +71,7 @@ async def test_slow_writes_in_a_row_move_the_writes_of_all_partitions_to_the_thr
     monkeypatch.setattr(slow_writes, "SLOW_WRITE_S", -1.0)
     assert await offset(send(store, other, "c")) == 2
     assert store.counters.slow_writes == slow_writes.TRIAL_WRITES + 2, "the thread counts too"
-    monkeypatch.setattr(slow_writes, "CALM_S", 0.0)
+    monkeypatch.setattr(slow_writes, "RECOVERY_S", 0.0)
     await until(lambda: not store.appends._queues)
     assert send(store, other, "d").done(), "no write was slow for a while"
     await store.stop()

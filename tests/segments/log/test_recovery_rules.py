@@ -97,9 +97,9 @@ async def test_a_replica_reports_a_loss_unless_its_crash_explains_the_tail(crash
     ("bad", "has_lost_power", "synced_bytes", "verdict", "kept"),
     [
         pytest.param(HOLE, True, SIZE, Verdict.TORN, 1, id="an unsynced hole"),
-        pytest.param(HOLE, True, SIZE + 1, Verdict.DAMAGED, 2, id="a synced hole"),
-        pytest.param(HOLE, False, SIZE, Verdict.DAMAGED, 2, id="no power loss"),
-        pytest.param(garbled(3), True, SIZE, Verdict.DAMAGED, 2, id="no hole"),
+        pytest.param(HOLE, True, SIZE + 1, Verdict.CORRUPT, 2, id="a synced hole"),
+        pytest.param(HOLE, False, SIZE, Verdict.CORRUPT, 2, id="no power loss"),
+        pytest.param(garbled(3), True, SIZE, Verdict.CORRUPT, 2, id="no hole"),
     ],
 )
 async def test_batches_behind_bad_bytes_are_kept_unless_a_power_loss_explains_those(
@@ -124,9 +124,9 @@ async def test_a_torn_tail_behind_a_hole_skips_no_further_offsets(crashed):
     ],
 )
 async def test_the_offsets_of_a_damaged_last_batch_are_not_used_again(crashed, last, next_offset):
-    assert crashed.scan(batch(0) + last, synced_bytes=2 * SIZE) == (Verdict.DAMAGED, 1, next_offset)
+    assert crashed.scan(batch(0) + last, synced_bytes=2 * SIZE) == (Verdict.CORRUPT, 1, next_offset)
 
 
 async def test_in_a_log_with_gaps_a_batch_with_a_wrong_offset_may_have_had_any_offset(crashed):
     crashed.folder.allow_gaps(1)
-    assert crashed.scan(batch(0) + batch(2)) == (Verdict.DAMAGED, 1, 3 + UNKNOWN_ENTRIES)
+    assert crashed.scan(batch(0) + batch(2)) == (Verdict.CORRUPT, 1, 3 + UNKNOWN_ENTRIES)

@@ -9,9 +9,9 @@ import pytest
 from support.segments.segment_stores import batch
 
 from walrusmq.protocol.records.header import pack_place
-from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.segments.log import scanner
-from walrusmq.segments.log.damage import scan_intact
+from walrusmq.segments.log.corruption import scan_intact
 from walrusmq.segments.log.gaps import NO_GAPS, Gaps, decode_gaps, encode_gaps
 from walrusmq.segments.log.scanner import LogPlace, scan_log, skim_log
 from walrusmq.segments.segment import SealedSegment
@@ -81,7 +81,7 @@ def test_skimming_never_passes_a_batch_that_a_scan_would_refuse(monkeypatch, blo
 
     def skimmed_batches(log, place):
         arguments, scanned, count = (lambda size, at: log[at : at + size], 0, 4 * SIZE, 10, place), [], 0
-        with suppress(DamagedLog):
+        with suppress(CorruptLog):
             scanned.extend((at + header.size_bytes, header.last_offset + 1) for at, header in scan_log(*arguments))
         for position, next_offset, batches in skim_log(*arguments):
             count += batches

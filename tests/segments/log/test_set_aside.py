@@ -9,7 +9,7 @@ from support.disks.crash_disk import CrashDisk
 from support.segments.journaled import WorstLuck
 
 from walrusmq.runtime.whole_files import write_exactly
-from walrusmq.segments.log.damage import ByteRange, copy_out, remove_ranges
+from walrusmq.segments.log.corruption import ByteRange, copy_out, remove_ranges
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log.set_aside import SET_ASIDE, set_aside
 
@@ -26,7 +26,7 @@ def test_a_file_that_was_set_aside_survives_a_power_loss(tmp_path, way):
     disk.close(fd)
     folder.sync()
     if way == "damaged":
-        folder.set_aside_damaged(1, 0)
+        folder.set_aside_corrupt(1, 0)
     elif way == "left over":
         folder.remove_leftovers([], open_id=0)
     elif way == "with its folder":

@@ -202,18 +202,18 @@ async def test_a_long_backlog_of_small_batches_is_verified_within_the_budget(tmp
     await store.stop()
 
 
-@pytest.mark.parametrize("is_damaged", [False, True])
-async def test_a_batch_beyond_the_budget_is_verified_on_a_thread(tmp_path, monkeypatch, is_damaged):
+@pytest.mark.parametrize("is_corrupt", [False, True])
+async def test_a_batch_beyond_the_budget_is_verified_on_a_thread(tmp_path, monkeypatch, is_corrupt):
     monkeypatch.setattr(verification, "BUDGET_BYTES", SIZE - 1)
     store, ready = a_store(tmp_path), asyncio.Event()
     partition = a_partition(store, config=NEVER)
     log = append_numbers(partition)
-    if is_damaged:
+    if is_corrupt:
         flip(log, FIELDS["value"])
     partition.watch(lambda _: ready.set())
     assert read_bytes(partition, 0) == b""
     await ready.wait()
-    if is_damaged:
+    if is_corrupt:
         with pytest.raises(KafkaStorageError):
             read_bytes(partition, 0)
     else:
@@ -242,7 +242,7 @@ async def first_read_for_another_node(partition, store, offset):
 @pytest.mark.parametrize("reader", ["open", "sealed", "another node"])
 async def test_no_flipped_bit_in_a_header_makes_a_read_skip_or_change_a_batch(tmp_path, reader):
     """Three batches share an index entry. The damaged replica is never mended, so each read meets the damage."""
-    store = a_store(tmp_path, callbacks=NodeCallbacks(mender=lambda *_: True))
+    store = a_store(tmp_path, callbacks=NodeCallbacks(on_corruption=lambda *_: True))
     image = Image(open=OpenSegment(1, 1, 0, 0, (1, 2)))
     partition = a_partition(store, image, NEVER)
     for _ in range(48):
@@ -270,7 +270,7 @@ async def test_no_flipped_bit_in_a_header_makes_a_read_skip_or_change_a_batch(tm
 
 async def test_a_sealed_log_that_vanishes_after_its_first_read_is_reported(tmp_path):
     reports = []
-    store = a_store(tmp_path, callbacks=NodeCallbacks(mender=lambda *what: not reports.append(what[-1])))
+    store = a_store(tmp_path, callbacks=NodeCallbacks(on_corruption=lambda *what: not reports.append(what[-1])))
     image = Image()
     partition = a_partition(store, image, NEVER)
     log = append_numbers(partition)

@@ -20,7 +20,7 @@ from simulation.events import US_PER_S
 from walrusmq.consensus.sync_mark import MARK_FILE
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batches
-from walrusmq.protocol.records.scan import DamagedLog, scan_headers
+from walrusmq.protocol.records.scan import CorruptLog, scan_headers
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
 
 if TYPE_CHECKING:
@@ -251,7 +251,7 @@ def _batch_starts(path: str, content: bytearray) -> list[int]:
         try:
             for at, _ in scan_headers(lambda size, at: bytes(content[at : at + size]), 0, len(content)):
                 starts.append(at)
-        except DamagedLog:
+        except CorruptLog:
             return starts
     return starts
 

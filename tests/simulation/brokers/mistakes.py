@@ -334,7 +334,7 @@ ONE_REPLICA = (
         "hand-over out of order",
         one_replica.segments_travel,
         checks.READ_ONCE,
-        (Edit("broker.partitions.hand_overs:BatchForwarder.begin", "in waiting:", "in reversed(waiting):"),),
+        (Edit("broker.partitions.batch_forwarder:BatchForwarder.begin", "in waiting:", "in reversed(waiting):"),),
     ),
     Mistake(
         "epoch not incremented",
@@ -402,7 +402,11 @@ SICK_DISKS = (
         "a node steps aside without a healthy majority",
         disks.all_disks_hang_together,
         sick_disks.STAYS,
-        (Edit("broker.cluster.controller:Controller.heartbeat", "bool(self.sick_nodes.healthy_majority())", "True"),),
+        (
+            Edit(
+                "broker.cluster.controller:Controller.heartbeat", "bool(self.disk_failures.healthy_majority())", "True"
+            ),
+        ),
     ),
 )
 
@@ -524,7 +528,7 @@ SLOW_DISKS = (
         "timeouts ignore slow disks",
         slowness.segments_roll_over_on_slow_disks,
         slow_disks.NOBODY_DROPPED,
-        (Edit("runtime.disk_health:DiskHealth.patience_s", "steps * SYNCS_IN_A_ROW", "0"),),
+        (Edit("runtime.disk_health:DiskHealth.scaled_timeout_s", "steps * SYNCS_IN_A_ROW", "0"),),
     ),
 )
 

@@ -21,7 +21,7 @@ from typing import Any
 from support.processes.broker_process import free_port
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
-from walrusmq.broker.object_store.bucket import Listed, ObjectMissing, StoreError
+from walrusmq.broker.object_store.bucket import ListedObject, ObjectMissing, StoreError
 
 ACCESS_KEY, SECRET_KEY = "MADEUPACCESSKEY", "made-up-secret-key"
 
@@ -93,10 +93,10 @@ class MemoryBucket:
             self.objects.pop(key, None)
         await self._answer()
 
-    async def list(self, prefix: str) -> AsyncIterator[Sequence[Listed]]:
+    async def list(self, prefix: str) -> AsyncIterator[Sequence[ListedObject]]:
         await self._travel()
         yield await self._answer(
-            [Listed(key, len(data), 0) for key, data in self.objects.items() if key.startswith(f"{prefix}/")]
+            [ListedObject(key, len(data), 0) for key, data in self.objects.items() if key.startswith(f"{prefix}/")]
         )
 
     async def folders(self) -> Sequence[str]:

@@ -86,7 +86,7 @@ class Show:
                     if task.done():
                         task.result()
                 if self._open:  # the set-up is complete, so nodes may be killed
-                    self._tend_nodes()
+                    self._handle_keys()
                 await asyncio.sleep(POLL_S)
             say(f"{self._traffic.summary()}. Removing the cluster")
         finally:
@@ -134,7 +134,7 @@ class Show:
         minutes, seconds = divmod(int(time.monotonic() - self._began_s), 60)
         say(f"{minutes}:{seconds:02}  {event}")
 
-    def _tend_nodes(self) -> None:
+    def _handle_keys(self) -> None:
         for key in self._keys.pressed():
             if key == "q":
                 self._stops.append(0)

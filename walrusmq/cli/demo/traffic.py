@@ -20,7 +20,7 @@ RECORDS_PER_TICK = (5, 3, 2)
 """One rate for each partition. The rates differ, so that the segments don't all roll over at once."""
 HEAD_START = 120
 """Each partition begins with this many records, so that the first segment moves within two seconds."""
-PATIENCE_MS = 7 * 24 * 3_600_000
+DELIVERY_TIMEOUT_MS = 7 * 24 * 3_600_000
 """The producer's delivery timeout. It is very long, because the user may leave nodes down for any time."""
 CUSTOMERS = ("ada", "grace", "linus", "barbara", "ken", "radia", "leslie")
 ITEMS = ("herring", "clams", "squid", "krill", "cod")
@@ -30,7 +30,7 @@ class Traffic:
     """Produces and consumes the demo's orders, which are numbered within their partition."""
 
     def __init__(self, servers: str) -> None:
-        self.producer = Producer(servers, client_id="shop", delivery_timeout_ms=PATIENCE_MS)
+        self.producer = Producer(servers, client_id="shop", delivery_timeout_ms=DELIVERY_TIMEOUT_MS)
         self.consumer = Consumer(
             servers, TOPIC, group=GROUP, client_id=GROUP, auto_commit_interval_ms=500, unreachable_timeout_ms=None
         )

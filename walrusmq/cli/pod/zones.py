@@ -19,7 +19,7 @@ ACCOUNT_FOLDER = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 ZONE_LABEL = "topology.kubernetes.io/zone"
 TIMEOUT_S = 5.0
 RETRY_PAUSES_S = doubling_pauses_s(0.5, 15.0, 8)
-"""About a minute in all. A new pod's network, or the rights of its account, may not be ready at once."""
+"""About a minute in all. A new pod's network, or the permissions of its account, may not be ready at once."""
 
 
 def zone_of(machine: str) -> str | None:

@@ -14,7 +14,13 @@ from walrusmq.cli.transfer.marks import Mark
 from walrusmq.cli.transfer.partitions import SPOILT, START_AGAIN, PartitionCopy, spoilt_in_words
 from walrusmq.cli.transfer.progress import CopyProgress
 from walrusmq.cli.transfer.sides import Side, SideFailed, for_each
-from walrusmq.cli.transfer.topics import Keeping, TopicPair, check_partitions, copy_settings, make_room
+from walrusmq.cli.transfer.topics import (
+    RetentionPolicy,
+    TopicPair,
+    check_partitions,
+    copy_settings,
+    create_or_grow_topic,
+)
 from walrusmq.client.admin_offsets import find_gaps
 from walrusmq.client.descriptions import TopicDescription
 from walrusmq.client.isolation import READ_COMMITTED, READ_UNCOMMITTED
@@ -140,8 +146,8 @@ class Transfer:
 
     async def _name_missing(self) -> None:
         """Report records that the target's own retention or compaction has removed, or that were never copied."""
-        keeping = await self._keeping(self.topics)
-        for name, (theirs, ours) in keeping.items():
+        policies = await self._retention_policies(self.topics)
+        for name, (theirs, ours) in policies.items():
             if ours.is_compacted and not theirs.is_compacted:
                 self._progress.fail(f"{name} is compacted only on the target, so it loses records there: {START_AGAIN}")
             elif ours.expires_before(theirs):
@@ -156,7 +162,7 @@ class Transfer:
                 self._progress.fail(copy.hole_in_words(*copy.hole[:2]))
 
             # Retention removes whole segments, so the target may be first to drop records that have expired on both.
-            theirs, ours = keeping[where.topic]
+            theirs, ours = policies[where.topic]
             is_by_size = 0 <= theirs.retention_bytes <= ours.retention_bytes
             if starts[where] and not is_by_size and not (theirs.is_compacted and ours == theirs):
                 at = EARLIEST if theirs.retention_ms < 0 else max(0, int(time.time() * 1000) - theirs.retention_ms)
@@ -208,16 +214,16 @@ class Transfer:
             self._progress.end()
 
         unchecked = [copy for copy in copies.values() if copy.has_unchecked_keys]
-        keeping = await self._keeping({copy.where.topic for copy in unchecked})
+        policies = await self._retention_policies({copy.where.topic for copy in unchecked})
         for copy in unchecked:  # one at a time, since a check holds a partition's keys in memory
-            await copy.check_keys(is_compacted=any(policy.is_compacted for policy in keeping[copy.where.topic]))
+            await copy.check_keys(is_compacted=any(policy.is_compacted for policy in policies[copy.where.topic]))
 
-    async def _keeping(self, topics: Collection[str]) -> dict[str, tuple[Keeping, Keeping]]:
+    async def _retention_policies(self, topics: Collection[str]) -> dict[str, tuple[RetentionPolicy, RetentionPolicy]]:
         """The retention policy of each topic, as a pair for the source and the target."""
         found = {}
 
         async def ask(name: str) -> None:
-            found[name] = await Keeping.of(self._source, name), await Keeping.of(self._target, name)
+            found[name] = await RetentionPolicy.of(self._source, name), await RetentionPolicy.of(self._target, name)
 
         await for_each(topics, ask)
         return found
@@ -303,7 +309,7 @@ class Transfer:
     async def _set_up(self, topic: TopicDescription, existing: TopicDescription | None) -> None:
         name = topic.name
         partitions = len(topic.partitions)
-        made = await make_room(self._target, topic, existing, self._replicas, self._progress)
+        made = await create_or_grow_topic(self._target, topic, existing, self._replicas, self._progress)
         pair = TopicPair(name, topic.topic_id, made.topic_id)
 
         unmarked = self._unmarked(pair, partitions)

@@ -49,7 +49,7 @@ class TopicPair(NamedTuple):
         return self.name, self.target_id.hex(), partition
 
 
-class Keeping(NamedTuple):
+class RetentionPolicy(NamedTuple):
     """A topic's retention policy. -1 means no limit."""
 
     is_compacted: bool
@@ -57,7 +57,7 @@ class Keeping(NamedTuple):
     retention_bytes: int
 
     @classmethod
-    async def of(cls, side: Side, name: str) -> Keeping:
+    async def of(cls, side: Side, name: str) -> RetentionPolicy:
         """Read a topic's retention policy from a cluster."""
         configs = await side.retried(f"asking for the settings of {name}", lambda: side.describe_configs(name))
         values = {setting: config.value for setting, config in configs.items()}
@@ -68,7 +68,7 @@ class Keeping(NamedTuple):
         )
         return cls("compact" in policy, *limits)
 
-    def expires_before(self, other: Keeping) -> bool:
+    def expires_before(self, other: RetentionPolicy) -> bool:
         """Whether this policy may delete a record that the policy ``other`` keeps."""
         limits = (self.retention_ms, other.retention_ms), (self.retention_bytes, other.retention_bytes)
         return any(own >= 0 and not 0 <= others <= own for own, others in limits)
@@ -83,7 +83,7 @@ def check_partitions(source: TopicDescription, target: TopicDescription) -> None
         )
 
 
-async def make_room(
+async def create_or_grow_topic(
     target: Side, topic: TopicDescription, existing: TopicDescription | None, replicas: int, progress: CopyProgress
 ) -> TopicDescription:
     """Create the topic on the target, or add the partitions that it lacks."""
@@ -98,53 +98,62 @@ async def make_room(
     (made,) = await target.retried(f"describing {name}", lambda: target.describe_topics(name))
     if existing is None:
         progress.say(f"created {name} with {count(partitions, 'partition')}")
-        has = len(made.partitions[0].replicas)
-        had = len(topic.partitions[0].replicas)
-        if has < had:
-            progress.notify(f"{name} has {count(has, 'replica')} on the target, and {had} on the source")
+        target_replicas = len(made.partitions[0].replicas)
+        source_replicas = len(topic.partitions[0].replicas)
+        if target_replicas < source_replicas:
+            progress.notify(
+                f"{name} has {count(target_replicas, 'replica')} on the target, and {source_replicas} on the source"
+            )
     return made
 
 
 async def copy_settings(source: Side, target: Side, name: str, progress: CopyProgress) -> None:
     """Copy a topic's configs to the target, except for configs that the target topic already overrides."""
-    theirs = await source.call(source.describe_configs(name))
-    ours = await target.retried(f"asking for the settings of {name}", lambda: target.describe_configs(name))
+    source_configs = await source.call(source.describe_configs(name))
+    target_configs = await target.retried(f"asking for the settings of {name}", lambda: target.describe_configs(name))
 
     wanted = {}
-    for setting, value in (_to_copy(theirs, ours) | _for_old_records(ours)).items():
+    for setting, value in (_to_copy(source_configs, target_configs) | _for_old_records(target_configs)).items():
         if setting in ABOUT_NODES:
             progress.notify(f"{name}: {setting}={value} isn't copied, since it is about the source's nodes")
-        elif setting not in ours or ours[setting].is_default:
+        elif setting not in target_configs or target_configs[setting].is_default:
             wanted[setting] = value
-        elif ours[setting].value != value:
-            progress.notify(f"{name} keeps its own {setting}={ours[setting].value} on the target, instead of {value}")
+        elif target_configs[setting].value != value:
+            progress.notify(
+                f"{name} keeps its own {setting}={target_configs[setting].value} on the target, instead of {value}"
+            )
 
-    if wanted and await _refusal(target, name, wanted):
+    if wanted and await _try_alter_configs(target, name, wanted):
         for setting, value in wanted.items():
-            if reason := await _refusal(target, name, {setting: value}):
+            if reason := await _try_alter_configs(target, name, {setting: value}):
                 progress.notify(f"{name}: the target refuses {setting}={value}: {reason}")
 
-    for setting in FOR_OLD_RECORDS.keys() & theirs.keys() & ours.keys():
-        if (value := theirs[setting].value or "") != FOR_OLD_RECORDS[setting]:
+    for setting in FOR_OLD_RECORDS.keys() & source_configs.keys() & target_configs.keys():
+        if (value := source_configs[setting].value or "") != FOR_OLD_RECORDS[setting]:
             progress.notify(
                 f"{name}: set {setting}={value} after the switch. Until then, records keep their timestamps"
             )
 
 
-def _to_copy(theirs: Mapping[str, Config], ours: Mapping[str, Config]) -> dict[str, str]:
+def _to_copy(source_configs: Mapping[str, Config], target_configs: Mapping[str, Config]) -> dict[str, str]:
     return {
         name: config.value
-        for name, config in theirs.items()
+        for name, config in source_configs.items()
         if config.value is not None and name not in FOR_OLD_RECORDS
-        if not config.is_default or (name in INHERITED and name in ours and ours[name].value != config.value)
+        if not config.is_default
+        or (name in INHERITED and name in target_configs and target_configs[name].value != config.value)
     }
 
 
-def _for_old_records(ours: Mapping[str, Config]) -> dict[str, str]:
-    return {name: value for name, value in FOR_OLD_RECORDS.items() if name in ours and ours[name].value != value}
+def _for_old_records(target_configs: Mapping[str, Config]) -> dict[str, str]:
+    return {
+        name: value
+        for name, value in FOR_OLD_RECORDS.items()
+        if name in target_configs and target_configs[name].value != value
+    }
 
 
-async def _refusal(target: Side, name: str, settings: Mapping[str, str]) -> str | None:
+async def _try_alter_configs(target: Side, name: str, settings: Mapping[str, str]) -> str | None:
     """Change settings. Returns why the target refuses them, if it does."""
     try:
         await target.call(target.alter_configs(name, settings))

@@ -100,7 +100,7 @@ class NetworkCalls:
     refuses_slowly = False
     """Whether a closed port takes seconds to refuse a connection."""
 
-    def hasten_refusal(self, connection: socket.socket) -> None:
+    def fail_fast_if_refused(self, connection: socket.socket) -> None:
         """Ask that a connection within this machine fails at once if the port is closed. The system may ignore it."""
 
     def new_selector(self) -> selectors.BaseSelector:
@@ -191,7 +191,7 @@ class ProcessCalls(ABC):
 
     @abstractmethod
     def is_private(self, facts: os.stat_result) -> bool:
-        """Whether only a file's owner has rights on it."""
+        """Whether only a file's owner has permissions on it."""
 
     @abstractmethod
     def user_folder(self) -> Path:

@@ -93,7 +93,7 @@ class Windows(System):
         folder = super().folder_of_url(url)
         return folder[1:] if folder[:1] == "/" and folder[2:3] == ":" else folder
 
-    def hasten_refusal(self, connection: socket.socket) -> None:
+    def fail_fast_if_refused(self, connection: socket.socket) -> None:
         win32.stop_syn_retransmissions(connection)
 
     def new_selector(self) -> selectors.BaseSelector:
@@ -112,7 +112,7 @@ class Windows(System):
         return os.environ.get("USERNAME", "unknown")
 
     def is_private(self, facts: os.stat_result) -> bool:
-        """Always True: a file inherits its folder's rights, which its mode doesn't show (Python's manual, os.chmod)."""
+        """Always True: a file inherits its folder's permissions, which its mode doesn't show (see os.chmod)."""
         return True
 
     def user_folder(self) -> Path:

@@ -330,16 +330,16 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
             self._socket.write(self._outgoing.read())
 
     def write_eof(self) -> None:
-        self._say_goodbye()
+        self._send_close_notify()
         if not self._socket.is_closing():
             self._socket.write_eof()
 
     def close(self) -> None:
         if not self._socket.is_closing():
-            self._say_goodbye()
+            self._send_close_notify()
             self._socket.close()
 
-    def _say_goodbye(self) -> None:
+    def _send_close_notify(self) -> None:
         with contextlib.suppress(ssl.SSLError):  # OpenSSL wants the peer's close_notify, which we don't wait for
             self.session.unwrap()
         self._flush()

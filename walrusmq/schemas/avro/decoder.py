@@ -11,7 +11,7 @@ from typing import Any
 from avro.io import BinaryDecoder
 
 from walrusmq.schemas.avro import logical
-from walrusmq.schemas.avro.model import INTEGER_BITS, Misfit, Type
+from walrusmq.schemas.avro.model import INTEGER_BITS, Type, TypeMismatch
 from walrusmq.schemas.limits import Budget
 from walrusmq.schemas.objects import Fields
 
@@ -27,7 +27,7 @@ class _Binary(BinaryDecoder):
 
     def read(self, n: int) -> bytes:
         if not 0 <= n <= self.left:
-            raise Misfit("the data ends too early" if n > 0 else "a length is negative")
+            raise TypeMismatch("the data ends too early" if n > 0 else "a length is negative")
         self.left -= n
         return self.reader.read(n)
 
@@ -38,7 +38,7 @@ class _Binary(BinaryDecoder):
             zigzag |= (byte & 0x7F) << shift
             if byte < 0x80:
                 return (zigzag >> 1) ^ -(zigzag & 1)
-        raise Misfit(f"a number is longer than {MAX_VARINT_BYTES} bytes")
+        raise TypeMismatch(f"a number is longer than {MAX_VARINT_BYTES} bytes")
 
 
 class Decoder:
@@ -50,10 +50,10 @@ class Decoder:
         self._budget = Budget.for_input(len(data))
 
     def read_all(self, root: Type) -> Any:
-        """Decode one value, which must use up the data. Raises ``Misfit`` or ``LimitExceeded``."""
+        """Decode one value, which must use up the data. Raises ``TypeMismatch`` or ``LimitExceeded``."""
         value = self._read(root, 0)
         if self._binary.left:
-            raise Misfit(f"{self._binary.left:,} bytes are left over, so another schema wrote the data")
+            raise TypeMismatch(f"{self._binary.left:,} bytes are left over, so another schema wrote the data")
         return value
 
     def _read(self, type_: Type, depth: int) -> Any:
@@ -77,12 +77,12 @@ class Decoder:
             case "int" | "long":
                 number = self._binary.read_long()
                 if (~number if number < 0 else number).bit_length() >= INTEGER_BITS[type_.kind]:
-                    raise Misfit(f"{number} is out of range for {type_}")
+                    raise TypeMismatch(f"{number} is out of range for {type_}")
                 return number
             case "boolean":
                 (byte,) = self._binary.read(1)
                 if byte > 1:
-                    raise Misfit(f"byte {byte} is no boolean")
+                    raise TypeMismatch(f"byte {byte} is no boolean")
                 return bool(byte)
             case "float":
                 return self._binary.read_float()
@@ -100,12 +100,12 @@ class Decoder:
         try:
             return self._binary.read_utf8()
         except UnicodeDecodeError:
-            raise Misfit("a string is not UTF-8") from None
+            raise TypeMismatch("a string is not UTF-8") from None
 
     def _index(self, count: int, what: str) -> int:
         index = self._binary.read_long()
         if not 0 <= index < count:
-            raise Misfit(f"the {what} number {index} doesn't exist")
+            raise TypeMismatch(f"the {what} number {index} doesn't exist")
         return index
 
     def _record(self, record: Type, depth: int) -> dict[str, Any]:
@@ -113,8 +113,8 @@ class Decoder:
         for name, field in record.fields.items():
             try:
                 result[name] = self._read(field.type, depth + 1)
-            except Misfit as misfit:
-                misfit.keys.append(name)
+            except TypeMismatch as mismatch:
+                mismatch.keys.append(name)
                 raise
         return result
 
@@ -129,8 +129,8 @@ class Decoder:
                 key = self._string() if type_.kind == "map" else len(result)
                 try:
                     result[key] = self._read(type_.members[0], depth + 1)
-                except Misfit as misfit:
-                    misfit.keys.append(key)
+                except TypeMismatch as mismatch:
+                    mismatch.keys.append(key)
                     raise
         return result if type_.kind == "map" else list(result.values())
 

@@ -10,7 +10,7 @@ from typing import Any
 from avro.io import BinaryEncoder
 
 from walrusmq.schemas.avro import logical
-from walrusmq.schemas.avro.model import INTEGER_BITS, NO_DEFAULT, Field, Misfit, Type
+from walrusmq.schemas.avro.model import INTEGER_BITS, NO_DEFAULT, Field, Type, TypeMismatch
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import Budget
 from walrusmq.schemas.objects import Fields, as_text, is_object, symbol_of, taken_apart
@@ -32,7 +32,7 @@ class Form(Enum):
     """A field's default in a schema. It is like JSON, except that logical types have their underlying values."""
 
 
-class _WrongType(Misfit):
+class _WrongType(TypeMismatch):
     """The value isn't even of the right kind, so a union's error need not mention this branch."""
 
 
@@ -46,7 +46,7 @@ class Encoder:
         self._budget = budget
 
     def write(self, type_: Type, value: Any, depth: int = 0) -> None:
-        """Encode a value as this type. Raises ``Misfit`` or ``LimitExceeded``."""
+        """Encode a value as this type. Raises ``TypeMismatch`` or ``LimitExceeded``."""
         self._budget.spend(depth=depth)
         if type(value) not in _PLAIN_TYPES:
             value = _adapted(type_, value)
@@ -78,14 +78,14 @@ class Encoder:
                 self._binary.write_boolean(value)
             case "int" | "long" if is_number and isinstance(value, int):
                 if (~value if value < 0 else value).bit_length() >= INTEGER_BITS[type_.kind]:
-                    raise Misfit(f"{shown(value)} is out of range for {type_}")
+                    raise TypeMismatch(f"{shown(value)} is out of range for {type_}")
                 self._binary.write_long(value)
             case "float" | "double" if is_number or (is_json_text and value in NOT_FINITE):
                 write = self._binary.write_float if type_.kind == "float" else self._binary.write_double
                 try:
                     write(float(value))
                 except OverflowError:
-                    raise Misfit(f"{shown(value)} is out of range for {type_}") from None
+                    raise TypeMismatch(f"{shown(value)} is out of range for {type_}") from None
             case "string" if is_text:
                 self._bytes(type_, _encoded(value, "utf-8", "has half of a surrogate pair"))
             case "bytes" | "fixed" if is_json_text:
@@ -96,7 +96,7 @@ class Encoder:
                 self._budget.spend(len(type_.symbols) // BYTES_PER_STEP)
                 if value not in type_.symbols:
                     more = ", ..." if type_.symbols[8:] else ""
-                    raise Misfit(f"{shown(value)} is not one of {', '.join(type_.symbols[:8])}{more}")
+                    raise TypeMismatch(f"{shown(value)} is not one of {', '.join(type_.symbols[:8])}{more}")
                 self._binary.write_long(type_.symbols.index(value))
             case _:
                 raise _WrongType(f"expected {self._wanted(type_)}, got {shown(value)}")
@@ -114,22 +114,22 @@ class Encoder:
         if type_.kind != "fixed":
             self._binary.write_long(len(data))
         elif len(data) != type_.size:
-            raise Misfit(f"expected {type_.size} bytes, got {len(data)}")
+            raise TypeMismatch(f"expected {type_.size} bytes, got {len(data)}")
         self._binary.write(data)
 
     def _record(self, record: Type, value: Mapping[Any, Any], depth: int) -> None:
         if self._form is not Form.DEFAULT and not value.keys() <= record.fields.keys():
             self._budget.spend(len(value))
             unknown = next(key for key in value if key not in record.fields)
-            raise Misfit(f"{record.name} has no such field", unknown)
+            raise TypeMismatch(f"{record.name} has no such field", unknown)
         for name, field in record.fields.items():
             try:
                 if name in value:
                     self.write(field.type, value[name], depth + 1)
                 else:
                     self._absent(field, depth + 1)
-            except Misfit as misfit:
-                misfit.keys.append(name)
+            except TypeMismatch as mismatch:
+                mismatch.keys.append(name)
                 raise
 
     def _absent(self, field: Field, depth: int) -> None:
@@ -143,7 +143,7 @@ class Encoder:
             return
         branches = field.type.members if field.type.kind == "union" else (field.type,)
         if self._form is Form.DEFAULT or all(branch.kind != "null" for branch in branches):
-            raise Misfit("it is missing, and has no default")
+            raise TypeMismatch("it is missing, and has no default")
         self.write(field.type, None, depth)
 
     def _collection(self, type_: Type, value: Any, depth: int) -> None:
@@ -154,8 +154,8 @@ class Encoder:
                 if type_.kind == "map":
                     self._simple(_KEY, key)
                 self.write(type_.members[0], item, depth + 1)
-            except Misfit as misfit:
-                misfit.keys.append(key)
+            except TypeMismatch as mismatch:
+                mismatch.keys.append(key)
                 raise
         self._binary.write_long(0)
 
@@ -169,14 +169,14 @@ class Encoder:
                 self._binary.write_long(index)
                 self.write(union.members[index], content, depth)
                 return
-            except Misfit as misfit:
+            except TypeMismatch as mismatch:
                 self.buffer.seek(start)
                 self.buffer.truncate()
-                if misfit.keys or not isinstance(misfit, _WrongType):
-                    misfits.append(misfit)
+                if mismatch.keys or not isinstance(mismatch, _WrongType):
+                    misfits.append(mismatch)
 
         if misfits:
-            raise max(misfits, key=lambda misfit: len(misfit.keys))
+            raise max(misfits, key=lambda mismatch: len(mismatch.keys))
         raise _WrongType(f"expected {self._wanted(union)}, got {shown(value)}")
 
     def _candidates(self, union: Type, value: Any) -> list[tuple[int, Any]]:
@@ -235,4 +235,4 @@ def _encoded(text: str, encoding: str, complaint: str) -> bytes:
     try:
         return text.encode(encoding)
     except UnicodeEncodeError:
-        raise Misfit(f"{shown(text)} {complaint}") from None
+        raise TypeMismatch(f"{shown(text)} {complaint}") from None

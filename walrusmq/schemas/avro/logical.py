@@ -10,7 +10,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from walrusmq.schemas.avro.model import Misfit, Type
+from walrusmq.schemas.avro.model import Type, TypeMismatch
 from walrusmq.schemas.json_text import shown
 
 MAX_PRECISION = 1000
@@ -68,9 +68,9 @@ def from_json(name: str, value: Any) -> Any:
     try:
         parsed = parse(value)  # type: ignore[operator]
     except (ValueError, ArithmeticError):
-        raise Misfit(f"{shown(value)} is no {name}, such as {example!r}") from None
+        raise TypeMismatch(f"{shown(value)} is no {name}, such as {example!r}") from None
     if _family(name) == "timestamp" and parsed.tzinfo is None:
-        raise Misfit(f"{shown(value)} needs a time zone, as in {example!r}")
+        raise TypeMismatch(f"{shown(value)} needs a time zone, as in {example!r}")
     return parsed
 
 
@@ -93,7 +93,7 @@ def to_stored(name: str, type_: Type, value: Any) -> Any:
         try:
             return ((value if value.tzinfo else value.astimezone()) - _EPOCH) // unit
         except (ValueError, OverflowError, OSError):
-            raise Misfit(f"{value} needs a time zone") from None
+            raise TypeMismatch(f"{value} needs a time zone") from None
     return value
 
 
@@ -101,15 +101,15 @@ def _decimal_bytes(type_: Type, value: Decimal) -> bytes:
     precision = type_.extras["precision"]
     scale = type_.extras.get("scale", 0)
     if not value.is_finite() or (value and value.adjusted() >= precision - scale):
-        raise Misfit(f"{shown(str(value))} doesn't fit into {precision - scale} digits before the point")
+        raise TypeMismatch(f"{shown(str(value))} doesn't fit into {precision - scale} digits before the point")
     sign, digits, exponent = value.as_tuple()
     shifted = Decimal((sign, digits, int(exponent) + scale)) if value else Decimal(0)
     if shifted != shifted.to_integral_value():
-        raise Misfit(f"{shown(str(value))} has more than {scale} digits after the point")
+        raise TypeMismatch(f"{shown(str(value))} has more than {scale} digits after the point")
     unscaled = int(shifted)
     size = type_.size if type_.kind == "fixed" else unscaled.bit_length() // 8 + 1
     if size > MAX_PRECISION or (~unscaled if unscaled < 0 else unscaled).bit_length() >= size * 8:
-        raise Misfit(f"{shown(str(value))} doesn't fit a decimal of {size} bytes")
+        raise TypeMismatch(f"{shown(str(value))} doesn't fit a decimal of {size} bytes")
     return unscaled.to_bytes(size, signed=True)
 
 
@@ -119,7 +119,7 @@ def from_stored(name: str, type_: Type, stored: Any) -> Any:
     unit = _UNITS.get(name.rpartition("-")[2], timedelta(days=1))
     if family == "decimal":
         if len(stored) > MAX_PRECISION:
-            raise Misfit(f"a decimal of {len(stored):,} bytes is too long")
+            raise TypeMismatch(f"a decimal of {len(stored):,} bytes is too long")
         return Decimal(f"{int.from_bytes(stored, signed=True)}E-{type_.extras.get('scale', 0)}")
     try:
         if family == "uuid":

@@ -68,7 +68,7 @@ class Field:
     extras: dict[str, Any]
 
 
-class Misfit(PicklableError):
+class TypeMismatch(PicklableError):
     """A value or its bytes don't fit a type. The path is built as the error propagates, so valid data pays nothing."""
 
     def __init__(self, reason: str, *keys: Any) -> None:

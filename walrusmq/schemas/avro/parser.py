@@ -9,7 +9,7 @@ from typing import Any
 
 from walrusmq.schemas import json_text
 from walrusmq.schemas.avro.encoder import Encoder, Form
-from walrusmq.schemas.avro.model import NO_DEFAULT, PRIMITIVES, Field, Misfit, Type
+from walrusmq.schemas.avro.model import NO_DEFAULT, PRIMITIVES, Field, Type, TypeMismatch
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import Budget, LimitExceeded
 from walrusmq.schemas.schema import InvalidSchema
@@ -54,8 +54,8 @@ class Parser:
         for where, field in self._with_defaults:
             try:
                 encoder.write(field.type, field.default)
-            except Misfit as misfit:
-                raise InvalidSchema(f"{where} has a bad {misfit.message('default')}") from None
+            except TypeMismatch as mismatch:
+                raise InvalidSchema(f"{where} has a bad {mismatch.message('default')}") from None
             except LimitExceeded as error:
                 raise InvalidSchema(f"{where} has a bad default: {error}.") from None
 

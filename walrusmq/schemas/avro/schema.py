@@ -9,7 +9,7 @@ from walrusmq.schemas import json_text
 from walrusmq.schemas.avro.compatibility import Comparison
 from walrusmq.schemas.avro.decoder import Decoder, NamingDecoder
 from walrusmq.schemas.avro.encoder import Encoder, Form
-from walrusmq.schemas.avro.model import Misfit, Type
+from walrusmq.schemas.avro.model import Type, TypeMismatch
 from walrusmq.schemas.avro.parser import Parser
 from walrusmq.schemas.avro.printer import Printer
 from walrusmq.schemas.limits import Budget, LimitExceeded, first_problems
@@ -60,8 +60,8 @@ class AvroSchema(Schema):
         encoder = Encoder(Form.JSON if as_json else Form.PYTHON, Budget())
         try:
             encoder.write(self._root, value)
-        except Misfit as misfit:
-            raise DoesNotFit(misfit.message(self._path)) from None
+        except TypeMismatch as mismatch:
+            raise DoesNotFit(mismatch.message(self._path)) from None
         except LimitExceeded as error:
             raise DoesNotFit(f"{self._path}: {error}.") from None
         return encoder.buffer.getvalue()
@@ -75,7 +75,7 @@ class AvroSchema(Schema):
     def _read(self, decoder: Decoder) -> Any:
         try:
             return decoder.read_all(self._root)
-        except Misfit as misfit:
-            raise DoesNotFit(misfit.message(self._path)) from None
+        except TypeMismatch as mismatch:
+            raise DoesNotFit(mismatch.message(self._path)) from None
         except LimitExceeded as error:
             raise DoesNotFit(f"{self._path}: {error}.") from None

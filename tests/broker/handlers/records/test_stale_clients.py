@@ -21,7 +21,7 @@ from support.wire.reading import found_in, only_partition
 from walrusmq import Admin
 from walrusmq.broker.handlers.records import forwarded_rate
 from walrusmq.broker.node import Node
-from walrusmq.broker.partitions import hand_overs
+from walrusmq.broker.partitions import batch_forwarder
 from walrusmq.broker.server.dispatcher import LARGEST_POOLED_BYTES
 from walrusmq.client.access import Acl, AclFilter
 from walrusmq.protocol.errors import ErrorCode
@@ -57,7 +57,9 @@ async def wire(nodes: Nodes) -> AsyncIterator[Wire]:
     async with await Wire.to(nodes[0]) as wire:
         yield wire
     await until(lambda: not any(node.listener.connections or node.services.waiting_fetches for node in nodes))
-    await until(lambda: not any(node.listener.memory.used_bytes or node.led.hand_overs.forwarded for node in nodes))
+    await until(
+        lambda: not any(node.listener.memory.used_bytes or node.led.batch_forwarder.forwarded for node in nodes)
+    )
 
 
 async def led_by_one(nodes: Nodes, wire: Wire, partitions: int = 1, **configs: str) -> str:
@@ -165,28 +167,28 @@ async def test_no_batch_overtakes_a_forwarded_one_when_the_partition_comes_back(
 
 def delay_forwarding(node: Node, monkeypatch: pytest.MonkeyPatch) -> tuple[asyncio.Event, asyncio.Event]:
     """The first event says that a request is held back, and the second lets it go."""
-    is_delayed, may_arrive, send_request = asyncio.Event(), asyncio.Event(), node.led.hand_overs._send_request
+    is_delayed, may_arrive, send_request = asyncio.Event(), asyncio.Event(), node.led.batch_forwarder._send_request
 
     async def slowly(*arguments: Any) -> Any:
         is_delayed.set()
         await may_arrive.wait()
         return await send_request(*arguments)
 
-    monkeypatch.setattr(node.led.hand_overs, "_send_request", slowly)
+    monkeypatch.setattr(node.led.batch_forwarder, "_send_request", slowly)
     return is_delayed, may_arrive
 
 
 async def test_full_lanes_slow_a_producer_down_and_drop_nothing(
     nodes: Nodes, wire: Wire, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hand_overs, "MAX_HELD_BYTES", 50_000)
+    monkeypatch.setattr(batch_forwarder, "MAX_HELD_BYTES", 50_000)
     topic = await led_by_one(nodes, wire)
     await roll(nodes, topic, 2)
     _, may_arrive = delay_forwarding(nodes[0], monkeypatch)
     for _ in range(100):
         wire.send(produce(topic, batch_of(bytes(10_000)), acks=0), 9)
     await until(lambda: any(not each._is_reading for each in nodes[0].listener.connections))
-    assert 50_000 < nodes[0].led.hand_overs.held_bytes < 65_000
+    assert 50_000 < nodes[0].led.batch_forwarder.held_bytes < 65_000
     may_arrive.set()
     assert await latest(wire, topic) == (0, 100)
 

@@ -9,9 +9,9 @@ from support.disks.crash_disk import CrashDisk
 from support.segments.segment_stores import a_partition, a_store, append, append_durably, batch, read_all, values
 
 from walrusmq.protocol.records.header import pack_place
-from walrusmq.protocol.records.scan import DamagedLog
-from walrusmq.segments.log import damage
-from walrusmq.segments.log.damage import ByteRange, find_damage
+from walrusmq.protocol.records.scan import CorruptLog
+from walrusmq.segments.log import corruption
+from walrusmq.segments.log.corruption import ByteRange, find_corruption
 from walrusmq.segments.log.scanner import LogPlace, scan_log
 
 PLACE = LogPlace(first_offset=0, leader_epoch=3)
@@ -38,8 +38,8 @@ def stretches(log: bytes) -> list[ByteRange]:
     try:
         for _, header in scan_log(read, 0, len(log), 0, PLACE):
             next_offset = header.last_offset + 1
-    except DamagedLog as found:
-        return find_damage(read, found.position, len(log), next_offset, PLACE)
+    except CorruptLog as found:
+        return find_corruption(read, found.position, len(log), next_offset, PLACE)
     return []
 
 
@@ -70,7 +70,7 @@ def test_a_log_that_was_cut_anywhere_has_a_torn_tail_and_no_damage() -> None:
 
 
 def test_the_search_gives_up_after_too_many_fake_batches(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(damage, "MAX_FALSE_BATCHES", 5)
+    monkeypatch.setattr(corruption, "MAX_FALSE_BATCHES", 5)
     log, starts = a_log(*(b"%d" % number for number in range(9)))
     wrong = bytearray(log)
     for start in starts[1:8]:
@@ -161,6 +161,6 @@ async def test_data_after_a_hole_left_by_a_power_loss_is_set_aside(
 def test_a_power_cut_after_a_repair_leaves_the_old_log_or_the_new(tmp_path: Path, seed: int) -> None:
     disk, log = CrashDisk(tmp_path, seed), tmp_path / "log"
     log.write_bytes(b"good BAD good")
-    damage.remove_ranges(disk, str(log), [ByteRange(5, 9)], str(tmp_path / "kept"))
+    corruption.remove_ranges(disk, str(log), [ByteRange(5, 9)], str(tmp_path / "kept"))
     disk.power_on()
     assert log.read_bytes() in (b"good BAD good", b"good good")

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Never, TypeVar
 
-from walrusmq.broker.object_store.bucket import Bucket, Listed, ObjectMissing, Refused, StoreError, Throttled
+from walrusmq.broker.object_store.bucket import Bucket, ListedObject, ObjectMissing, Refused, StoreError, Throttled
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.log_budget import LogInterval
 
@@ -27,7 +27,7 @@ LAST_RETRY_S = 5.0
 REPORT_S = 30.0
 
 
-class PatientBucket:
+class RetryingBucket:
     """A read-only `Bucket` that repeats a failed request for a while. A missing object or a refusal is final."""
 
     def __init__(self, bucket: Bucket) -> None:
@@ -51,8 +51,8 @@ class PatientBucket:
     async def size_of(self, key: str) -> int:
         return await self._repeat(partial(self._bucket.size_of, key))
 
-    async def list(self, prefix: str) -> AsyncIterator[Sequence[Listed]]:
-        async def whole() -> Sequence[Sequence[Listed]]:
+    async def list(self, prefix: str) -> AsyncIterator[Sequence[ListedObject]]:
+        async def whole() -> Sequence[Sequence[ListedObject]]:
             return [some async for some in self._bucket.list(prefix)]
 
         for some in await self._repeat(whole):
@@ -82,8 +82,8 @@ class PatientBucket:
             except StoreError as error:
                 if isinstance(error, Throttled):
                     self._has_answered = True
-                patience_s = THROTTLED_S if isinstance(error, Throttled) else FAILING_S
-                if not self._has_answered or loop.time() - began_s >= patience_s:
+                retry_for_s = THROTTLED_S if isinstance(error, Throttled) else FAILING_S
+                if not self._has_answered or loop.time() - began_s >= retry_for_s:
                     raise
 
                 if self._warnings.admit(loop.time()):

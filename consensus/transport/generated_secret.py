@@ -34,7 +34,7 @@ OWNER_ONLY = 0o600
 _CONTENT = re.compile(rb"([0-9a-f]{%d})\n" % (2 * SECRET_BYTES))
 
 
-class MadeSecret(Secret):
+class GeneratedSecret(Secret):
     """A generated secret. All nodes adopt the secret of the lowest node id. Once true, `is_required` stays true."""
 
     __slots__ = ("_folder", "_proven", "is_protected", "is_required", "needs_same_user", "path")
@@ -75,7 +75,7 @@ class MadeSecret(Secret):
         """
         self.needs_same_user = self.is_protected
 
-    def excuses(self, *, is_member: bool) -> bool:
+    def exempts(self, *, is_member: bool) -> bool:
         return not self.is_required and (is_member or not self.is_protected)
 
     def of_acceptor(self, path: str | None, mark: bytes, nonce: bytes, *, is_joining: bool) -> Secret:

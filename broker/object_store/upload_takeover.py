@@ -15,10 +15,10 @@ if TYPE_CHECKING:
     from walrusmq.broker.repair.transfers import SegmentName
     from walrusmq.runtime.time_slicer import Steps
 
-PATIENCE_S = 20.0
+TAKEOVER_DELAY_S = 20.0
 SLOW_BYTES_PER_S = 4 << 20
-"""Each holder ahead of this node gets `PATIENCE_S`, plus the time for an upload at this speed."""
-CHECKS_PER_PATIENCE = 4
+"""Each holder ahead of this node gets `TAKEOVER_DELAY_S`, plus the time for an upload at this speed."""
+CHECKS_PER_TAKEOVER_DELAY = 4
 
 
 class Rank(NamedTuple):
@@ -29,7 +29,7 @@ class Rank(NamedTuple):
     size_bytes: int
 
 
-class StandIns:
+class UploadTakeover:
     """Tracks how long this node has waited for other holders to upload each of the segments that it holds too."""
 
     def __init__(self) -> None:
@@ -39,7 +39,7 @@ class StandIns:
         """The segments for which this node has stopped waiting, and which it uploads itself."""
 
     def check_s(self) -> float:
-        return PATIENCE_S / CHECKS_PER_PATIENCE
+        return TAKEOVER_DELAY_S / CHECKS_PER_TAKEOVER_DELAY
 
     def watch(self, name: SegmentName, rank: Rank, now_s: float) -> None:
         self._since_s.setdefault(name, (rank, now_s))
@@ -57,7 +57,7 @@ class StandIns:
                 working.add(rank.before)
             elif now != rank or rank.before in working:
                 self._since_s[name] = now, now_s
-            elif now_s - since_s >= len(rank.before) * (PATIENCE_S + rank.size_bytes / SLOW_BYTES_PER_S):
+            elif now_s - since_s >= len(rank.before) * (TAKEOVER_DELAY_S + rank.size_bytes / SLOW_BYTES_PER_S):
                 found.append(name)
             yield
         return found

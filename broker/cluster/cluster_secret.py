@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import cached_property
 
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.consensus.transport.made_secret import SECRET_NAME, MadeSecret
+from walrusmq.consensus.transport.generated_secret import SECRET_NAME, GeneratedSecret
 from walrusmq.consensus.transport.secret import Secret
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -23,8 +23,8 @@ LAST_LEVEL_WITHOUT = 4
 WARN_AFTER_S = 10.0
 
 
-class Secrecy:
-    """A protected node always has a secret: the one in its settings, or else a `MadeSecret`."""
+class ClusterSecret:
+    """A protected node always has a secret: the one in its settings, or else a `GeneratedSecret`."""
 
     def __init__(self, parts: NodeParts) -> None:
         self._parts = parts
@@ -37,7 +37,7 @@ class Secrecy:
         if settings.cluster_secret is not None:
             return Secret(settings.cluster_secret.text)
         if settings.protection.is_on or os.path.exists(os.path.join(settings.data_dir, SECRET_NAME)):
-            return MadeSecret(settings.data_dir, is_protected=settings.protection.is_on)
+            return GeneratedSecret(settings.data_dir, is_protected=settings.protection.is_on)
         return None
 
     @property
@@ -47,7 +47,7 @@ class Secrecy:
 
     def distrust_caller(self) -> None:
         """Require the cluster that has dialed this empty node to run as the same user, since any user can dial."""
-        if isinstance(self.secret, MadeSecret):
+        if isinstance(self.secret, GeneratedSecret):
             self.secret.distrust_other_users()
 
     def require_if_proven(self, drop_unproven: Callable[[], None]) -> None:
@@ -55,7 +55,7 @@ class Secrecy:
         parts = self._parts
         secret = self.secret
         if (
-            not isinstance(secret, MadeSecret)
+            not isinstance(secret, GeneratedSecret)
             or secret.is_required
             or not secret.is_protected
             or parts.me.incarnation < 0

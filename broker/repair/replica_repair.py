@@ -1,4 +1,4 @@
-"""Handles a missing, truncated or damaged replica of a sealed segment on this node.
+"""Handles a missing, truncated or corrupt replica of a sealed segment on this node.
 
 A *holder* is a node that the metadata lists as having a replica. If another holder has the segment, this node removes
 itself from that list, and `Reconciler` then arranges for a new replica. If this node is the last holder, it asks all
@@ -51,8 +51,8 @@ MAX_LINES_PER_MINUTE = 20
 """A node that has lost its disk would otherwise log a line for each segment."""
 
 
-class Mending:
-    """Takes the next step for a damaged replica that the inventory has found.
+class ReplicaRepair:
+    """Takes the next step for a corrupt replica that the inventory has found.
 
     It gives records up only as the last holder, and only if no live node and no object store has them.
     """
@@ -80,7 +80,7 @@ class Mending:
             logger.log(level, f"{text}%s", *values, more)
 
     def is_given_up(self, name: SegmentName, segment: SealedSegment) -> bool:
-        """Whether readers must skip the segment's damaged and missing batches, instead of waiting for them."""
+        """Whether readers must skip the segment's corrupt and missing batches, instead of waiting for them."""
         return self._given_up.get(name) == segment
 
     def count_given_up(self) -> int:
@@ -110,7 +110,7 @@ class Mending:
             raise unreachable
         return False
 
-    async def mend(self, held: LocalSegment, *, has_bytes: bool, spare_generation: int | None) -> None:
+    async def repair(self, held: LocalSegment, *, has_bytes: bool, spare_generation: int | None) -> None:
         """Take the next step to repair a replica. Raises KafkaError, OSError.
 
         ``spare_generation`` is another generation of the segment that has a log here, as it may after a restore.
@@ -123,7 +123,7 @@ class Mending:
 
         sources = await self._other_sources(held)
         if not others:
-            await self._mend_last(held, has_bytes, spare_generation, sources)
+            await self._repair_last_replica(held, has_bytes, spare_generation, sources)
         elif not (has_bytes or spare_generation is not None or sources) or await self.is_held_elsewhere(held):
             await self._changes.record(held, others)
         elif all(map(self._image.is_live, others)):  # no replica is whole, so one node must gather what is left
@@ -160,7 +160,7 @@ class Mending:
             return
         await self._changes.record(current, [*current.segment.holders, *confirmed], confirmed)
 
-    async def take_back(self, held: LocalSegment, generation: int) -> None:
+    async def undo_salvage(self, held: LocalSegment, generation: int) -> None:
         """Undo a salvage with the older log that is here again, if that is whole. Raises KafkaError, OSError."""
         name = name_of(held)
         folder = self._transfers.folder_of(held)
@@ -200,7 +200,7 @@ class Mending:
             found = sources_of(held.segment, stray_logs(files, folder, sorted(logs)))
             own = stray_logs(files, folder, [(held.segment.id, held.segment.generation)]) if found else []
 
-            # An interrupted salvage begins again from the damaged log.
+            # An interrupted salvage begins again from the corrupt log.
             return [] if own and all(log.is_rewrite_of(held.segment) for log in found) else found + own
 
         return await self._transfers.run(name_of(held), find)
@@ -223,7 +223,7 @@ class Mending:
         if not (new.size_bytes or is_whole):
             return False
 
-        await self._record(held, new, confirmed, old.generation, is_damaged=not is_whole)
+        await self._record(held, new, confirmed, old.generation, is_corrupt=not is_whole)
         self.log(
             logging.WARNING if is_whole else logging.ERROR,
             "no live node has %s (%s), so offsets %d to %d were gathered from the logs before or after its merge%s",
@@ -235,7 +235,7 @@ class Mending:
         )
         return True
 
-    async def _mend_last(
+    async def _repair_last_replica(
         self, held: LocalSegment, has_bytes: bool, spare_generation: int | None, sources: list[StrayLog]
     ) -> None:
         name = name_of(held)
@@ -285,9 +285,9 @@ class Mending:
             partition.notify()
 
     async def _record(
-        self, held: LocalSegment, new: SealedSegment, confirmed: Answers, found: int, *, is_damaged: bool
+        self, held: LocalSegment, new: SealedSegment, confirmed: Answers, found: int, *, is_corrupt: bool
     ) -> None:
-        """Record what is left of a segment. Then set the log of generation ``found`` aside, if that is damaged."""
+        """Record what is left of a segment. Then set the log of generation ``found`` aside, if that is corrupt."""
         path = self._transfers.folder_of(held).file(new.id, LOG, found)
         self._store.resources.salvaged_logs.add(path)
         try:
@@ -296,11 +296,11 @@ class Mending:
             self._store.resources.salvaged_logs.discard(path)
 
         self._given_up.pop(name_of(held), None)
-        if is_damaged:
+        if is_corrupt:
             await self._set_aside(held, found)
 
     async def _set_aside(self, held: LocalSegment, generation: int) -> None:
-        work = partial(self._transfers.folder_of(held).set_aside_damaged, held.segment.id, generation)
+        work = partial(self._transfers.folder_of(held).set_aside_corrupt, held.segment.id, generation)
         with suppress(FileNotFoundError):  # it may have been missing, or retention may have removed it
             await self._transfers.run(name_of(held), work)
 
@@ -325,7 +325,7 @@ class Mending:
                 await self._set_aside(held, found)
             return False
 
-        await self._record(held, new, confirmed, found, is_damaged=unreadable_bytes > 0)
+        await self._record(held, new, confirmed, found, is_corrupt=unreadable_bytes > 0)
         if not unreadable_bytes and new.size_bytes >= old.size_bytes:
             logger.warning("%s (%s) is intact, and consumers get its records again", path, held.topic)
             return True

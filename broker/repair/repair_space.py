@@ -10,7 +10,7 @@ from walrusmq.broker.metadata.holders import is_gathered, live_holders
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.partitions.partition_sizes import holdings
+from walrusmq.broker.partitions.partition_sizes import total_replica_size
 from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.disk_space import DiskSpace
@@ -23,7 +23,7 @@ RECOUNT_S = 1.0
 """How long a count of the held bytes is reused, since counting takes a pass over all segments."""
 
 
-class RepairRoom:
+class RepairSpace:
     """Decides whether this node has room for another replica of a sealed segment.
 
     The last part of the disk is kept for new records. Only an urgent transfer may use it.
@@ -49,7 +49,9 @@ class RepairRoom:
 
         parts = self._parts
         if parts.clock.monotonic() > self._counted_s + RECOUNT_S:
-            held = await self._counting.outcome(None, partial(holdings, parts.image, self._store, parts.slicer))
+            held = await self._counting.outcome(
+                None, partial(total_replica_size, parts.image, self._store, parts.slicer)
+            )
             self._held_bytes = held.size_bytes
             self._counted_s = parts.clock.monotonic()
 

@@ -30,7 +30,7 @@ class _Proof(NamedTuple):
     renewed_s: float
 
 
-class SickNodes:
+class DiskFailures:
     """Tracks which nodes report a failing disk, and whether a majority has proven healthy.
 
     It works as soon as this node is Raft's leader, because a leader whose disk hangs can't apply any entries.
@@ -40,7 +40,7 @@ class SickNodes:
         self._awake = parts.awake
         self._proposer = parts.proposer
         self._heard_s: dict[int, float] = {}
-        self._sick: dict[int, _Report] = {}
+        self._reports: dict[int, _Report] = {}
         self._proof = _Proof(0, -inf)
         self._term = -1
         self._term_since_s = 0.0
@@ -49,13 +49,13 @@ class SickNodes:
         """Record what a heartbeat says about its node's disk."""
         self._heard_s[node_id] = now_s = self._awake.monotonic()
         if problem:
-            self._sick[node_id] = _Report(problem, now_s)
+            self._reports[node_id] = _Report(problem, now_s)
 
     def problems(self) -> dict[int, str]:
         """The disk problems that nodes have recently reported, by node id. Empty unless this node leads."""
         since_s = self._awake.monotonic() - RECENT_S
-        self._sick = {node_id: report for node_id, report in self._sick.items() if report.heard_s > since_s}
-        return {node_id: report.problem for node_id, report in self._sick.items()}
+        self._reports = {node_id: report for node_id, report in self._reports.items() if report.heard_s > since_s}
+        return {node_id: report.problem for node_id, report in self._reports.items()}
 
     def healthy_majority(self) -> set[int]:
         """The voters that have proven healthy, or an empty set if they don't form a majority.

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.object_store.stand_ins import PATIENCE_S, SLOW_BYTES_PER_S, Rank, StandIns
+from walrusmq.broker.object_store.upload_takeover import SLOW_BYTES_PER_S, TAKEOVER_DELAY_S, Rank, UploadTakeover
 from walrusmq.runtime.time_slicer import run_to_end
 
 SECOND, THIRD, LARGE = Rank((1,), 0), Rank((1, 2), 0), Rank((1,), 1000 * SLOW_BYTES_PER_S)
 
 
 def watching(ranks):
-    stand_ins = StandIns()
+    stand_ins = UploadTakeover()
     for name, rank in ranks.items():
         stand_ins.watch(name, rank, 0)
-    return lambda patiences: run_to_end(stand_ins.overdue(ranks.get, patiences * PATIENCE_S))
+    return lambda patiences: run_to_end(stand_ins.overdue(ranks.get, patiences * TAKEOVER_DELAY_S))
 
 
 def test_later_holders_and_larger_segments_wait_longer():

@@ -12,10 +12,10 @@ from support.waiting import until
 
 from walrusmq.broker.cluster import cluster
 from walrusmq.broker.cluster.errors import JoinRefused
-from walrusmq.consensus.transport import made_secret
+from walrusmq.consensus.transport import generated_secret
 from walrusmq.consensus.transport.errors import SecretNeeded, WrongSecret
+from walrusmq.consensus.transport.generated_secret import GeneratedSecret
 from walrusmq.consensus.transport.hello import AcceptorHello, DialerHello, HelloIdentity
-from walrusmq.consensus.transport.made_secret import MadeSecret
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.runtime.address import Address
 
@@ -31,7 +31,7 @@ def address(node):
 
 
 def are_closed(nodes):
-    return all(node.cluster.secrecy.is_required for node in nodes)
+    return all(node.cluster.cluster_secret.is_required for node in nodes)
 
 
 def are_connected(nodes):
@@ -47,7 +47,7 @@ async def test_protected_nodes_form_a_cluster_without_a_setting_and_share_a_priv
 
 async def test_only_whoever_can_read_the_secret_joins(tmp_path, monkeypatch):
     async with running_node(tmp_path / "ours", **ACLS) as ours:
-        monkeypatch.setattr(made_secret, "_read", lambda path, owner: None)  # as for another user of the machine
+        monkeypatch.setattr(generated_secret, "_read", lambda path, owner: None)  # as for another user of the machine
         for name, given in {"open": {}, "protected": ACLS, "guess": {"cluster_secret": "x" * 64}}.items():
             with pytest.raises(JoinRefused, match=r"has made a cluster\.secret"):
                 async with running_node(tmp_path / name, join=address(ours), **given):
@@ -63,7 +63,7 @@ async def test_a_running_cluster_gets_a_secret_node_by_node_and_then_requires_it
     async with three_nodes(tmp_path) as first, AsyncExitStack() as stack:
         nodes = list(first)
         for index in order:
-            assert not any(node.cluster.secrecy.is_required for node in nodes)
+            assert not any(node.cluster.cluster_secret.is_required for node in nodes)
             await nodes[index].stop()
             nodes[index] = await stack.enter_async_context(again(nodes[index], **ACLS))
             await until(lambda: are_connected(nodes))
@@ -85,7 +85,7 @@ async def test_a_new_protected_node_follows_only_a_call_from_its_owners_protecte
         monkeypatch.setattr(cluster, "wait_for_cluster", called)
         monkeypatch.setattr("walrusmq.broker.assembly.startup.listening_time_s", lambda settings: 1.0)
         with monkeypatch.context() as patch:
-            patch.setattr(made_secret.system, "user_id", lambda: os.geteuid() + 1)
+            patch.setattr(generated_secret.system, "user_id", lambda: os.geteuid() + 1)
             with pytest.raises(JoinRefused, match=r"cluster\.secret"):
                 async with running_node(tmp_path / "of another user", **ACLS):
                     pass
@@ -108,13 +108,13 @@ def greet(dialers, acceptors):
 def test_members_that_cannot_read_each_others_files_go_on_until_the_secret_is_required(tmp_path):
     for name in "12":
         (tmp_path / name).mkdir()
-    one, two = (MadeSecret(str(tmp_path / name), is_protected=True) for name in "12")
+    one, two = (GeneratedSecret(str(tmp_path / name), is_protected=True) for name in "12")
     os.chmod(one.path, 0o644)  # a file that others can read proves nothing
     assert greet(two, one) == greet(None, one) == greet(two, None) == (False, False)
     two.require()
     with pytest.raises(WrongSecret):
         greet(two, one)
     with pytest.raises(SecretNeeded):
-        greet(None, MadeSecret(str(tmp_path / "2"), is_protected=True))
+        greet(None, GeneratedSecret(str(tmp_path / "2"), is_protected=True))
     os.chmod(one.path, 0o600)
     assert greet(two, one) == (True, True)

@@ -1,6 +1,6 @@
-"""Finds damaged ranges in the middle of a log, and moves them aside so that readers skip them.
+"""Finds corrupt ranges in the middle of a log, and moves them aside so that readers skip them.
 
-A log is batches back to back. A write that was cut short leaves a torn tail, with nothing after it. Damage is
+A log is batches back to back. A write that was cut short leaves a torn tail, with nothing after it. Corruption is
 different: a bit has flipped or a sector is gone, and the batches after it are intact.
 """
 
@@ -16,7 +16,7 @@ from typing import NamedTuple
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, MIN_BATCH_LENGTH
-from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
+from walrusmq.protocol.records.scan import CorruptLog, Read, scan_verified
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import UNFINISHED, opened, write_exactly
 from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET
@@ -46,28 +46,28 @@ class ByteRange(NamedTuple):
 
 
 def scan_intact(read: Read, end: int, place: LogPlace) -> Iterator[tuple[int, BatchHeader]]:
-    """Like `scan_log` for a whole log, but skip what is damaged. Raises OSError."""
-    return _scan_past_damage(read, 0, end, place.first_offset, place, [])
+    """Like `scan_log` for a whole log, but skip what is corrupt. Raises OSError."""
+    return _scan_past_corruption(read, 0, end, place.first_offset, place, [])
 
 
-def find_damage(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> list[ByteRange]:
-    """Find the damaged ranges that are followed by intact batches, from the `position` where a scan stopped.
+def find_corruption(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> list[ByteRange]:
+    """Find the corrupt ranges that are followed by intact batches, from the `position` where a scan stopped.
 
     If there are none, the log ends in a torn tail. Raises OSError.
     """
     ranges: list[ByteRange] = []
-    for _ in _scan_past_damage(read, position, end, next_offset, place, ranges):
+    for _ in _scan_past_corruption(read, position, end, next_offset, place, ranges):
         pass
     return ranges
 
 
 def describe_missing(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> str:
-    """Name the offsets that are lost to the damage starting at `position`, as in "offsets 3 to 5, 9".
+    """Name the offsets that are lost to the corruption starting at `position`, as in "offsets 3 to 5, 9".
 
     Raises OSError.
     """
     missing = []
-    for at, header in _scan_past_damage(read, position, end, next_offset, place, []):
+    for at, header in _scan_past_corruption(read, position, end, next_offset, place, []):
         if at > position and header.base_offset > next_offset:
             missing.append((next_offset, header.base_offset - 1))
         position = at + header.size_bytes
@@ -83,24 +83,24 @@ def describe_missing(read: Read, position: int, end: int, next_offset: int, plac
     return f"{'offset' if missing[0][0] == missing[-1][1] else 'offsets'} {', '.join(names)}"
 
 
-def _scan_past_damage(
+def _scan_past_corruption(
     read: Read, position: int, end: int, next_offset: int, place: LogPlace, skipped: list[ByteRange]
 ) -> Iterator[tuple[int, BatchHeader]]:
     """Yield the intact batches at or after `position`, and add the ranges between them to `skipped`."""
     while position < end:
-        # Skipped damage leaves a gap in the offsets, so the first batch after it may have any later offset.
-        after_damage = place._replace(gaps=None, max_last_gap_offset=sys.maxsize) if skipped else place
+        # Skipped corruption leaves a gap in the offsets, so the first batch after it may have any later offset.
+        after_corruption = place._replace(gaps=None, max_last_gap_offset=sys.maxsize) if skipped else place
         try:
-            _, first = next(scan_log(read, position, end, next_offset, after_damage))
+            _, first = next(scan_log(read, position, end, next_offset, after_corruption))
             for at, header in scan_log(read, position, end, first.base_offset, place):
                 yield at, header
                 next_offset = header.last_offset + 1
             return
-        except DamagedLog as damage:
-            following = next_whole_batch(read, damage.position, end, next_offset, place)
+        except CorruptLog as corruption:
+            following = next_whole_batch(read, corruption.position, end, next_offset, place)
             if following is None:
                 return
-            skipped.append(ByteRange(damage.position, following))
+            skipped.append(ByteRange(corruption.position, following))
             position = following
 
 
@@ -118,26 +118,26 @@ def may_be_unwritten(read: Read, bad: ByteRange) -> bool:
 
 
 def next_whole_batch(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> int | None:
-    """The start of the next intact batch after the damaged one at `position`, or `end` if the search gave up.
+    """The start of the next intact batch after the corrupt one at `position`, or `end` if the search gave up.
 
-    A record's value may itself contain a batch. So a match inside the damaged batch counts only if the damage is in
+    A record's value may itself contain a batch. So a match inside the corrupt batch counts only if the corruption is in
     that batch's length field. The checksum doesn't cover that field, so it is then valid for the bytes up to the match.
     """
-    damaged = parse_header(read(HEADER_BYTES, position)) if end - position >= HEADER_BYTES else None
+    corrupt = parse_header(read(HEADER_BYTES, position)) if end - position >= HEADER_BYTES else None
     claimed_end = position
-    if damaged is not None and (_fits(damaged, next_offset, place) or is_whole(read, position, end)):
-        claimed_end = position + damaged.size_bytes
+    if corrupt is not None and (_fits(corrupt, next_offset, place) or is_whole(read, position, end)):
+        claimed_end = position + corrupt.size_bytes
 
     false_batches = 0
     checksum = 0
     summed = position + CRC_COVERS_FROM
     for at, header in _candidates(read, position + 1, end, next_offset, place):
-        if at < claimed_end and damaged is not None:
-            if header.base_offset <= damaged.last_offset or at < summed:
+        if at < claimed_end and corrupt is not None:
+            if header.base_offset <= corrupt.last_offset or at < summed:
                 continue
             checksum = _checksum(read, summed, at, checksum)
             summed = at
-            if checksum != damaged.crc:
+            if checksum != corrupt.crc:
                 continue
 
         if is_whole(read, at, end):
@@ -166,7 +166,7 @@ def _candidates(
     patterns = {re.escape(_EPOCH_AND_MAGIC.pack(epoch, CURRENT_MAGIC)) for epoch in epochs}
     yield from _matches(read, position, end, next_offset, place, b"|".join(sorted(patterns)))
 
-    # An upgrade or a restore may have changed the segment's epoch. If the first header is damaged too, the epoch in the
+    # An upgrade or a restore may have changed the segment's epoch. If the first header is corrupt too, the epoch in the
     # batches is unknown, so try every plausible value.
     if place.max_other_epoch > 0 and next_offset == place.first_offset:
         for at, header in _matches(read, position, end, next_offset, place, _SMALL_EPOCH_AND_MAGIC):
@@ -204,7 +204,7 @@ def is_whole(read: Read, position: int, end: int) -> bool:
     """Whether a batch that matches its checksum begins at `position`, whatever its offset and epoch."""
     try:
         next(scan_verified(read, position, end))
-    except DamagedLog:
+    except CorruptLog:
         return False
     return True
 

@@ -51,8 +51,8 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.backoff import doubling_pauses_s
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.leader.preparation import RecordsOutOfTime, RecordsWithoutKey
-from walrusmq.segments.leader.queued_batches import HandedOver, QueuedBatch
+from walrusmq.segments.leader.preparation import RecordsWithoutKey, TimestampsOutOfRange
+from walrusmq.segments.leader.queued_batches import BatchToForward, QueuedBatch
 from walrusmq.segments.leader.tickets import MARKER, Origin, Ticket
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log.producers import REFUSAL_MS, comes_after
@@ -111,7 +111,7 @@ class _Gap(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class _Flight:
+class _InFlightBatches:
     """The batches of one lane that are in one request."""
 
     lane: _Lane
@@ -125,11 +125,11 @@ class _Flight:
 class _Request:
     """Flights of different lanes to one leader. More may join until it is sent, in the next iteration of the loop."""
 
-    flights: list[_Flight] = field(default_factory=list)
+    flights: list[_InFlightBatches] = field(default_factory=list)
     batches: int = 0
     size_bytes: int = 0
 
-    def has_room_for(self, flight: _Flight) -> bool:
+    def has_room_for(self, flight: _InFlightBatches) -> bool:
         return (
             len(self.flights) < MAX_PARTITIONS
             and self.batches + len(flight.batches) <= MAX_BATCHES
@@ -143,7 +143,7 @@ class _Lane:
 
     key: Key
     waiting: deque[QueuedBatch] = field(default_factory=deque)
-    flights: deque[_Flight] = field(default_factory=deque)
+    flights: deque[_InFlightBatches] = field(default_factory=deque)
     refused: dict[int, list[tuple[QueuedBatch, KafkaError]]] = field(default_factory=dict)
     """By sender: the batches that the leader has refused. They are resent once nothing is in flight."""
     leader: int = -1
@@ -176,7 +176,7 @@ class _Load:
         return self.requests >= MAX_REQUESTS_PER_NODE or self.size_bytes >= MAX_BYTES_PER_NODE
 
 
-class Forwarded:
+class ForwardedBatches:
     """One sender's forwarded batches that have no outcome yet."""
 
     __slots__ = ("checked_index", "counts", "settled")
@@ -208,7 +208,7 @@ class BatchForwarder:
         Its batches then wait here, because an error would make clients back off for longer than the failover takes.
         """
 
-        self.forwarded: dict[int, Forwarded] = {}
+        self.forwarded: dict[int, ForwardedBatches] = {}
         """The unfinished batches of each sender."""
         self.held_bytes = 0
         self.requests: Counter[int] = Counter()
@@ -231,7 +231,7 @@ class BatchForwarder:
         """Whether senders must be slowed down."""
         return self.held_bytes > MAX_HELD_BYTES
 
-    def begin(self, partition: Partition, waiting: Iterable[HandedOver]) -> None:
+    def begin(self, partition: Partition, waiting: Iterable[BatchToForward]) -> None:
         """Forward the batches that were queued when this node stopped leading the partition."""
         key = partition.topic_id, partition.index
         self.earlier.remember_refusals(partition)
@@ -245,7 +245,7 @@ class BatchForwarder:
             lane = self._lanes[key] = _Lane(key)
 
         if batch.sender not in self.forwarded:
-            self.forwarded[batch.sender] = Forwarded()
+            self.forwarded[batch.sender] = ForwardedBatches()
         counts = self.forwarded[batch.sender].counts
         counts[key] = counts.get(key, 0) + 1
         self.held_bytes += batch.size + BATCH_OVERHEAD_BYTES
@@ -326,8 +326,8 @@ class BatchForwarder:
             self._refuse_waiting(lane, NotLeaderOrFollower("the partition's leader is down: nothing was written"))
         return False
 
-    def _next_flight(self, lane: _Lane) -> _Flight:
-        flight = _Flight(lane)
+    def _next_flight(self, lane: _Lane) -> _InFlightBatches:
+        flight = _InFlightBatches(lane)
         while lane.waiting and len(flight.batches) < MAX_BATCHES:
             if flight.batches and flight.size_bytes + lane.waiting[0].size > MAX_BYTES:
                 break
@@ -341,7 +341,7 @@ class BatchForwarder:
                 flight.size_bytes += batch.size
         return flight
 
-    def _add_to_request(self, flight: _Flight, load: _Load) -> None:
+    def _add_to_request(self, flight: _InFlightBatches, load: _Load) -> None:
         """Add a flight to an unsent request of the same senders, or else to a new one.
 
         Requests are sent in the order in which they were made. So if the lane's previous flight is unsent, the new
@@ -354,7 +354,7 @@ class BatchForwarder:
         if request is None or not may_join or not request.has_room_for(flight):
             request = load.unsent[senders] = _Request()
             load.requests += 1
-            self._tasks.run(self._fly(lane.leader, senders, request), "forwarding batches")
+            self._tasks.run(self._forward_request(lane.leader, senders, request), "forwarding batches")
 
         lane.flights.append(flight)
         request.flights.append(flight)
@@ -362,7 +362,7 @@ class BatchForwarder:
         request.size_bytes += flight.size_bytes
         load.size_bytes += flight.size_bytes
 
-    async def _fly(self, leader: int, senders: frozenset[int], request: _Request) -> None:
+    async def _forward_request(self, leader: int, senders: frozenset[int], request: _Request) -> None:
         load = self._loads[leader]
         if load.unsent.get(senders) is request:
             del load.unsent[senders]
@@ -382,7 +382,7 @@ class BatchForwarder:
         for flight in request.flights:
             self._advance(flight.lane)
 
-    async def _outcomes(self, leader: int, flights: list[_Flight]) -> list[Sequence[Outcome]]:
+    async def _outcomes(self, leader: int, flights: list[_InFlightBatches]) -> list[Sequence[Outcome]]:
         """Send one request, and return the outcomes of each flight's batches."""
         for flight in flights:
             flight.is_sent = True
@@ -521,14 +521,14 @@ def _place_in_sequence(batch: QueuedBatch) -> tuple[tuple[int, int, int], int] |
     return (batch.sender, header.producer_id, header.producer_epoch), header.base_sequence
 
 
-def _request_for(flights: list[_Flight]) -> HandOverBatchesRequest:
+def _request_for(flights: list[_InFlightBatches]) -> HandOverBatchesRequest:
     """Build a request. A single flight goes in the top-level fields, which nodes of any feature level can read."""
     if len(flights) == 1:
         return _part(HandOverBatchesRequest, flights[0])
     return HandOverBatchesRequest(partitions=[_part(PartitionBatches, flight) for flight in flights])
 
 
-def _part(kind: type[Part], flight: _Flight) -> Part:
+def _part(kind: type[Part], flight: _InFlightBatches) -> Part:
     lane = flight.lane
     return kind(
         topic_id=lane.key[0],
@@ -560,7 +560,7 @@ def origin_of(message: HandedOverBatch) -> Origin | None:
     return Origin(sent.transactional_id, sent.adds_partition, ticket)
 
 
-def _outcomes_in(answer: _Answer, flight: _Flight) -> Sequence[Outcome]:
+def _outcomes_in(answer: _Answer, flight: _InFlightBatches) -> Sequence[Outcome]:
     if not answer.error_code:
         return [_outcome(outcome) for outcome in answer.outcomes]
     error = error_for(answer.error_code, answer.error_message or "")
@@ -574,5 +574,5 @@ def _outcome(reported: BatchOutcome) -> Outcome:
         return Appended(reported.base_offset, reported.end_offset, reported.log_append_time_ms, acknowledged=True)
     if not reported.record_faults:
         return error_for(reported.error_code, reported.error_message or "")
-    kind = RecordsOutOfTime if reported.error_code == InvalidTimestamp.code else RecordsWithoutKey
+    kind = TimestampsOutOfRange if reported.error_code == InvalidTimestamp.code else RecordsWithoutKey
     return kind(reported.error_message or "", {fault.place: fault.text or "" for fault in reported.record_faults})

@@ -15,7 +15,7 @@ from support.timing.clocks import pausable
 from support.waiting import until
 
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.partitions import hand_overs
+from walrusmq.broker.partitions import batch_forwarder
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.hand_over_batches import (
@@ -45,7 +45,7 @@ class Stage:
         image: Any = SimpleNamespace(topics={TOPIC_ID: topic}, applied_index=1, has_leader=lambda _: self.has_leader)
         image.supports = lambda feature: feature.level <= feature_level
         awake = AwakeClock(asyncio.get_running_loop().time, MAX_STEP_S)
-        self.lanes = hand_overs.BatchForwarder(image, self._ask, Mock(), lambda _: self.is_failing_over, awake)
+        self.lanes = batch_forwarder.BatchForwarder(image, self._ask, Mock(), lambda _: self.is_failing_over, awake)
 
     def _ask(self, node_id: int, request: Any, timeout_ms: float) -> asyncio.Future[Any]:
         parts = request.partitions or [request]
@@ -171,7 +171,7 @@ async def test_batches_wait_for_a_failover_but_not_for_a_leader_that_is_down() -
 
 
 async def test_the_client_gets_the_error_if_no_node_takes_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hand_overs, "MAX_UNCONNECTED_TRIES", 1)
+    monkeypatch.setattr(batch_forwarder, "MAX_UNCONNECTED_TRIES", 1)
     stage = Stage()
     await stage.send(0, 1)
     await stage.fail(PeerUnreachable("cut off"))
@@ -183,7 +183,7 @@ async def test_the_client_gets_the_error_if_no_node_takes_a_batch(monkeypatch: p
 async def test_lanes_take_turns_while_a_leader_has_all_the_requests_that_it_may(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(hand_overs, "MAX_REQUESTS_PER_NODE", 1)
+    monkeypatch.setattr(batch_forwarder, "MAX_REQUESTS_PER_NODE", 1)
     stage = Stage()
     for number, partition in enumerate((0, 1, 0, 2)):
         await stage.send(number, partition=partition)
@@ -206,7 +206,7 @@ async def test_the_partitions_of_one_sender_share_a_request_if_all_nodes_can_rea
     monkeypatch: pytest.MonkeyPatch, senders: tuple[int, ...], feature_level: int, max_partitions: int,
     requests: list[list[int]],
 ) -> None:  # fmt: skip
-    monkeypatch.setattr(hand_overs, "MAX_PARTITIONS", max_partitions)
+    monkeypatch.setattr(batch_forwarder, "MAX_PARTITIONS", max_partitions)
     stage = Stage(feature_level)
     for partition, sender in enumerate(senders):
         stage.forward(0, partition, sender)
@@ -231,7 +231,7 @@ async def test_only_the_refused_partition_of_a_shared_request_is_sent_again() ->
 async def test_a_flight_does_not_join_a_request_that_leaves_before_its_lanes_earlier_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(hand_overs, "MAX_BATCHES", 2)
+    monkeypatch.setattr(batch_forwarder, "MAX_BATCHES", 2)
     stage = await with_two_in_flight()
     stage.forward(0, partition=1, sender=1)
     for sequence, sender in ((3, 1), (4, 2), (5, 1)):
