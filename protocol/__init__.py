@@ -5,5 +5,6 @@
   ``decoder_compiler`` and ``encoder_compiler`` generate with the help of ``compiler``. ``packed`` skips repeated work.
 - Around a message: ``frames``, and ``foreign`` for other protocols that arrive by mistake.
 - ``records`` has record batches. ``error_codes`` and ``errors`` have Kafka's errors, as numbers and as exceptions.
+- ``member_data`` decodes the subscriptions and assignments of classic groups.
 - ``acls`` and ``scram`` are what clients and broker share of authorization and authentication.
 """

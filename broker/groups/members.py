@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import struct
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -13,14 +12,13 @@ from typing import NamedTuple
 from walrusmq.broker.coordination.effects import Pause
 from walrusmq.broker.groups.causes import Change
 from walrusmq.broker.metadata.config_changes import MAX_GROUP_ID_LENGTH
-from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import (
     GroupMaxSizeReached,
     InvalidGroupId,
     InvalidRequest,
     InvalidSessionTimeout,
-    MalformedMessage,
 )
+from walrusmq.protocol.member_data import VERSION_PREFIX, try_decode_common_fields
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
 from walrusmq.runtime.fair_share import FairBudget
 
@@ -103,19 +101,12 @@ class ClassicMember:
 
 def topics_of(metadata: bytes) -> list[str] | None:
     """The topics in a consumer's metadata, or None if it can't be parsed. Clients may put any bytes there."""
-    if len(metadata) < 2:
-        return None
-    (version,) = struct.unpack_from(">h", metadata)
-    if version < 0:
+    subscription = try_decode_common_fields(ConsumerProtocolSubscription, metadata)
+    if subscription is None:
         return None
 
-    try:
-        # later versions only add fields at the end, which Kafka ignores here too
-        subscription, _ = codec(ConsumerProtocolSubscription, 0).decode(memoryview(metadata), 2)
-    except MalformedMessage:
-        return None
-    topics: list[str] = subscription.topics
-    return topics
+    (version,) = VERSION_PREFIX.unpack_from(metadata)
+    return subscription.topics if version >= 0 else None
 
 
 class GroupsMemory(FairBudget):

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.monitoring.busy_clients import describe_load
 from walrusmq.broker.monitoring.load import LoadWatch
-from walrusmq.broker.monitoring.unmoved_offsets import UNMOVED_MS, find_unmoved_offsets
+from walrusmq.broker.monitoring.unmoved_offsets import find_unmoved_offsets
 from walrusmq.broker.server.client_activity import OneRecordConnection
 from walrusmq.protocol.acls import Operation, ResourceType
 from walrusmq.protocol.messages.clients import (
+    UNMOVED_MS,
     ClientConnection,
     ClientQuery,
     ClientReport,
@@ -192,4 +193,4 @@ def _find_flapping_groups(coordinator: GroupCoordinator, access: Access, report:
                 FlappingGroup(group_id=group_id, rounds=history.rounds, during_ms=during_ms, cause=history.last_cause)
             )
         yield
-    report.flapping_groups = nsmallest(MAX_TROUBLES, found, lambda each: -each.rounds)
+    report.flapping_groups = nsmallest(MAX_TROUBLES, found, lambda group: -group.rounds)

@@ -5,9 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.groups.members import ClassicMember
-from walrusmq.protocol.codec import codec
-from walrusmq.protocol.errors import KafkaError, MalformedMessage
-from walrusmq.protocol.messages.clients import ClientReport, PartitionOwner, UncommittedTopic, UnmovedOffsets
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.member_data import try_decode_common_fields
+from walrusmq.protocol.messages.clients import (
+    UNMOVED_MS,
+    ClientReport,
+    PartitionOwner,
+    UncommittedTopic,
+    UnmovedOffsets,
+)
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolAssignment
 from walrusmq.runtime.log_budget import shortened
 from walrusmq.runtime.time_slicer import Steps
@@ -19,13 +25,10 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.security.authorizer import Access
 
-#: An offset counts as unmoved after this long. Clients commit every 5 seconds by default, or after each poll.
-UNMOVED_MS = 60_000
 #: The limit on the offsets and topics in a report. Further groups are only counted.
 MAX_UNMOVED_OFFSETS = 20_000
 #: A larger assignment would take too long to decode, so its member isn't named.
 MAX_ASSIGNMENT_BYTES = 65_536
-VERSION_BYTES = 2
 
 
 def find_unmoved_offsets(
@@ -118,11 +121,10 @@ def _assigned(member: ClassicMember | ConsumerMember, image: ClusterImage) -> di
 
 def _decoded(assignment: bytes) -> dict[str, set[int]]:
     """Empty if it can't be read: a group's leader may put any bytes there."""
-    if not VERSION_BYTES < len(assignment) <= MAX_ASSIGNMENT_BYTES:
+    if len(assignment) > MAX_ASSIGNMENT_BYTES:
         return {}
 
-    try:
-        decoded, _ = codec(ConsumerProtocolAssignment, 0).decode(memoryview(assignment), VERSION_BYTES)
-    except MalformedMessage:
+    decoded = try_decode_common_fields(ConsumerProtocolAssignment, assignment)
+    if decoded is None:
         return {}
     return {assigned.topic: set(assigned.partitions) for assigned in decoded.assigned_partitions}

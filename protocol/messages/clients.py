@@ -6,6 +6,8 @@ from walrusmq.protocol.primitives import Array, Bool, Float64, Int16, Int32, Int
 from walrusmq.protocol.schema import field, struct
 
 NO_NODE = -1
+#: An offset counts as unmoved after this long. Clients commit every 5 seconds by default, or after each poll.
+UNMOVED_MS = 60_000
 
 
 @struct

@@ -16,6 +16,7 @@ from walrusmq.cli.topics import existing
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.findings import wording
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.clients import UNMOVED_MS
 
 if TYPE_CHECKING:
     from walrusmq.client import Admin, Record, TopicPartition
@@ -23,8 +24,6 @@ if TYPE_CHECKING:
 
 OBSERVE_S = 7
 """Longer than the five seconds between the automatic commits of most clients."""
-MIN_STUCK_S = 60
-"""The nodes report an offset as unmoved after this long."""
 MAX_CELL_CHARACTERS = 200
 CANNOT_TELL = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
 """Only WalrusMQ knows how long an offset hasn't moved, and tells only those who may describe the cluster."""
@@ -87,7 +86,7 @@ async def long_stuck(
     from walrusmq.client.admin_clients import ask_about_clients, serving_nodes
     from walrusmq.protocol.messages.clients import ClientQuery
 
-    old = {where for where, age_s in ages_s.items() if age_s >= MIN_STUCK_S}
+    old = {where for where, age_s in ages_s.items() if age_s >= UNMOVED_MS / 1000}
     if group is None or not group.members or not old:
         return set()
 

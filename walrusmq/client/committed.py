@@ -6,15 +6,14 @@ It also decodes the assignments of a classic group's members.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from struct import Struct
 from typing import NamedTuple
 
 from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.errors import BrokerError, check, the_one
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
-from walrusmq.protocol.codec import codec
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.member_data import VERSION_PREFIX, decode_member_data
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolAssignment
 from walrusmq.protocol.messages.offset_commit import (
     NOT_LIVE,
@@ -36,8 +35,6 @@ from walrusmq.protocol.messages.offset_fetch import (
     OffsetFetchResponse,
 )
 
-_VERSION = Struct(">h")
-LATEST_ASSIGNMENT = 3
 FIRST_VERSION_WITH_IDS = 10
 """The first version of OffsetCommit that identifies topics by id."""
 
@@ -212,11 +209,10 @@ async def send_commit(
 
 def decode_assignment(data: bytes) -> tuple[TopicPartition, ...]:
     """A member's partitions. Empty if the group uses another protocol, or the member has no assignment yet."""
-    if len(data) < _VERSION.size:
+    if len(data) < VERSION_PREFIX.size:
         return ()
 
-    version = min(_VERSION.unpack_from(data)[0], LATEST_ASSIGNMENT)
-    assignment, _ = codec(ConsumerProtocolAssignment, version).decode(data, _VERSION.size)
+    assignment = decode_member_data(ConsumerProtocolAssignment, data)
     return tuple(
         TopicPartition(assigned.topic, number)
         for assigned in assignment.assigned_partitions

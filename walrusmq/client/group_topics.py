@@ -6,13 +6,10 @@ from typing import Any
 
 from walrusmq.client.descriptions import CONSUMER_PROTOCOLS
 from walrusmq.client.errors import check, the_one
-from walrusmq.protocol.codec import codec
-from walrusmq.protocol.errors import MalformedMessage
+from walrusmq.protocol.member_data import try_decode_common_fields
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
-
-VERSION_BYTES = 2
 
 
 async def subscribed_topics(admin: Any, group: str, protocol: str | None) -> set[str] | None:
@@ -54,12 +51,8 @@ def _of_classic_group(described: Any) -> set[str] | None:
         return topics
 
     for member in described.members:
-        if len(member.member_metadata) <= VERSION_BYTES:  # as during a rebalance
-            return None
-
-        try:  # later versions only add fields at the end
-            subscription, _ = codec(ConsumerProtocolSubscription, 0).decode(member.member_metadata, VERSION_BYTES)
-        except MalformedMessage:
+        subscription = try_decode_common_fields(ConsumerProtocolSubscription, member.member_metadata)
+        if subscription is None:  # as during a rebalance
             return None
         topics.update(subscription.topics)
 

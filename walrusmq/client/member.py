@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Sequence
-from struct import Struct
 
 from walrusmq.client.assignors import ASSIGNORS, COOPERATIVE, Counts, Subscription
 from walrusmq.client.committed import by_topic, decode_assignment
@@ -17,6 +16,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import MalformedMessage
+from walrusmq.protocol.member_data import VERSION_PREFIX, decode_member_data
 from walrusmq.protocol.messages import consumer_protocol
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest
@@ -39,7 +39,6 @@ DEFAULT_ASSIGNORS = ("cooperative-sticky",)
 DEFAULT_SESSION_TIMEOUT_MS = 30_000
 VERSION = 3
 """The version of subscriptions and assignments. Other members may use older ones."""
-_VERSION = Struct(">h")
 
 LOST = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION})
 """These errors mean that the group has dropped this member."""
@@ -114,7 +113,7 @@ class Membership:
         )
         if assignor == STICKY and self._last_assignment.generation != NO_GENERATION:
             subscription.user_data = codec(StickyUserData, 1).encode(self._last_assignment)
-        return _VERSION.pack(VERSION) + codec(ConsumerProtocolSubscription, VERSION).encode(subscription)
+        return VERSION_PREFIX.pack(VERSION) + codec(ConsumerProtocolSubscription, VERSION).encode(subscription)
 
     def has_superseded(self, generation: int) -> bool:
         """Whether our own join may have ended this generation while another request was in flight."""
@@ -211,8 +210,7 @@ class Membership:
 
 def _subscription(member: JoinGroupResponseMember, assignor: str) -> Subscription:
     """Decode another member's subscription. Its version may be older, or newer than ours."""
-    version = min(_VERSION.unpack_from(member.metadata)[0], VERSION)
-    said, _ = codec(ConsumerProtocolSubscription, version).decode(member.metadata, _VERSION.size)
+    said = decode_member_data(ConsumerProtocolSubscription, member.metadata)
     listed = said.owned_partitions
     generation = said.generation_id
     if assignor == STICKY and said.user_data:
@@ -241,4 +239,4 @@ def _listed(partitions: Iterable[TopicPartition]) -> list[consumer_protocol.Topi
 
 def _encoded(partitions: Iterable[TopicPartition]) -> bytes:
     assignment = ConsumerProtocolAssignment(assigned_partitions=_listed(partitions))
-    return _VERSION.pack(VERSION) + codec(ConsumerProtocolAssignment, VERSION).encode(assignment)
+    return VERSION_PREFIX.pack(VERSION) + codec(ConsumerProtocolAssignment, VERSION).encode(assignment)
