@@ -40,8 +40,10 @@ class HistoryGuard:
         self._leaders_ranges: list[TermRange] = []
         """The ranges that the leader of ``_accepted_term`` has sent."""
         self._accepted_term = -1
-        self._own_ranges = -1, b""
-        """The last term in which this member was the leader, and the encoded ranges that it sent then."""
+        self._led_term = -1
+        """The last term in which this member was the leader."""
+        self._own_ranges = b""
+        """The encoded ranges that it sent then."""
         self._unsynced: dict[int, TermRange] = {}
         self._sync_at_s = -inf
         self._has_failed = False
@@ -55,9 +57,11 @@ class HistoryGuard:
             return message
         if isinstance(message, AppendRequest) and core.leadership and core.leadership.match_index(message.to):
             return message
-        if self._own_ranges[0] != core.term:
-            self._own_ranges = core.term, encode_ranges(self._history.ranges_with(core.log))
-        return replace(message, history=self._own_ranges[1])
+
+        if self._led_term != core.term:
+            self._own_ranges = encode_ranges(self._history.ranges_with(core.log))
+            self._led_term = core.term
+        return replace(message, history=self._own_ranges)
 
     def admits(self, message: Message) -> bool:
         """Whether the core may see an incoming message. Raises Outvoted.
@@ -100,24 +104,24 @@ class HistoryGuard:
         if history.latest.last_index > core.log.persisted_index or not (history.unsaved or self._unsynced):
             return None
 
-        syncs = now_s >= self._sync_at_s or (not self._has_failed and self._is_member_away())
-        if not (syncs or history.unsaved):
+        should_sync = now_s >= self._sync_at_s or (not self._has_failed and self._is_member_away())
+        if not (should_sync or history.unsaved):
             return None
 
         self._unsynced |= history.unsaved
         history.unsaved.clear()
-        if syncs:
+        if should_sync:
             self._sync_at_s = now_s + SYNC_EVERY_S
 
         def write() -> None:
             try:
-                self._file.save(self._unsynced.values(), syncs=syncs)
+                self._file.save(self._unsynced.values(), syncs=should_sync)
             except OSError as error:
                 if not self._has_failed:
                     logger.warning("%s can't be written, and will be tried again: %s", self._file.path, error)
                 self._has_failed = True
             else:
-                if syncs:
+                if should_sync:
                     self._unsynced = {}
                     self._has_failed = False
 

@@ -227,4 +227,5 @@ def _find_header_codec(api_key: int, api_version: int) -> Codec[RequestHeader]:
 
 def encode_response_header(correlation_id: int, flexible: bool) -> bytes:
     """Write a response's header: version 1 (with no tagged fields) if flexible, else version 0."""
-    return (_FLEXIBLE_RESPONSE_HEADER if flexible else _PLAIN_RESPONSE_HEADER).pack(correlation_id)
+    header = _FLEXIBLE_RESPONSE_HEADER if flexible else _PLAIN_RESPONSE_HEADER
+    return header.pack(correlation_id)

@@ -248,9 +248,11 @@ def _declare(cls: type[T], schema: Schema) -> type[T]:
     for name, value in fields:
         value.name = name
         del namespace[name]
+
     schema.fields = tuple(value for _, value in fields)
     tags = [value.tag for value in schema.fields if value.tag is not None]
     assert len(tags) == len(set(tags)), f"two fields of {cls.__name__} have the same tag"
+
     namespace["__slots__"] = tuple(name for name, _ in fields)
     namespace["SCHEMA"] = schema
     schema.cls = type(cls.__name__, (Structure,), namespace)

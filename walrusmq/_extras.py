@@ -23,5 +23,5 @@ LIBRARIES = {
 
 def the_extra(name: str) -> str:
     """The end of a sentence such as "zstd needs …": the extra's name, and the command that installs it."""
-    libraries = " ".join(f'"{each}"' for each in LIBRARIES[name])
+    libraries = " ".join(f'"{library}"' for library in LIBRARIES[name])
     return f'the extra "{name}": pip install {libraries}'

@@ -110,7 +110,8 @@ def make_certificates(
 
     wanted = [_host_name(host) for host in hosts or ()]
     home = Path(folder).absolute()
-    ca, node = _pair(home, "ca"), _pair(home, "node")
+    ca = _pair(home, "ca")
+    node = _pair(home, "node")
     pairs = {name: _pair(home, f"client-{_client_name(name)}") for name in clients}
 
     home.mkdir(parents=True, exist_ok=True)
@@ -156,7 +157,9 @@ class _Issuer:
 
         if not self._files.key.exists():
             raise CertificateError(f"{self._files.key} is missing: only the CA's key can sign a certificate")
-        ca, ca_key = _read_certificate(self._files.certificate), self._key(self._files.key)
+
+        ca = _read_certificate(self._files.certificate)
+        ca_key = self._key(self._files.key)
         if ca.public_key() != ca_key.public_key():
             raise CertificateError(f"{self._files.key} isn't the key of {self._files.certificate}")
         if ca.not_valid_after_utc < datetime.now(UTC):
@@ -270,5 +273,5 @@ def _read_certificate(path: Path) -> x509.Certificate:
 def _hosts_of(path: Path) -> list[x509.GeneralName]:
     from cryptography import x509
 
-    extensions = (each.value for each in _read_certificate(path).extensions)
-    return [name for each in extensions if isinstance(each, x509.SubjectAlternativeName) for name in each]
+    values = (extension.value for extension in _read_certificate(path).extensions)
+    return [name for value in values if isinstance(value, x509.SubjectAlternativeName) for name in value]

@@ -146,7 +146,9 @@ class ProducerDriver:
     def __init__(self, producer: Producer[Any, Any]) -> None:
         self._producer = producer
         self._closed = False  # FastStream reads this, and drops the driver when it stops
-        self.start, self.stop, self.flush = producer.start, producer.close, producer.flush
+        self.start = producer.start
+        self.stop = producer.close
+        self.flush = producer.flush
         self.create_batch = Bundle
 
     async def send(self, **message: Any) -> asyncio.Future[RecordMetadata]:
@@ -155,7 +157,9 @@ class ProducerDriver:
         return future
 
     async def send_batch(self, bundle: Bundle, topic: str, *, partition: int | None) -> asyncio.Future[Any]:
-        deliveries = [await self._producer.enqueue(topic, partition=partition, **each) for each in bundle.messages]
+        deliveries = [
+            await self._producer.enqueue(topic, partition=partition, **message) for message in bundle.messages
+        ]
         return asyncio.create_task(_first_of_all(deliveries))
 
 
@@ -169,7 +173,8 @@ def _pass_on(future: asyncio.Future[RecordMetadata], delivery: Delivery) -> None
 
 
 async def _first_of_all(deliveries: list[Delivery]) -> RecordMetadata | None:
-    return next(iter([await each for each in deliveries]), None)
+    results = [await delivery for delivery in deliveries]
+    return results[0] if results else None
 
 
 class ConsumerDriver:
@@ -183,7 +188,7 @@ class ConsumerDriver:
             | {
                 "group": options["group_id"],
                 "auto_offset_reset": options["auto_offset_reset"],
-                "assignors": [each.name for each in options["partition_assignment_strategy"]],
+                "assignors": [assignor.name for assignor in options["partition_assignment_strategy"]],
                 "rebalance_timeout_ms": options["rebalance_timeout_ms"] or options["max_poll_interval_ms"],
                 "unreachable_timeout_ms": None,  # FastStream can't replace a consumer that has given up
             }
@@ -294,7 +299,8 @@ def _aiokafka_errors() -> Iterator[None]:
 
 
 def _converted(record: Record[Any, Any]) -> Any:
-    key_bytes, value_bytes = (len(each) if isinstance(each, bytes) else UNKNOWN for each in (record.key, record.value))
+    key_bytes = len(record.key) if isinstance(record.key, bytes) else UNKNOWN
+    value_bytes = len(record.value) if isinstance(record.value, bytes) else UNKNOWN
     fields = record._asdict()
     fields["headers"] = [(name, value or b"") for name, value in record.headers]  # FastStream can't parse a null
     return aiokafka.ConsumerRecord(

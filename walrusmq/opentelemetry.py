@@ -54,7 +54,7 @@ class Tracing:
         carrier: dict[str, str] = {}
         try:
             propagate.inject(carrier, trace.set_span_in_context(span))
-            delivery = accept((*(each for each in headers if each[0] not in carrier), *encode_headers(carrier)))
+            delivery = accept((*(header for header in headers if header[0] not in carrier), *encode_headers(carrier)))
         except Exception as error:
             _mark_failed(span, error)
             span.end()
@@ -70,7 +70,9 @@ class Tracing:
             attributes |= _about_record(first)
         else:
             attributes |= _place(first.partition, -1) | {"messaging.batch.message_count": len(records)}
-        senders = [(trace.get_current_span(_context_of(each)).get_span_context(), each) for each in records[:MAX_LINKS]]
+        senders = [
+            (trace.get_current_span(_context_of(record)).get_span_context(), record) for record in records[:MAX_LINKS]
+        ]
         links = [trace.Link(sender, _about_record(record)) for sender, record in senders if sender.is_valid]
         name = f"receive {records[0].topic}"
         self._tracer.start_span(name, kind=trace.SpanKind.CLIENT, attributes=attributes, links=links).end()

@@ -164,7 +164,7 @@ def pytest_runtest_call(item: pytest.Item) -> None:
     fixtures = getattr(item, "funcargs", {})
     if "caplog" not in fixtures or (controls := sys.modules.get("walrusmq.testing.controls")) is None:
         return
-    broker = next((each for each in fixtures.values() if issubclass(type(each), controls.Controls)), None)
+    broker = next((value for value in fixtures.values() if issubclass(type(value), controls.Controls)), None)
     original = type(fixtures["caplog"])
     if broker is not None and isinstance(getattr(original, "handler", None), property):
 

@@ -193,8 +193,12 @@ class Snapshots:
         header = batch.header
         records = batch.records
         if records and (number := _part_number(records[0])) is not None and not header.is_control:
-            (stored.part_numbers.discard if records[0].value is None else stored.part_numbers.add)(number)
+            if records[0].value is None:
+                stored.part_numbers.discard(number)
+            else:
+                stored.part_numbers.add(number)
             return
+
         stored.tail_bytes += header.size_bytes
         if header.is_control:
             await self._slicer.run(stored.records.end_transaction(marker_in(batch)))

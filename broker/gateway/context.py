@@ -114,12 +114,14 @@ class GatewayContext(ForwardingContext):
         via = _VIA.search(self.client_id or "")
         if via and 0 < int(via[3]) <= MAX_PORT:
             return via[1] or via[2], int(via[3])
+
         connection = self.connection
         settings = self.node.settings
         advertised = settings.gateway_advertised_listener
         of_node = settings.advertised_listener
         if advertised is not None and (not is_loopback(advertised.host) or connection.is_on_this_machine):
             return advertised.host, advertised.port
+
         comes_from_host = connection.is_on_this_machine and not is_loopback(connection.peer_host)
         if comes_from_host and of_node is not None and is_loopback(of_node.host):
             return of_node.host, connection.local_port  # a container whose ports are published

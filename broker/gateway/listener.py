@@ -85,7 +85,7 @@ def _route(module: str, api_key: int, version: int) -> Route:
     forward = FORWARDED.get(API_BY_KEY[api_key].name)
     if forward is not None:
         route.function = route.long_function = partial(_collect, forward)
-        route.remember = None
+        route.new_fast_path = None
         route.decode = codec(route.request, version).decode  # decode all elements now, since each one is forwarded
     if api_key in (FETCH_KEY, SHARE_FETCH_KEY):
         route.encode_parts = partial(encode_in_slices, route.encode_parts)

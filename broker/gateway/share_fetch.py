@@ -265,7 +265,8 @@ class _Relay:
         is_lost = isinstance(response, NoResponse)
         reason = response.reason if is_lost else f"node {node_id} refused: {response.error_message}"
         for key in verdicts:
-            self._refuse(key, (RequestTimedOut if is_lost and response.was_sent else InvalidRecordState)(reason))
+            error_class = RequestTimedOut if is_lost and response.was_sent else InvalidRecordState
+            self._refuse(key, error_class(reason))
             yield
         for key in self._wanted.get(node_id, ()):
             self._fail(key, NotLeaderOrFollower(reason))

@@ -368,8 +368,10 @@ class Roster(Mapping[str, ClassicMember]):
         members = list(self._members.values())
         votes = Counter(next(name for name, _ in member.protocols if name in common) for member in members)
         best = max(votes.values())
+
         leader = self._members.get(leader_id or "") or members[0]
-        return next(name for name, _ in [*leader.protocols, *((vote, b"") for vote in votes)] if votes[name] == best)
+        leaders_choices = [name for name, _ in leader.protocols]
+        return next(name for name in [*leaders_choices, *votes] if votes[name] == best)
 
     def subscribed_topics(self, protocol: str | None) -> set[str] | None:
         """The subscribed topics under this protocol, or under each member's first one. None if any is unreadable."""

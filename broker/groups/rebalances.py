@@ -21,8 +21,9 @@ LINES_PER_GROUP = 10
 #: The limits on the history. Groups without members are forgotten first.
 MAX_GROUPS = 2000
 KEPT_PER_GROUP = 10
-#: The limit on explanations that wait for their change, and on a group's remembered newcomers.
-MAX_NOTES = MAX_NEWCOMERS = 100
+#: The limits on explanations that wait for their change, and on a group's remembered newcomers.
+MAX_NOTES = 100
+MAX_NEWCOMERS = 100
 #: A group is flapping after this many *rounds*, in each of which a member has come and gone again. A start, a rolling
 #: restart or a shutdown is one round, however many members it has.
 FLAPPING_ROUNDS = 5
@@ -71,10 +72,12 @@ class History:
             if self.last_round is None or event.time_ms - self.last_round.time_ms > longest_ms:
                 self.rounds = 0
                 self.first_round_ms = event.time_ms
+
             if not self.rounds or event.member_id in self.newcomers:
                 self.rounds += 1
                 self.last_round = event
                 self.newcomers.clear()
+
         if cause in (Cause.JOINED, Cause.NEW_SUBSCRIPTION) and self.rounds and len(self.newcomers) < MAX_NEWCOMERS:
             self.newcomers[event.member_id] = note == CAME_BACK
 

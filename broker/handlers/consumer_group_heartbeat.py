@@ -54,9 +54,13 @@ async def consumer_group_heartbeat(
         return refused_heartbeat(FencedMemberEpoch(f"group {group.group_id} has been reset"))
 
     activity = context.connection.activity
-    (activity.note_leave if request.member_epoch < JOIN_EPOCH else activity.note_group)(group.group_id)
+    if request.member_epoch < JOIN_EPOCH:
+        activity.note_leave(group.group_id)
+    else:
+        activity.note_group(group.group_id)
     if is_joining and activity.comes_back_to(group.group_id):
         coordinator.history.explain(group.group_id, request.member_id, CAME_BACK, Cause.JOINED)
+
     dropped = refused_heartbeat(NotCoordinator("this node no longer coordinates the group"))
     to = coordinator.waiting(group.group_id, dropped)
     viewer = context.access.identity and Viewer(*context.access.identity)

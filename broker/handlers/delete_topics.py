@@ -77,6 +77,7 @@ def _plan(requested: list[DeleteTopicState], image: ClusterImage) -> Iterator[De
     contradictory = [state for state in requested if (state.name is None) == (state.topic_id == ZERO_UUID)]
     ids = Counter(state.topic_id for state in requested if state.name is None and state.topic_id != ZERO_UUID)
     names = Counter(state.name for state in requested if state.name is not None and state.topic_id == ZERO_UUID)
+
     yield from map(_contradictory, contradictory)
     for name, count in names.items():
         yield _by_name(name, count, ids, image)

@@ -180,9 +180,11 @@ def _note_first_write(request: ProduceRequest, topic: TopicProduceData, context:
     activity = context.connection.activity
     if (known := context.node.image.topic(topic.topic_id if has_ids else topic.name)) is None:
         return
+
     batch = topic.partition_data[0].records
     is_only = not activity.writes and len(topic.partition_data) == 1 and records_in(batch) == 1
     activity.only_topic = known.name if is_only else None
+
     writing = Writing(request.acks, is_idempotent(batch), request.transactional_id is not None)
     activity.note_write(known.id if has_ids else known.name, writing)
 

@@ -82,8 +82,10 @@ class _Fetch:
         session = self._session
         if loading := await run(self._find_queues()):
             await self._wait_for_load(loading)
+
         wait_ms = min(request.max_wait_ms, MAX_WAIT_MS) if may_wait and request.min_bytes > 0 else 0
         await run(self._acquire_from_each(may_overtake=wait_ms <= 0))
+
         if self._has_errors:
             wait_ms = min(wait_ms, ERROR_WAIT_MS) if session.had_errors else 0
         if wait_ms > 0 and not (self._has_records or session.is_closed or self._context.node.is_ending_waits):

@@ -96,7 +96,9 @@ class Clients:
 
         first: list[Connection] = []
         for batch in batches(self._load.connections(), PAGE_CONNECTIONS):
-            first = nsmallest(PAGE_CONNECTIONS + 1, [*first, *filter(is_wanted, batch)], lambda it: it.activity.number)
+            first = nsmallest(
+                PAGE_CONNECTIONS + 1, [*first, *filter(is_wanted, batch)], lambda connection: connection.activity.number
+            )
             yield
         room = PAGE_TOPICS
         for connection in first[:PAGE_CONNECTIONS]:

@@ -50,12 +50,14 @@ def provide_node_metrics(
     metrics.provide(catalogue.CONNECTIONS, lambda: len(listener.connections))
     metrics.provide(catalogue.TOPICS, lambda: len(image.topics))
     metrics.provide(catalogue.PARTITIONS, lambda: image.partition_count)
+
     metrics.provide(catalogue.FSYNCS, lambda: store.counters.syncs)
     metrics.provide(catalogue.FSYNC_SECONDS, lambda: store.counters.sync_seconds)
     metrics.provide(catalogue.FAILED_FSYNCS, lambda: store.counters.failed_syncs)
     metrics.provide(catalogue.DAMAGED_REPLICAS, lambda: store.counters.damaged_replicas)
     metrics.provide(catalogue.FAILED_WRITES, lambda: store.counters.failed_writes)
     metrics.provide(catalogue.SLOW_WRITES, lambda: store.counters.slow_writes)
+
     metrics.provide(catalogue.LOOP_LAG, lambda: lag.last_seconds)
     metrics.provide(catalogue.LOOP_LAG_MAX, lambda: lag.max_seconds)
 
@@ -86,6 +88,7 @@ def provide_cluster_metrics(
     metrics.provide(catalogue.LINK_BROKEN, lambda: _links(node))
     metrics.provide(catalogue.GROUPS, lambda: present.group_count if (present := coordinator()) else 0)
     metrics.provide(catalogue.GROUP_REBALANCES, lambda: present.rebalances if (present := coordinator()) else 0)
+
     metrics.provide(
         catalogue.RAFT_ROLE, lambda: {(role.value,): int(role is node.proposer.log.core.role) for role in Role}
     )

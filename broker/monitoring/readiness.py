@@ -121,11 +121,13 @@ class Readiness:
         """Problems that need attention but don't stop clients, one line each."""
         if self._disk.is_stalled:  # reading the data folder would block the event loop
             return []
+
         try:
             names = self._store.names_set_aside()
             is_full = DiskSpace.of(self._store.files, self._store.folder).is_full
         except OSError as error:
             return [f"warning: the data folder can't be read: {error}"]
+
         lines = [f"warning: {line}" for line in self.outvoted()]
         lines += [f"warning: {why}" for why in islice(self._unopened.values(), MAX_REASONS)]
         lines += [f"warning: {name} was set aside: the log says why and what to do" for name in names[:MAX_REASONS]]

@@ -108,7 +108,16 @@ class ObjectStore:
         self._rewrites = rewrites = Rewrites(parts, partitions.led.log_config, self._is_down)
         self._last_upload_s = -inf
         """When any node last recorded a segment's object."""
-        self._uploads = Uploads(parts, store.files, partitions, bucket, claim, downloads, health, rewrites)
+        self._uploads = Uploads(
+            parts=parts,
+            files=store.files,
+            partitions=partitions,
+            bucket=bucket,
+            claim=claim,
+            downloads=downloads,
+            health=health,
+            rewrites=rewrites,
+        )
         self._retention = LocalRetention(parts, partitions, claim, downloads, health)
         self._repairs: Repairs = Repairs(parts, store.files, partitions.repair.changes, claim, downloads, health)
         self._old_folders = OldFolders(parts, downloads)

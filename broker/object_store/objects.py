@@ -202,4 +202,13 @@ class LogBlocks:
                 break
             pace.step()
         size = self._position - begin
-        return Block(begin, size, first_offset, self._next_offset, max_timestamp, 0, first_entry, len(table.offsets))
+        return Block(
+            position=begin,
+            size_bytes=size,
+            first_offset=first_offset,
+            end_offset=self._next_offset,
+            max_timestamp=max_timestamp,
+            checksum=0,
+            first_entry=first_entry,
+            end_entry=len(table.offsets),
+        )

@@ -141,7 +141,9 @@ class ClusterActivity:
             if access.allows(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, transaction.transactional_id):
                 seen.append(copy(transaction))
                 seen[-1].topics = [
-                    it for it in transaction.topics if not is_internal(it.topic) and access.sees(it.topic)
+                    written
+                    for written in transaction.topics
+                    if not is_internal(written.topic) and access.sees(written.topic)
                 ]
         return seen
 

@@ -60,13 +60,16 @@ class KafkaMetrics:
         for node in nodes:
             for address in advertised_addresses(node):
                 self._add(kafka_names.BROKER_INFO, f'address="{escaped(str(Address(*address)))}",id="{node.id}"', 1)
+
         await slicer.run(self._add_all())
+
         self._left_out["groups"] = sum(reported.groups_left_out for reported in self._activity.nodes.values())
         self._left_out["running_groups"] = sum(
             report.running_groups_left_out for report in self._activity.nodes.values()
         )
         for kind, count in self._left_out.items():
             self._add(kafka_names.LEFT_OUT, f'kind="{kind}"', count)
+
         return "".join(
             f"# HELP {metric.name} {metric.help}\n# TYPE {metric.name} {metric.kind.value}\n{''.join(samples)}"
             for metric, samples in self._samples.items()
@@ -168,9 +171,12 @@ class KafkaMetrics:
             health = self._replicas.of_open(partition, config)
             state = "open" if health.has_leader else "unavailable"
             add(state, 1, end.high_watermark - partition.open.first_offset, end.size_bytes)
-            at_min += len(health.in_sync) == health.min_insync
-            under_min += health.is_under_min_insync
+            if len(health.in_sync) == health.min_insync:
+                at_min += 1
+            if health.is_under_min_insync:
+                under_min += 1
             yield
+
         self._add(kafka_names.AT_MIN_ISR, f'topic="{topic.name}"', at_min)
         self._add(kafka_names.UNDER_MIN_ISR, f'topic="{topic.name}"', under_min)
         for state, sums in held.items():

@@ -315,9 +315,15 @@ class LivePicture:
     def _node(self, node_id: int, controller: int) -> Json:
         node = self._image.nodes[node_id]
         reported = self._activity.nodes.get(node_id)
-        state = "down" if not node.is_live else "silent" if node_id in self._activity.silent else "live"
-        if state == "live" and is_draining(self._image, node_id):
+        if not node.is_live:
+            state = "down"
+        elif node_id in self._activity.silent:
+            state = "silent"
+        elif is_draining(self._image, node_id):
             state = "draining"
+        else:
+            state = "live"
+
         details = {"id": node_id, "state": state, "controller": node_id == controller, "version": node.software_version}
 
         if self._sees():

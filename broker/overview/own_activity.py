@@ -160,7 +160,7 @@ class OwnActivity:
         now_ms = coordinator.shards.now_ms()
 
         async for key, transaction in self._slicer.each(
-            nlargest(MAX_TRANSACTIONS, opened, lambda it: it[1].open_ms(now_ms))
+            nlargest(MAX_TRANSACTIONS, opened, lambda entry: entry[1].open_ms(now_ms))
         ):
             if (open_ms := transaction.open_ms(now_ms)) >= LONG_TRANSACTION_MS:
                 topics = [
@@ -301,12 +301,22 @@ def _most_active(groups: list[Group], coordinator: GroupCoordinator) -> Steps[tu
     for place, group in enumerate(groups):
         shard = coordinator.shards.find(group.group_id)
         committed_ms = 0
-        for partitions in [] if shard is None else list(shard.offsets.of(group.group_id).values()):
-            committed_ms = max(committed_ms, max((commit.commit_ms for commit in partitions.values()), default=0))
-            yield
-        running += group.has_members
-        (heappush if len(chosen) < MAX_GROUPS else heappushpop)(chosen, (group.has_members, committed_ms, -place))
+        if shard is not None:
+            for partitions in list(shard.offsets.of(group.group_id).values()):
+                latest_ms = max((commit.commit_ms for commit in partitions.values()), default=0)
+                committed_ms = max(committed_ms, latest_ms)
+                yield
+
+        if group.has_members:
+            running += 1
+
+        rank = (group.has_members, committed_ms, -place)
+        if len(chosen) < MAX_GROUPS:
+            heappush(chosen, rank)
+        else:
+            heappushpop(chosen, rank)
         yield
+
     return [(groups[-place], committed_ms) for _, committed_ms, place in sorted(chosen, reverse=True)], running
 
 

@@ -283,28 +283,48 @@ def _refused(status: int, why: str) -> HttpResponse:
 async def members_of(admin: Admin, group: str, topics: Container[str]) -> Json:
     """Describe a group. Only partitions of these ``topics`` are named. Raises a ClientError."""
     described = await admin.describe_group(group)
+
     members = []
-    for member in sorted(described.members, key=lambda each: (each.client_id, each.member_id))[:MAX_MEMBERS]:
+    members_in_order = sorted(described.members, key=lambda member: (member.client_id, member.member_id))
+    for member in members_in_order[:MAX_MEMBERS]:
         partitions: dict[str, list[int]] = {}
         for topic, index in sorted(member.partitions):
             if topic in topics:
                 partitions.setdefault(topic, []).append(index)
-        names = {"id": member.member_id, "instance": member.instance_id, "client": member.client_id}
-        members.append(names | {"host": member.host.removeprefix("/"), "partitions": partitions})
+        members.append(
+            {
+                "id": member.member_id,
+                "instance": member.instance_id,
+                "client": member.client_id,
+                "host": member.host.removeprefix("/"),
+                "partitions": partitions,
+            }
+        )
+
     rebalances = [
-        {"timeMs": rebalance.time_ms, "reason": rebalance.reason, "host": rebalance.host, "members": rebalance.members}
-        | {"client": None if rebalance.member_id is None else rebalance.client_id}
+        {
+            "timeMs": rebalance.time_ms,
+            "reason": rebalance.reason,
+            "host": rebalance.host,
+            "members": rebalance.members,
+            "client": None if rebalance.member_id is None else rebalance.client_id,
+        }
         for rebalance in await admin.list_rebalances(group)
     ]
-    counts = {"coordinator": described.coordinator, "memberCount": len(described.members)}
-    return {**counts, "members": members, "rebalances": rebalances}
+
+    return {
+        "coordinator": described.coordinator,
+        "memberCount": len(described.members),
+        "members": members,
+        "rebalances": rebalances,
+    }
 
 
 async def producers_of(admin: Admin, topic: str) -> Json:
     """List who writes to a topic. A producer's connections to several nodes make one entry. Raises a ClientError."""
     found: dict[tuple[object, ...], Json] = {}
     for client in sorted(await admin.list_clients(topic=topic), key=lambda client: client.idle_ms):
-        for _, acks, is_idempotent, is_transactional in (it for it in client.writes if it.topic == topic):
+        for _, acks, is_idempotent, is_transactional in (write for write in client.writes if write.topic == topic):
             producer: Json = {
                 "client": client.client_id,
                 "host": client.address.rpartition(":")[0].strip("[]"),

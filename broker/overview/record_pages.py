@@ -182,15 +182,20 @@ class RecordPageRequest:
         wanted = {where: timestamp for where in self._images if where.partition not in self._problems}
         found: dict[TopicPartition, int] = {}
         backoff = RequestBackoff(cluster.request_timeout_s)
+
         while wanted:
             some, problem = await find_some_offsets(cluster, wanted, READ_COMMITTED)
             found |= some
-            if wanted := {where: timestamp for where in wanted if where not in some}:
-                try:
-                    await backoff.wait("finding offsets", problem)
-                except ClientError as error:
-                    self._problems |= {where.partition: str(error) for where in wanted}
-                    break
+            wanted = {where: timestamp for where in wanted if where not in some}
+            if not wanted:
+                break
+
+            try:
+                await backoff.wait("finding offsets", problem)
+            except ClientError as error:
+                self._problems |= {where.partition: str(error) for where in wanted}
+                break
+
         return found
 
 

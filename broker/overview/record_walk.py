@@ -125,15 +125,18 @@ class Walk:
         if position is None:
             self._reach(min(self.end, max(start, self.start)), None)
             return
+
         last = None
         found = 0
         async for last in self._records(position, self.end):
             if self._reading.finds(last):
                 self._add(last, last.offset + 1)
-                if (found := found + 1) == self._width:
+                found += 1
+                if found == self._width:
                     self._width = min(self._width * GROWTH, self._reading.limit)
                     self._read = last.offset + 1
                     return
+
         self._reach(min(self.end, position.fetched or start), last)
 
     async def _read_backward(self) -> None:

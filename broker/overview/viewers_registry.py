@@ -77,10 +77,11 @@ class ViewersRegistry:
         self._memory = SchemaCache()
         self._outside = None
         if settings.schema_registry_url is not None:
+            password_text = "" if password is None else password.text
             self._outside = SchemaRegistry(
                 settings.schema_registry_url,
                 username=(settings.schema_registry_username or "") if has_login else None,
-                password=("" if password is None else password.text) if has_login else None,
+                password=password_text if has_login else None,
                 request_timeout_ms=REQUEST_TIMEOUT_MS,
             )
 

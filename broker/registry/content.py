@@ -105,6 +105,7 @@ def checked_metadata(given: Any) -> Json:
     """Metadata without its empty parts. Raises Refused."""
     if given is None:
         return {}
+
     if isinstance(given, dict):
         tags = given.get("tags") or {}
         properties = _texts_by_name(given.get("properties") or {})
@@ -113,6 +114,7 @@ def checked_metadata(given: Any) -> Json:
             tags = {path: sorted(set(names)) for path, names in tags.items()}
             parts = {"tags": tags, "properties": properties, "sensitive": sorted(set(sensitive))}
             return {name: part for name, part in parts.items() if part}
+
     why = "metadata has tags (lists of strings by path), properties (strings by name) and sensitive (a list of names)"
     raise Refused(Code.INVALID_SCHEMA, f"Invalid schema: {why}.")
 
@@ -123,9 +125,11 @@ def checked_rules(given: Any) -> Json:
         return {}
     if not isinstance(given, dict) or not all(isinstance(given.get(name) or [], list) for name in _RULE_LISTS):
         raise Refused(Code.INVALID_RULES, f"A rule set has the lists {', '.join(_RULE_LISTS)}.")
+
     rules: Json = {name: [_rule(rule) for rule in given[name]] for name in _RULE_LISTS if given.get(name)}
     if any(len({rule["name"] for rule in listed}) < len(listed) for listed in rules.values()):
         raise Refused(Code.INVALID_RULES, "Two rules have the same name.")
+
     if rules and isinstance(given.get("enableAt"), str):
         rules["enableAt"] = given["enableAt"]
     return rules

@@ -152,11 +152,13 @@ def _with_id(call: Call, given: str) -> Iterable[Version]:
     number = integer(given) or 0
     context, name = split(within(call.context, call.parameter("subject")))
     found = shard.by_id.get((context, number), {})
+
     if context == DEFAULT_CONTEXT and (not found or (name and name not in shard.subjects)):
         for other in shard.highest_ids:
             there = shard.by_id.get((other, number), {})
             if there and (not name or any(split(version.subject)[1] == name for version in there)):
                 return there
+
     if not found:
         raise Refused(Code.NO_SCHEMA, f"Schema {given} not found")
     return found

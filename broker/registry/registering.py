@@ -126,11 +126,16 @@ async def check(call: Call, given: str, number: str | None = None) -> Json:
     old = call.shard.latest(subject) if wanted in (None, LATEST) else call.shard.version(subject, wanted or 0)
     if wanted not in (None, LATEST) and (old is None or old.is_deleted):
         raise no_version(wanted or 0)
+
     asked = await canonical(call, subject, await _asked(call, subject, fields), is_new=True)
     content = _completed(call, subject, asked, 0)
     against = checked_versions(call, subject, content) if wanted is None or old is None else [old]
     reasons = await incompatibilities(call, subject, content, against)
-    return {"is_compatible": not reasons, **({"messages": reasons} if call.flag("verbose") else {})}
+
+    response: Json = {"is_compatible": not reasons}
+    if call.flag("verbose"):
+        response["messages"] = reasons
+    return response
 
 
 async def _import(call: Call, subject: str, fields: Json, schema_id: int, number: int) -> Json:

@@ -255,8 +255,10 @@ class RegistryShard:
             raise ValueError("it names no mode")
         if value and not all(isinstance(value.get(name), str | None) for name in _NAMES_IN_CONFIGS):
             raise ValueError(f"{', '.join(_NAMES_IN_CONFIGS)} must be strings")
+
         if (old := table.pop(subject, None)) is not None:
             self.size_bytes -= ENTRY_BYTES + len(str(old))
+
         if value is not None:
             others = ("subject", "offset", "ts")
             table[subject] = {

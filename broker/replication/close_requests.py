@@ -201,7 +201,8 @@ class CloseHandler:
         fails the call, since an incomplete state would let a retried batch be stored twice. Raises KafkaError,
         TransportError, OSError.
         """
-        store, segment = self._store, log.segment
+        store = self._store
+        segment = log.segment
         own = partial(read_producers, store.files, log.folder, segment.id, segment.first_offset)
         if not segment.first_offset or await store.resources.file_thread(log.folder).run(own) is not None:
             return None

@@ -159,8 +159,8 @@ class Dispatcher:
 
         try:
             outcome = route.function(request, context)
-            if route.remember is not None:
-                connection.repeated = route.remember(request, frame, context, route)
+            if route.new_fast_path is not None:
+                connection.repeated = route.new_fast_path(request, frame, context, route)
         except Exception:
             self._failed(connection, route, None)
             return

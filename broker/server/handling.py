@@ -41,7 +41,8 @@ class Unanswered(Enum):
     CLOSE_CONNECTION = "the connection is closed after all earlier answers, as after an error with acks=0"
 
 
-NO_RESPONSE, CLOSE_CONNECTION = Unanswered
+NO_RESPONSE = Unanswered.NO_RESPONSE
+CLOSE_CONNECTION = Unanswered.CLOSE_CONNECTION
 
 
 class Response(Protocol):
@@ -169,9 +170,9 @@ class Route:
         "is_produce",
         "long_function",
         "needs",
+        "new_fast_path",
         "pack_header",
         "prefix_bytes",
-        "remember",
         "request",
         "response",
         "short_elements",
@@ -192,7 +193,7 @@ class Route:
 
         self.function = _functions[api.request]
         self.long_function = _long_functions.get(api.request, self.function)
-        self.remember = _fast_path_factories.get(api.request)
+        self.new_fast_path = _fast_path_factories.get(api.request)
         self.needs = _needs[api.request]
 
         self.request = api.request
@@ -204,6 +205,7 @@ class Route:
         self.short_elements = SHORT_PRODUCE_ELEMENTS if self.is_produce else SHORT_ELEMENTS
         self.counts_errors = api_key not in (PRODUCE_KEY, FETCH_KEY)
         self.pack_header = (_FLEXIBLE_HEADER if is_flexible else _PLAIN_HEADER).pack
+        #: The size of a response's header: the correlation id, and the empty tagged fields of a flexible version.
         self.prefix_bytes = 5 if is_flexible else 4
 
 

@@ -336,7 +336,8 @@ class HttpConnection:
             if is_in_trailers and not line:
                 return bytes(body)
 
-            parts = (_HEADER_LINE if is_in_trailers else _CHUNK_LINE).fullmatch(line)
+            pattern = _HEADER_LINE if is_in_trailers else _CHUNK_LINE
+            parts = pattern.fullmatch(line)
             if parts is None:
                 raise BadHttpRequest(400, "malformed line in a chunked body")
             if is_in_trailers or not (size := int(parts[1], 16)):

@@ -301,8 +301,13 @@ class Logins:
         def done(result: Any) -> None:
             self._queued.give_back(host, 1)
             self._is_idle.set()
-            if not outcome.done():
-                (outcome.set_exception if isinstance(result, BaseException) else outcome.set_result)(result)
+            if outcome.done():
+                return
+
+            if isinstance(result, BaseException):
+                outcome.set_exception(result)
+            else:
+                outcome.set_result(result)
 
         self._queued.reserve(host, 1)
         self._thread.run((hash(host), 0), lambda: None if outcome.done() else work(), done)

@@ -125,9 +125,12 @@ def read_keys(text: str) -> list[Key]:
         found = _pem_keys(text) if document is None else _jwk_keys(document)
     except (RecursionError, UnsupportedAlgorithm):
         found = []
+
     keys = [key for key in found if key.algorithms]
     if not keys:
-        raise (NoKeys if document and isinstance(document.get("keys"), list) else ValueError)(
+        is_key_set = document and isinstance(document.get("keys"), list)
+        error_class = NoKeys if is_key_set else ValueError
+        raise error_class(
             f"there is no public signing key (RSA from {MIN_RSA_BITS} bits, EC or EdDSA) as a JWK set or in PEM"
         )
     return keys[:MAX_KEYS]

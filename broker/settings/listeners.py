@@ -127,15 +127,21 @@ def derive_ports(settings: Settings) -> None:
     """Derive unset ports from the main listener's port, so that a second node on a machine needs only one flag."""
     if settings.schema_registry and settings.schema_registry_listen is None:
         settings.schema_registry_listen = settings.listen._replace(port=REGISTRY_PORT)
+
     names = ("internal.listen", "http.listen")
     main_port = settings.listen.port
     taken = {settings.value(name).port for name in names if settings.is_given(name)}
     taken |= {listener.address.port for listener in settings.client_listeners}
     spare = (port for port in count(main_port + len(names) + 1) if port not in taken)
+
     for distance, name in enumerate(names, 1):
         if not settings.is_given(name):
-            port = main_port + distance if main_port + distance not in taken else next(spare)
-            address = settings.value(name)._replace(port=port if main_port and port <= MAX_PORT else 0)
+            port = main_port + distance
+            if port in taken:
+                port = next(spare)
+            if not main_port or port > MAX_PORT:
+                port = 0
+            address = settings.value(name)._replace(port=port)
             setattr(settings, name.replace(".", "_"), address)
 
 
@@ -267,6 +273,7 @@ def _advertised(settings: Settings, protocols: dict[str, str]) -> dict[str, Addr
         advertised[LISTEN] = advertised.pop(PLAINTEXT)
     for name in advertised.keys() - protocols.keys():
         raise SettingError(f"{_quoted(settings, 'advertised.listeners')}, but listeners has no {name}")
+
     main = next(iter(protocols))
     lead = _lead(settings, "advertised.listener", "advertised.listeners")
     wins = lead > 0 or (lead == 0 and list(protocols.values()) == [PLAINTEXT])

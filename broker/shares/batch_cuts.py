@@ -47,12 +47,14 @@ class _Unpacked:
         deltas = self._deltas
         starts = self._starts
         last_delta = last_offset - header.base_offset
+
         looks_left = RECORDS_PER_FETCH
         while starts[-1] < len(self._records) and (not deltas or deltas[-1] < last_delta):
             if not looks_left:
                 return None
             self._parse_next()
             looks_left -= 1
+
         first = bisect_left(deltas, first_offset - header.base_offset)
         end = bisect_right(deltas, last_delta)
         records = self._records[starts[first] : starts[end]]

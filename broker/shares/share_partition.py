@@ -54,8 +54,17 @@ class Verdict(IntEnum):
     """A WalrusMQ extension: a release that doesn't count towards the delivery limit."""
 
 
-AVAILABLE, ACQUIRED, DONE, EXHAUSTED, REJECTED = State
-GAP, ACCEPT, RELEASE, REJECT, RENEW, PUT_BACK = Verdict
+AVAILABLE = State.AVAILABLE
+ACQUIRED = State.ACQUIRED
+DONE = State.DONE
+EXHAUSTED = State.EXHAUSTED
+REJECTED = State.REJECTED
+GAP = Verdict.GAP
+ACCEPT = Verdict.ACCEPT
+RELEASE = Verdict.RELEASE
+REJECT = Verdict.REJECT
+RENEW = Verdict.RENEW
+PUT_BACK = Verdict.PUT_BACK
 _VERDICTS = {int(verdict): verdict for verdict in Verdict if verdict is not PUT_BACK}
 _first_of = attrgetter("first")
 

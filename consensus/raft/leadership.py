@@ -254,9 +254,12 @@ class Leadership:
         index = matched[len(voters) // 2]
         if index <= node.commit or node.log.term_at(index) != node.term:
             return
+
         for entry in node.log.entries(node.commit + 1, index):
-            self._uncommitted_bytes -= len(entry.payload) if entry.index >= self.first_index else 0
+            if entry.index >= self.first_index:
+                self._uncommitted_bytes -= len(entry.payload)
         node.commit = index
+
         if node.configuration_index <= index and node.node_id not in voters:
             self._send_commit()
             node.follow(node.term, NOBODY, now_s)

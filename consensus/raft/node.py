@@ -493,7 +493,11 @@ class RaftNode:
             return
         if response.is_granted and response.term != self.term + 1:
             return
-        (self._votes if response.is_granted else self._refusals).add(response.sender)
+
+        if response.is_granted:
+            self._votes.add(response.sender)
+        else:
+            self._refusals.add(response.sender)
         self._count_votes(now_s)
 
     def _count_votes(self, now_s: float) -> None:

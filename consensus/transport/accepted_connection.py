@@ -180,7 +180,10 @@ class AcceptedConnection(FramedConnection):
     def _begin(self, request: Any, api: InternalApi, start: RequestStart, peer: Peer) -> None:
         loop = asyncio.get_running_loop()
         task = loop.create_task(self._work(request, api, start.correlation_id, peer), name=f"{api.name} for a node")
-        (self._urgent_tasks if api.is_urgent else self._tasks).add(task)
+        if api.is_urgent:
+            self._urgent_tasks.add(task)
+        else:
+            self._tasks.add(task)
         task.add_done_callback(self._finished)
 
     async def _work(self, request: Any, api: InternalApi, correlation_id: int, peer: Peer) -> None:

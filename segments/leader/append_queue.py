@@ -205,7 +205,7 @@ class AppendQueue:
         """Refuse queued and new batches until `resume`, because no segment can be opened."""
         queue = self._queues.setdefault(partition, PartitionQueue(partition))
         # if another node may lead by now, only NotLeaderOrFollower makes clients look for it
-        queue.refusal = lambda: (NotLeaderOrFollower if partition.may_be_deposed else kind)(why)
+        queue.refusal = lambda: NotLeaderOrFollower(why) if partition.may_be_deposed else kind(why)
         self._soon(queue)
 
     def give_way(self, partition: Partition) -> None:

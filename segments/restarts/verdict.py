@@ -107,6 +107,7 @@ def judge(found: Evidence) -> FolderVerdict:
     is_metadata_copied, are_topics_copied = _copies(found)
     are_topics_gone = are_topics_copied and found.lacks_topics and found.was_clean
     is_only_copied = found.was_clean and {found.metadata, found.topics} <= {Stamp.OWN, Stamp.FOREIGN}
+
     applies = {
         Finding.CLEAN_STOP: found.was_clean,
         Finding.CRASH: not found.was_clean,
@@ -129,7 +130,7 @@ def _copies(found: Evidence) -> tuple[bool, bool]:
     """Whether ``metadata/`` and ``topics/`` are copies. They may have been restored separately."""
     if found.is_empty:
         return False, False
-    if found.metadata is found.topics is Stamp.MISSING:  # the first release wrote no stamps
+    if found.metadata is Stamp.MISSING and found.topics is Stamp.MISSING:  # the first release wrote no stamps
         is_copy = found.is_swapped or not (found.was_used or found.had_lock or found.was_clean)
         return is_copy, is_copy
     is_metadata_copied = found.metadata is not Stamp.OWN

@@ -106,6 +106,7 @@ async def list_acls(
         rules = [rule for wanted in filters for rule in await admin.list_acls(wanted)]
     if principal is not None:
         rules = [rule for rule in rules if rule.principal in (full_principal(principal), full_principal(WILDCARD))]
+
     if rules or as_json:
         _show(rules, as_json)
     else:
@@ -151,15 +152,18 @@ async def remove(yes: bool, as_json: bool, bootstrap: str, **given: Any) -> None
     """
     is_exact = given["operations"] or given["producer"] or given["consumer"]
     filters = [AclFilter(*rule) for rule in _rules(**given)] if is_exact else _filters(**given)
+
     async with _admin(bootstrap) as admin:
         found = [rule for wanted in filters for rule in await admin.list_acls(wanted)]
         if not found:
             raise Failed("there is no such rule: see `walrusmq acls list`")
+
         if not (is_exact or yes):
             if not as_json:
                 _show(found, as_json)
             confirm(f"Remove {count(len(found), 'rule')}?")
         removed = await admin.delete_acls(found)
+
     _show(removed, as_json, f"Removed {count(len(removed), 'rule')}:")
 
 

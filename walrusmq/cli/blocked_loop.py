@@ -55,9 +55,11 @@ def what_blocks(disk: DiskHealth, loop_thread: int, blocked_s: float) -> str:
     frame = sys._current_frames().get(loop_thread)
     place = traceback.extract_stack(frame, limit=1)[0] if frame else None
     text = f"its event loop has been blocked for {blocked_s:g} s"
+
     if calls := list(disk.files.under_way.copy().values()):
         return f"{text}, and the disk of {disk.folder} hangs in {calls[-1].name} of {calls[-1].path}"
     if frame and any("importlib._bootstrap" in caller.f_code.co_filename for caller, _ in traceback.walk_stack(frame)):
         return f"{text} while Python imports a module: the machine is overloaded, or the installation's disk is slow"
+
     where = f" in {place.name} (`{place.line}`)" if place else ""
     return f"{text}{where}. If that reads or writes a file, the disk of {disk.folder} hangs"

@@ -23,7 +23,7 @@ from walrusmq.protocol.messages.clients import ClientConnection, ClientQuery
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
-    from walrusmq.client.descriptions import ClientDescription
+    from walrusmq.client.descriptions import ClientDescription, Writing
 
 HEADINGS = (
     "ADDRESS",
@@ -178,9 +178,15 @@ def _as_json(client: ClientDescription) -> dict[str, Any]:
     return client._asdict() | {"writes": writes}
 
 
+def _idempotence(write: Writing) -> str:
+    if write.is_transactional:
+        return "transactional"
+    return "yes" if write.is_idempotent else "no"
+
+
 def _row(client: ClientDescription, topic: str | None) -> tuple[str, ...]:
     writes = [write for write in client.writes if topic in (None, write.topic)]
-    kinds = ("transactional" if write.is_transactional else "yes" if write.is_idempotent else "no" for write in writes)
+    kinds = map(_idempotence, writes)
     return (
         client.address,
         str(client.node),

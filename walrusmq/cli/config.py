@@ -29,7 +29,9 @@ def _as_table(settings: Settings) -> str:
     for name in settings.without_effect:
         rows.append((name, settings.text(name) or UNSET, f"{settings.origin(name)}; no effect here"))
     rows.sort(key=lambda row: not settings.is_given(row[0]))
-    name_width, value_width = (max(len(row[column]) for row in rows) for column in (0, 1))
+
+    name_width = max(len(name) for name, _, _ in rows)
+    value_width = max(len(value) for _, value, _ in rows)
     return "\n".join(f"{name:<{name_width}}  {value:<{value_width}}  {origin}" for name, value, origin in rows)
 
 

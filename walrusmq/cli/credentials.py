@@ -41,9 +41,14 @@ def protocol_in(properties: Properties) -> str:
     named = properties.get("security.protocol", "").upper().replace("-", "_")
     if named and named not in PROTOCOLS:
         raise Failed(f"security.protocol must be one of {', '.join(PROTOCOLS)}")
+    if named:
+        return named
+
     has_tls = any(name.startswith("ssl.") for name in properties)
     has_login = "sasl.username" in properties or TOKEN_URL in properties
-    return named or PROTOCOLS[2 * has_login + has_tls]
+    if has_login:
+        return "SASL_SSL" if has_tls else "SASL_PLAINTEXT"
+    return "SSL" if has_tls else "PLAINTEXT"
 
 
 def login_of(

@@ -142,7 +142,8 @@ class Deliveries:
             self.count += 1
         else:
             self.problem = self.problem or problem
-            (self._unconfirmed if delivery.batch.may_be_stored else self._lost).add(number, self._settled)
+            failed = self._unconfirmed if delivery.batch.may_be_stored else self._lost
+            failed.add(number, self._settled)
         self._settled = number
 
 

@@ -110,6 +110,7 @@ async def _wait_for_offsets(node_id: int, admin: Admin) -> None:
         topics = [TopicRequest(name=name) for name in COORDINATORS_TOPICS]
         request = DescribeTopicPartitionsRequest(topics=topics, include_segments=True, include_copies=True)
         partitions = [partition async for topic in pages(request, admin.ask) for partition in topic.partitions]
+
         held = [
             (partition.leader_id, segment.members)
             for partition in partitions
@@ -144,9 +145,11 @@ async def change_settings(node_id: int | None, values: dict[str, str | None], ad
     request = IncrementalAlterConfigsRequest(
         resources=[AlterConfigsResource(resource_type=BROKER, resource_name=name, configs=changes)]
     )
+
     brokers = (await admin.describe_cluster()).nodes
     asked = None if len(brokers) == 1 else node_id  # the only broker may be a gateway, which forwards the request
     response: IncrementalAlterConfigsResponse = await admin.ask(request, node=asked, version=VERSION)
+
     outcome = the_one(response.responses, "changing the setting")
     if outcome.error_code:
         raise Failed(refusal(outcome.error_code, "changing the setting", outcome.error_message))

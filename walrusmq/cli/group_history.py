@@ -32,6 +32,7 @@ async def lag_seconds(
     """
     behind = sorted((where for where, lag in lags.items() if lag), key=lambda where: -(lags[where] or 0))
     spans = {where: (offset, NO_END) for where in behind[:most] if (offset := offsets.get(where)) is not None}
+
     times = await admin.find_times(spans) if spans else {}
     ages = {where: max(0, int(time.time() - timestamp / 1000)) for where, timestamp in times.items()}
     return {where: 0 for where, lag in lags.items() if lag == 0} | ages

@@ -244,14 +244,17 @@ async def _shifted(
     """Shift the committed offsets, within each partition's offsets. A partition that has none is left out."""
     first = await _places(admin, topics, "earliest")
     end = await _places(admin, topics, "latest")
+
     starts = {where: old for where in end if (old := before.get(where)) is not None}
     if by > 0:
         starts |= await _next_records(admin, {where: (old, end[where]) for where, old in starts.items()}, by)
     wanted = {where: start + by for where, start in starts.items()}
+
     if unread := ", ".join(str(where) for where in sorted(end.keys() - wanted.keys())):
         if not wanted or any(topics.values()):
             raise Failed(f"the group has no offset in {unread} to move from: use --to")
         tell(f"The group has no offset in {unread}, so nothing moves there.", err=True)
+
     nearest = {where: min(max(offset, first.get(where, 0)), end[where]) for where, offset in wanted.items()}
     if outside := [str(where) for where in sorted(nearest) if nearest[where] != wanted[where]]:
         tell(f"A move by {by} is out of range in {', '.join(outside)}: the nearest offset is used.", err=True)
@@ -282,11 +285,13 @@ async def _near(admin: Admin, topics: Chosen, number: int) -> dict[TopicPartitio
     """
     first = await _places(admin, topics, "earliest")
     end = await _places(admin, topics, "latest")
+
     if number > max(end.values(), default=0) and (timestamp_ms := _as_timestamp_ms(number)) is not None:
         moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(timestamp_ms / 1000))
         tell(f"No partition has offset {number}, so it is taken as a timestamp: {moment}.", err=True)
         _warn_if_future(timestamp_ms / 1000)
         return await _places(admin, topics, timestamp_ms)
+
     nearest = {where: min(max(number, first.get(where, 0)), last) for where, last in end.items()}
     if outside := [str(where) for where in sorted(nearest) if nearest[where] != number]:
         tell(f"Offset {number} is out of range in {', '.join(outside)}: the nearest offset is used.", err=True)

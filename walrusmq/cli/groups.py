@@ -126,8 +126,10 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         if group is not None and group.protocol == SHARE:
             await describe_share_group(admin, group, as_json)
             return
+
         offsets = await admin.group_offsets(name)
-        readers = {where: member for member in (group.members if group else ()) for where in member.partitions}
+        group_members = group.members if group else ()
+        readers = {where: member for member in group_members for where in member.partitions}
 
         running = {name: group.protocol} if group and group.members else {}
         lags, extents = await lags_of_groups(admin, {name: offsets}, running)

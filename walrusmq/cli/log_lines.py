@@ -57,13 +57,16 @@ class TerminalFormatter(logging.Formatter):
             color = "red" if record.levelno >= logging.ERROR else "yellow"
             parts.append(click.style(record.levelname.lower(), fg=color, bold=True))
         parts.append(printable(record.getMessage()))
+
         extra = " ".join(
             f"{name}={_quoted(str(value))}" for name, value in vars(record).items() if name not in _STANDARD
         )
         if extra:
             parts.append(click.style(extra, dim=True))
+
         line = " ".join(parts)
-        line = line if colors_wanted() is None else click.unstyle(line)
+        if colors_wanted() is not None:
+            line = click.unstyle(line)
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
 

@@ -174,13 +174,19 @@ async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json
     nodes = await walrusmq_nodes(admin)
     if node_id not in nodes:
         raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
+
     staying = [node.node_id for node in nodes.values() if node.node_id != node_id and node.state in UP and node.host]
     reported = ""
-    while (response := await _ask_to_remove(request, admin, staying)).error_code == ErrorCode.REASSIGNMENT_IN_PROGRESS:
+    while True:
+        response = await _ask_to_remove(request, admin, staying)
+        if response.error_code != ErrorCode.REASSIGNMENT_IN_PROGRESS:
+            break
+
         if response.error_message != reported:
             reported = response.error_message or ""
             tell(reported, err=as_json)
         await asyncio.sleep(RETRY_S)
+
     if response.error_code:
         raise Failed(refusal(response.error_code, f"removing node {node_id}", response.error_message))
 

@@ -81,11 +81,13 @@ async def described(admin: Admin) -> DescribeClusterResponse:
     cluster = await _ask_for_details(admin, DescribeClusterRequest(include_details=True, include_copies=True))
     if cluster.details:
         return cluster
+
     brokers = [(broker.broker_id, broker.host, broker.port) for broker in cluster.brokers]
     if not brokers:
         plain = await admin.describe_cluster()
         cluster.cluster_id = plain.cluster_id or ""
         brokers = [node[:3] for node in plain.nodes]
+
     cluster.details = [
         NodeDetails(node_id=number, host=host, port=port, state="live") for number, host, port in brokers
     ]

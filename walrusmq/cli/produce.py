@@ -101,8 +101,8 @@ async def produce(
     from walrusmq.client import Admin, Producer
     from walrusmq.protocol.records.compression import CodecMissing
 
-    sources = bool(values) + bool(file) + tombstone
-    if sources > 1:
+    sources = [source for source in (values, file, tombstone) if source]
+    if len(sources) > 1:
         raise click.UsageError("choose one: values, --file or --tombstone")
     if key_separator and (key is not None or file or tombstone or (as_json and not values)):
         raise click.UsageError("--key-separator can't be combined with --key, --file, --tombstone or JSON input")

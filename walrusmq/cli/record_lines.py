@@ -54,8 +54,11 @@ def shown_line(record: Record) -> bytes:
     parts.append(click.style("null", dim=True) if record.value is None else visible(record.value))
     if record.headers:
         parts.append(click.style(_headers(record), fg="green"))
+
     line = "  ".join(parts)
-    return (line if colors_wanted() is None else click.unstyle(line)).encode()
+    if colors_wanted() is not None:
+        line = click.unstyle(line)
+    return line.encode()
 
 
 def json_line(record: Record) -> bytes:

@@ -235,10 +235,12 @@ class Printer:
             if (consumer := self._consumer) is None:
                 return
             self._drop_delivered(size_bytes)
+
             offsets = {where: at for where in consumer.assignment() if (at := consumer.position(where)) is not None}
             for printed in self._printed:
                 if printed.where in offsets and (first := printed.first_after(self._delivered_bytes)) is not None:
                     offsets[printed.where] = min(offsets[printed.where], first)
+
             if changed := dict(offsets.items() - self._committed.items()):
                 await consumer.commit(changed)
                 self._committed |= changed

@@ -40,7 +40,10 @@ class DecodingLine:
     async def prepare(self, records: Sequence[Record]) -> None:
         """Fetch the records' schemas. A failure raises Failed only if the user asked for decoding."""
         for record in records:
-            for _, _, named in () if self._is_off else _framed(record):
+            if self._is_off:
+                return
+
+            for _, _, named in _framed(record):
                 if named not in self._loaded and not self._is_off:
                     await self._load(named, record)
 

@@ -143,18 +143,25 @@ class Redrive:
         """
         if start >= end or self._left == 0:
             return
+
         at_once = 1
         await self._consumer.assign([where])
         self._consumer.seek(where, start)
+
         while self._left != 0 and where not in self.stopped_at and (self._consumer.position(where) or 0) < end:
             most = min(at_once, self._left or at_once)
             found = await self._consumer.getmany(timeout_ms=WAIT_MS, max_records=most)
-            if dead_letters := [dead_letter for dead_letter in found.get(where, ()) if dead_letter.offset < end]:
-                await self._send(where, dead_letters)
-                at_once = DEAD_LETTERS_PER_COMMIT
-                self._left = None if self._left is None else self._left - len(dead_letters)
-                if self.stopped_at.get(where) != dead_letters[0].offset:
-                    await self._move_cursor(where, self.stopped_at.get(where, dead_letters[-1].offset + 1))
+            dead_letters = [record for record in found.get(where, ()) if record.offset < end]
+            if not dead_letters:
+                continue
+
+            await self._send(where, dead_letters)
+            at_once = DEAD_LETTERS_PER_COMMIT
+            if self._left is not None:
+                self._left -= len(dead_letters)
+
+            if self.stopped_at.get(where) != dead_letters[0].offset:
+                await self._move_cursor(where, self.stopped_at.get(where, dead_letters[-1].offset + 1))
 
     async def _move_cursor(self, where: TopicPartition, offset: int) -> None:
         if self._sending is not None:
@@ -209,8 +216,10 @@ class Redrive:
             return
         if not (self._skips and is_for_good):
             self.stopped_at[where] = dead_letter.offset
-            report(Failed(f"{problem}. The next run begins there" + ", and --skip passes over it" * is_for_good))
+            hint = ", and --skip passes over it" if is_for_good else ""
+            report(Failed(f"{problem}. The next run begins there{hint}"))
             return
+
         self.skipped += 1
         if self.skipped <= MAX_REPORTS:
             tell(problem, err=True)

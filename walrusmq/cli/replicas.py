@@ -60,7 +60,13 @@ class Replication:
         return max(self.count, self.requested) > 1 or self.lacking_segments > 0
 
     def __str__(self) -> str:
-        why = " (auto)" if self.is_auto else f" ({self.requested} as nodes join)" if self.requested > self.count else ""
+        if self.is_auto:
+            why = " (auto)"
+        elif self.requested > self.count:
+            why = f" ({self.requested} as nodes join)"
+        else:
+            why = ""
+
         lacking = f"too few for {count(self.lacking_segments, 'segment')}" if self.lacking_segments else "all complete"
         return f"copies: {self.count}{why}, {lacking}"
 

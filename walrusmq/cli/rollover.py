@@ -55,8 +55,8 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
         present = [described.partition_index for described in await partitions_of(topic, admin, sealed_segment_limit=0)]
         requested = present if partition is None else [partition]
         problems = [
-            f"{topic}/{each.partition_index}: {refusal(each.error_code, 'refused', each.error_message)}"
-            async for each in refused_rollovers(admin, topic, requested, to)
+            f"{topic}/{refused.partition_index}: {refusal(refused.error_code, 'refused', refused.error_message)}"
+            async for refused in refused_rollovers(admin, topic, requested, to)
         ]
         after = await partitions_of(topic, admin, sealed_segment_limit=0)
     for described in after:

@@ -59,8 +59,8 @@ class Check:
             problems = [] if level.startswith("FORWARD") else new.problems(old)
             problems += [] if level.startswith("BACKWARD") else old.problems(new)
             found += [
-                f"version {version}, {it.field}: {it.reason.removesuffix('.')} ({it.rule}). {it.way_out}"
-                for it in problems
+                f"version {version}, {problem.field}: {problem.reason.removesuffix('.')} ({problem.rule}). {problem.way_out}"
+                for problem in problems
             ]
 
         return found

@@ -121,12 +121,15 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
     is_new = not await registry.has(name)
     if is_new and subject is None:  # a wrongly guessed subject would make every schema pass
         raise Failed(f"there is no subject {name}: name the right one, or a new one, with --subject")
+
     with schema_errors():
         problems = await Check(registry).problems(name, read)
+
     told = f"{file} is {'not ' if problems else ''}compatible with {name}{', which is new' if is_new else ''}"
     show_result(as_json, {"subject": name, "compatible": not problems, "problems": problems}, told)
-    for problem in () if as_json else problems:
-        tell(f"  {problem}")
+    if not as_json:
+        for problem in problems:
+            tell(f"  {problem}")
     return FAILED if problems else 0
 
 

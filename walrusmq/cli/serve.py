@@ -243,18 +243,25 @@ def _readiness(node: Node) -> dict[str, Any]:
         http_listen=str(Address(*node.http_address)),
         gateway_listen=None if node.gateway_address is None else str(Address(*node.gateway_address)),
     )
+    content = dataclasses.asdict(readiness)
+
     named = {name: str(Address(*address)) for name, address in node.addresses.items() if name != LISTEN}
-    registry = {} if node.registry.port is None else {"schema_registry_url": node.registry.port.url}
-    return dataclasses.asdict(readiness) | ({"listeners": named} if named else {}) | registry
+    if named:
+        content["listeners"] = named
+    if node.registry.port is not None:
+        content["schema_registry_url"] = node.registry.port.url
+    return content
 
 
 def _start_line(node: Node) -> str:
     named = {port: "" if port.key == CLIENT_LISTENER else f"{port.name}://" for port in node.listener.ports}
     listen = ", ".join(f"{name}{Address(*port.address)}" for port, name in named.items())
     http = f"{'http' if node.encryption.http is None else 'https'}://{Address(*node.http_address)}"
+
     gateway = "" if node.gateway_address is None else f", gateway on {Address(*node.gateway_address)}"
     if node.registry.port is not None:
         gateway += f", schema registry on {node.registry.port.url}"
+
     return (
         f"walrusmq {__version__} ready on {listen} "
         f"(data in {os.path.abspath(node.settings.data_dir)}, node {node.node_id}{gateway}, overview on {http})"

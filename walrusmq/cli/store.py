@@ -56,7 +56,12 @@ def check(url: str | None, as_json: bool, settings: Settings) -> int:
         checked = asyncio.run(check_store(parts, settings))
     except (NotRestorable, KafkaError, SettingError) as error:
         raise Failed(f"a restore from {url} would fail: {error}") from None
-    (_print_json if as_json else _print)(checked, f"{parts.root}/{checked.survey.source.name.key}")
+
+    snapshot_url = f"{parts.root}/{checked.survey.source.name.key}"
+    if as_json:
+        _print_json(checked, snapshot_url)
+    else:
+        _print(checked, snapshot_url)
     return FAILED if checked.survey.missing or checked.corrupt_snapshot else 0
 
 

@@ -125,7 +125,10 @@ async def oldest_first(
         some = names[start : start + DESCRIBED_AT_ONCE]
         found += filter(None, await asyncio.gather(*(_unless_expired(admin, name) for name in some)))
     found = [transaction for transaction in found if shows_all or transaction.state in OPEN_STATES]
-    return sorted(found, key=lambda each: (each.started_ms is None, each.started_ms, each.transactional_id))
+    return sorted(
+        found,
+        key=lambda transaction: (transaction.started_ms is None, transaction.started_ms, transaction.transactional_id),
+    )
 
 
 async def _unless_expired(admin: Admin, name: str) -> TransactionDescription | None:

@@ -75,6 +75,7 @@ async def list_quotas(self: Any) -> list[Quota]:
     """The quotas of all users and client ids."""
     response = await _ask(self, "listing quotas", DescribeClientQuotasRequest())
     check(response.error_code, "listing quotas", response.error_message)
+
     quotas = []
     for entry in response.entries or ():
         names = {part.entity_type: part.entity_name or DEFAULT for part in entry.entity}

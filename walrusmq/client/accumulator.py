@@ -211,16 +211,23 @@ class Accumulator:
         size_bytes = RECORD_OVERHEAD_BYTES + len(key) + len(value) + len(headers) - len(NO_HEADERS)
         queues = self.topics.get(topic)
         if queues is not None and queues.waiting is None and self.run is None and (partitions := queues.partitions):
-            batches = partitions[partition_for(key, count) if (count := len(partitions)) > 1 else 0].batches
-            if batches and (grown_bytes := (batch := batches[-1]).size_bytes + size_bytes) <= batch.limit_bytes:
-                self.allowance_bytes -= size_bytes
-                batch.size_bytes = grown_bytes
-                delivery = Delivery()
-                delivery.batch = batch
-                delivery.index = batch.count
-                batch.count += 1
-                batch.records += (timestamp_ms, key, value, headers)
-                return delivery
+            count = len(partitions)
+            batches = partitions[partition_for(key, count) if count > 1 else 0].batches
+            if batches:
+                batch = batches[-1]
+                grown_bytes = batch.size_bytes + size_bytes
+                if grown_bytes <= batch.limit_bytes:
+                    self.allowance_bytes -= size_bytes
+                    batch.size_bytes = grown_bytes
+
+                    delivery = Delivery()
+                    delivery.batch = batch
+                    delivery.index = batch.count
+
+                    batch.count += 1
+                    batch.records += (timestamp_ms, key, value, headers)
+                    return delivery
+
         return self.add(topic, None, (timestamp_ms, key, value, headers), size_bytes)
 
     def begin_run(self, batch: Batch, timestamp_ms: int) -> None:
@@ -271,7 +278,7 @@ class Accumulator:
         if not all(map(self._is_moving, choices)):
             better = list(filter(self._is_moving, partitions)) or list(filter(self._is_available, partitions))
             choices = random.sample(better, min(2, len(better))) or choices
-        return min(choices, key=lambda queue: (queue.in_flight is not None) + len(queue.batches))
+        return min(choices, key=lambda queue: len(queue.batches) + (0 if queue.in_flight is None else 1))
 
     def _begin_batch(self, queues: TopicQueue, queue: PartitionQueue, limit_bytes: int) -> Batch:
         queues.used_at = self._now()
@@ -400,11 +407,13 @@ class Accumulator:
         others = [index for index in range(batch.count) if index not in culprits]
         halves = [half for half in (others[: len(others) // 2], others[len(others) // 2 :]) if half]
         parts = batch.split([*halves, *([index] for index in culprits)])
+
         for part in reversed(parts[: len(halves)]):
             self.unfinished[part] = None
             self._reserved_bytes += part.size_bytes
             queue.batches.appendleft(part)
         self._finish(batch)
+
         for part, error in zip(parts[len(halves) :], culprits.values(), strict=True):
             part.finish(error)
             self.losses.add(part)

@@ -19,7 +19,11 @@ from walrusmq.protocol.messages.list_transactions import ListTransactionsRequest
 async def list_transactions(self: Any) -> dict[str, str]:
     """All transactional ids, with the state of the latest transaction of each."""
     responses = await self._ask_all("listing transactions", ListTransactionsRequest())
-    return {state.transactional_id: state.transaction_state for it in responses for state in it.transaction_states}
+    return {
+        state.transactional_id: state.transaction_state
+        for response in responses
+        for state in response.transaction_states
+    }
 
 
 async def describe_transaction(self: Any, transactional_id: str) -> TransactionDescription:

@@ -36,7 +36,9 @@ def by_range(members: Members, counts: Counts) -> Assignment:
         readers = [member for member in _in_order(members) if topic in members[member].topics]
         start = 0
         for index, member in enumerate(readers):
-            size = counts[topic] // len(readers) + (index < counts[topic] % len(readers))
+            size, remainder = divmod(counts[topic], len(readers))
+            if index < remainder:
+                size += 1
             assignment[member] += [TopicPartition(topic, number) for number in range(start, start + size)]
             start += size
     return assignment

@@ -130,7 +130,9 @@ class Losses:
     def first_error(self) -> BaseException | None:
         """The first error that the user hasn't retrieved, if there is one."""
         batches = list(self._batches)  # the users of a blocking producer call `see` from other threads
-        return batches[0].error if batches else self._last_error if self.count else None
+        if batches:
+            return batches[0].error
+        return self._last_error if self.count else None
 
 
 class ProducerIdentity(NamedTuple):

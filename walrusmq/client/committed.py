@@ -202,7 +202,9 @@ async def send_commit(
             for partition in topic.partitions
         }
 
-    response = await cluster.ask_coordinator(request.group_id, request, lambda it: codes(it).values(), version=version)
+    response = await cluster.ask_coordinator(
+        request.group_id, request, lambda answer: codes(answer).values(), version=version
+    )
     results = codes(response)
     return [results.get(key, ErrorCode.UNKNOWN_SERVER_ERROR) for key in keys]
 

@@ -189,10 +189,12 @@ class Committer:
             for position, offset in requested.items():
                 position.committed = None  # unknown until the coordinator has answered
                 position.min_commit = offset
+
             codes = await self._send_to_their_topics(requested, ids) if requested else {}
             for position, code in codes.items():
                 if not code and position.topic_id == ids[position]:
                     position.confirm(requested[position])
+
             refused = {position: code for position, code in codes.items() if code}
             deleted = await self.deleted(
                 {position: ids[position] for position, code in refused.items() if code in UNKNOWN_TOPIC}
@@ -228,10 +230,12 @@ class Committer:
         """The positions whose topics no longer exist. A deleted topic has no offsets to commit."""
         if not ids:
             return set()
+
         names = {position.where.topic for position in ids}
         known = self._cluster.metadata.topics
         deleted = set[Position]()
         codes = await self._cluster.refresh(names)
+
         for position, topic_id in ids.items():
             name, partition = position.where
             if (topic := known.get(name)) is None:

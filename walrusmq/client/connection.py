@@ -290,9 +290,11 @@ class Connection(asyncio.BufferedProtocol):
         api = API_BY_KEY[api_key]
         if api_key not in self._versions:
             raise ConnectError(ConnectError.VERSION, self.address, f"the broker doesn't offer {api.name} requests")
+
         needed, latest = VERSIONS.get(api_key, (api.min_version, api.max_version))
         if requested is not None:
             needed = latest = requested
+
         lowest, highest = self._versions[api_key]
         version = min(latest, highest)
         if version < max(needed, lowest):

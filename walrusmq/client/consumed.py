@@ -117,11 +117,15 @@ class Consumed:
             {position: topic_id for position, (topic_id, _) in self._offsets.items()}
         )
         self._check()
+
         self._offsets = {
-            position: it for position, it in self._offsets.items() if fetcher.has(position) and position not in deleted
+            position: entry
+            for position, entry in self._offsets.items()
+            if fetcher.has(position) and position not in deleted
         }
         if member.generation < 0 and self._offsets:
             raise self._aborted("has been dropped by its group")
+
         offsets = {position.where: offset for position, (_, offset) in self._offsets.items()}
         return GroupOffsets(
             member.group, offsets, member.generation, member.member_id, member.instance_id, self._metadata

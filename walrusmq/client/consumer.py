@@ -473,12 +473,14 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         reader = self._running()
         timestamp = timestamp_of(moment)
         positions = [self._position(where) for where in partitions or reader.fetcher.positions]
+
         topics = {position.where.topic for position in positions}
         await self._cluster.retry("looking up topics", lambda: self._cluster.refresh(topics))
         ids = reader.topic_ids(position.where for position in positions)
         found = await find_offsets(
             self._cluster, {position.where: timestamp for position in positions}, self._isolation
         )
+
         for position in filter(reader.fetcher.has, positions):
             position.unreadable = None
             self._seek(position, found[position.where], ids[position.where.topic])

@@ -100,14 +100,17 @@ def _equal_run(body: bytes, start: int, count: int, shape: _Shape, base_timestam
     stride = shape.size_bytes
     if shape.headers_bytes != 1 or shape.value_bytes < 0 or body[start + stride - 1]:
         return None
+
     lengths = *range(shape.key_length_at, shape.key_at), *range(shape.value_length_at, shape.value_at)
     same = [start + at for at in (*range(shape.attributes_at), *lengths, stride - 1)]
     count = _count_same(body, same, stride, min(count, (len(body) - start) // stride))
     if not count or not _are_consecutive(body, start + shape.number_at, shape.number, stride, count):
         return None
+
     timestamps = _timestamps(body, start + shape.time_at, start + shape.number_at, stride, count, base_timestamp)
     if timestamps is None:
         return None
+
     keys = _strings(body, start + shape.key_at, shape.key_bytes, stride, count)
     values = _strings(body, start + shape.value_at, shape.value_bytes, stride, count)
     return count, start + stride * count, (timestamps, keys, values, repeat(()))
@@ -279,12 +282,15 @@ def _timestamps(body: bytes, start: int, end: int, stride: int, count: int, base
     columns = [body[at : at + stride * count : stride] for at in range(start, end)]
     if all(column == column[:1] * count for column in columns):
         return repeat(base + read_varint(body, start)[0])
+
     if len(columns) == 1 and columns[0].isascii():
         times = {byte: base + ((byte >> 1) ^ -(byte & 1)) for byte in set(columns[0])}
         return map(times.__getitem__, columns[0])
+
     if columns[-1].isascii() and 0 not in b"".join(columns[:-1]).translate(_HIGHEST_BITS):
         deltas = _layout(end - start, stride, count).unpack_from(body, start)
-        return map({delta: base + read_varint(delta, 0)[0] for delta in set(deltas)}.__getitem__, deltas)
+        times_by_delta = {delta: base + read_varint(delta, 0)[0] for delta in set(deltas)}
+        return map(times_by_delta.__getitem__, deltas)
     return None
 
 

@@ -307,13 +307,14 @@ def _assigned_members(found: Any) -> tuple[MemberDescription, ...]:
 def described_transaction(found: Any, coordinator: int) -> TransactionDescription:
     """A transaction of a DescribeTransactions response."""
     is_open = found.transaction_state in OPEN_STATES and found.transaction_start_time_ms >= 0
+    partitions = (TopicPartition(topic.topic, number) for topic in found.topics for number in topic.partitions)
     return TransactionDescription(
-        found.transactional_id,
-        found.transaction_state,
-        found.producer_id,
-        found.producer_epoch,
-        found.transaction_timeout_ms,
-        found.transaction_start_time_ms if is_open else None,
-        coordinator,
-        tuple(sorted(TopicPartition(topic.topic, number) for topic in found.topics for number in topic.partitions)),
+        transactional_id=found.transactional_id,
+        state=found.transaction_state,
+        producer_id=found.producer_id,
+        producer_epoch=found.producer_epoch,
+        timeout_ms=found.transaction_timeout_ms,
+        started_ms=found.transaction_start_time_ms if is_open else None,
+        coordinator=coordinator,
+        partitions=tuple(sorted(partitions)),
     )

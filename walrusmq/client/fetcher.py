@@ -222,7 +222,9 @@ class Fetcher:
         After a topic is re-created, a lagging node may still describe the deleted topic. Such metadata is ignored.
         """
         topic = self._cluster.metadata.topics.get(position.where.topic)
-        if topic is None or topic.topic_id == position.old_topic_id != NO_TOPIC_ID:
+        if topic is None:
+            return None
+        if topic.topic_id == position.old_topic_id and topic.topic_id != NO_TOPIC_ID:
             return None
         return self._cluster.metadata.leader(*position.where)
 

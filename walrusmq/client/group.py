@@ -298,7 +298,7 @@ class Group:
         response = await self._cluster.ask_coordinator(
             group,
             ConsumerGroupDescribeRequest(group_ids=[group]),
-            lambda it: [described.error_code for described in it.groups],
+            lambda response: [described.error_code for described in response.groups],
         )
         described = the_one(response.groups, f"group {group}")
         if not described.error_code:  # an error that matters fails the next heartbeat too

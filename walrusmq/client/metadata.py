@@ -102,7 +102,8 @@ class Metadata:
                 described.name, described.topic_id, leaders, [partition.leader_epoch for partition in partitions]
             )
             known = self.topics.get(described.name)
-            if known is not None and known.topic_id == described.topic_id != NO_TOPIC_ID:  # else it may be a new topic
+            # Without an id, it may be a new topic with the same name.
+            if known is not None and known.topic_id == described.topic_id and known.topic_id != NO_TOPIC_ID:
                 self._keep_newer(known, topic)
 
             self.forget(described.name)

@@ -62,17 +62,20 @@ class Outages:
 
     def _report(self) -> None:
         self._check = self._loop.call_later(CHECK_S, self._report) if self._outages else None
+
         now = self._loop.time()
         lasting = [
             outage for outage in self._outages.values() if now - outage.began >= SILENCE_S and not outage.is_logged
         ]
         oldest = next(iter(self._outages.values()), None)
         is_fatal = oldest is not None and self._timeout_s is not None and now - oldest.began >= self._timeout_s
+
         if lasting:
             more = f" (and {counted(len(lasting) - 1, 'more failure')})" if len(lasting) > 1 else ""
             log.warning("the consumer has to wait: %s%s", lasting[0].problem, more)
             for outage in lasting:
                 outage.is_logged = True
+
         if oldest is not None and is_fatal:
             if not oldest.is_logged:
                 log.warning("the consumer gives up: %s", oldest.problem)

@@ -172,7 +172,7 @@ class Position:
         unreadable = self.unreadable
         self.unreadable = None
         origin = self.next_offset
-        if unreadable is not None and origin is not None and origin < unreadable == offset - 1:
+        if unreadable is not None and origin is not None and origin < unreadable and offset == unreadable + 1:
             self.uncommitted = self.uncommitted.without(range(unreadable, offset))
             offset = origin
         self.seek(offset)

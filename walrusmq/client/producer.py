@@ -398,14 +398,17 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         """Return a record's timestamp, key, value and headers. An invalid record raises here, and spoils no batch."""
         if partition is not None and (not isinstance(partition, int) or partition < 0):
             raise IndexError(f"{topic} has no partition {partition!r}")
+
         if timestamp_ms is None:
             timestamp_ms = floor(time() * 1000.0)
         elif not isinstance(timestamp_ms, int) or not 0 <= timestamp_ms <= MAX_TIMESTAMP_MS:
             raise ValueError(f"timestamp_ms must be a whole number of ms since 1970, not {timestamp_ms!r}")
+
         if self._loading is not None:
             raw_key = _serialized(self._key_serializer, key, topic, is_key=True)
             raw = _serialized(self._value_serializer, value, topic, is_key=False)
             return timestamp_ms, raw_key, raw, encode_headers(headers) if headers else ()
+
         raw_key = None if key is None else as_bytes(self._key_serializer(key) if self._key_serializer else key)
         raw = None if value is None else as_bytes(self._value_serializer(value) if self._value_serializer else value)
         return timestamp_ms, raw_key, raw, encode_headers(headers) if headers else ()

@@ -121,7 +121,11 @@ class HandedRecords:
     def give_back(self, holder: Holder) -> None:
         """Rewind to the records that were last handed out to ``holder``, because they never reached it."""
         claim = self._claims.pop(holder, None)
-        if position := (claim.position if claim else self.position if holder is self._holder else None):
+        position = self.position if holder is self._holder else None
+        if claim:
+            position = claim.position
+
+        if position:
             self.rewind(position)
 
     def rewind(self, position: Position) -> None:

@@ -266,11 +266,14 @@ class Reader:
         new = requested - positions.keys()
         topics = await self.subscribe({where.topic for where in new})
         for where in new:
-            if not 0 <= where.partition < (count := len(topics[where.topic].leaders)):
+            count = len(topics[where.topic].leaders)
+            if not 0 <= where.partition < count:
                 message = f"{where.topic} has {counted(count, 'partition')}, numbered from 0"
                 raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(where), message)
+
         self.topics.unsubscribe()
         self.drop(positions.keys() - requested)
+
         ids = {name: topic.topic_id for name, topic in topics.items()}
         await self.located(self.add(dict.fromkeys(sorted(new - positions.keys())), ids))
 

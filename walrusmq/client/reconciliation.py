@@ -164,6 +164,7 @@ class Reconciliation:
         """
         if not group.group_epoch <= group.assignment_epoch <= self._member.generation:
             return False
+
         behind = [member for member in group.members if member.member_epoch < group.assignment_epoch]
         assigned = _all(member.assignment for member in group.members)
         meant = _all(member.target_assignment for member in group.members)

@@ -183,7 +183,8 @@ class RegistryHttp:
 
     def _login(self, endpoint: Endpoint) -> dict[str, str]:
         if self._token is not None:
-            token = (self._token() if callable(self._token) else self._token).strip()
+            token = self._token() if callable(self._token) else self._token
+            token = token.strip()
             if not re.fullmatch(r"[!-~]+", token):  # http.client would show the token in its own error
                 raise RegistryError("the token for the schema registry isn't one word of ASCII text")
             return {"Authorization": f"Bearer {token}"}
@@ -227,12 +228,14 @@ def _answer(status: int, content: bytes) -> Any:
         raise RegistryError(f"the schema registry's answer is larger than {MAX_ANSWER_BYTES >> 20} MiB", status)
     if status == UNAUTHORIZED:
         raise RegistryError("the schema registry needs a login, or refuses this one", status, status)
+
     try:
         answer = json.loads(content)
     except (ValueError, RecursionError):
         answer = None
     if 200 <= status < 300 and (answer is not None or not content):
         return answer
+
     if not isinstance(answer, dict) or not isinstance(code := answer.get("error_code"), int):
         raise RegistryUnavailable(f"its answer (HTTP {status}) isn't that of a schema registry: check the URL", status)
     kind = RegistryUnavailable if status >= SERVER_ERROR or status in BUSY else RegistryError

@@ -57,7 +57,8 @@ async def parsed(registry: SchemaRegistry, schema: SchemaText) -> Schema:
         references = {}
         for name, subject, version in text.references:
             if (subject, version) not in known:
-                if (asked := asked + 1) > MAX_REFERENCES:
+                asked += 1
+                if asked > MAX_REFERENCES:
                     raise InvalidSchema(f"the schema has more than {MAX_REFERENCES} references")
                 found = await registry.version(subject, version, deleted=True)
                 if found.schema.schema_type != text.schema_type:

@@ -222,6 +222,7 @@ class Routes:
             response = await self._cluster.ask_node(node_id, DescribeConfigsRequest(resources=[resource]))
         except ConnectError:  # if the node is down, the next attempt to send will say so
             return USUAL_REQUEST_LIMIT_BYTES
+
         values = (config.value or "" for result in response.results for config in result.configs if config.name == name)
         limits = (int(value) for value in values if value.isdecimal() and len(value) <= MAX_LIMIT_DIGITS)
         return next(limits, USUAL_REQUEST_LIMIT_BYTES)
@@ -254,9 +255,13 @@ class Routes:
         accumulator = self._accumulator
         requested = dict.fromkeys(accumulator.unplaced)
         requested.update((queue.topic, None) for queue in accumulator.ready if self._leader(queue) is None)
-        new = dict.fromkeys(name for name in requested if any(b.may_create for b in accumulator.topics[name].batches()))
+
+        new = dict.fromkeys(
+            name for name in requested if any(batch.may_create for batch in accumulator.topics[name].batches())
+        )
         await self._look_up(new, create=True)
         await self._look_up([name for name in requested if name not in new], create=False)
+
         for name in requested:
             if name in accumulator.topics and (problem := accumulator.topics[name].problem) is not None:
                 raise problem

@@ -42,9 +42,11 @@ def schema_from(source: str | PathLike[str] | Mapping[str, Any] | type) -> Schem
         if (descriptor := getattr(source, "DESCRIPTOR", None)) is None:
             raise InvalidSchema(f"{source.__name__} isn't a generated Protobuf class: pass a schema's file or text")
         return _generated(descriptor.file, {})
+
     text = json.dumps(dict(source)) if isinstance(source, Mapping) else source
     if not isinstance(text, str) or not any(mark in text for mark in '{"\n'):
         return read_schema(Path(text), None)
+
     text = text.removeprefix("\ufeff")
     name = Path("the schema")
     is_json = without_comments(text).lstrip().startswith(("{", "[", '"'))
@@ -53,7 +55,11 @@ def schema_from(source: str | PathLike[str] | Mapping[str, Any] | type) -> Schem
 
 def _generated(file: Any, seen: dict[str, SchemaFile]) -> SchemaFile:
     if file.name not in seen:
-        imports = {it.name: _generated(it, seen) for it in file.dependencies if not it.name.startswith(BUILT_IN)}
+        imports = {
+            imported.name: _generated(imported, seen)
+            for imported in file.dependencies
+            if not imported.name.startswith(BUILT_IN)
+        }
         seen[file.name] = SchemaFile(Path(file.name), b64encode(file.serialized_pb).decode(), "PROTOBUF", imports)
     return seen[file.name]
 

@@ -83,7 +83,7 @@ class TopicWatch:
         before = self.counts.copy()
         for name, count in before.items():
             if (topic := self._cluster.metadata.topics.get(name)) is not None:
-                is_same = self._ids.get(name) == topic.topic_id != NO_TOPIC_ID
+                is_same = self._ids.get(name) == topic.topic_id and topic.topic_id != NO_TOPIC_ID
                 self.counts[name] = max(len(topic.leaders), count if is_same else 0)
                 self._ids[name] = topic.topic_id
         return self.counts != before

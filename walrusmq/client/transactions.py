@@ -149,7 +149,8 @@ class Transactions:
         """The transaction that accepts records. Raises if there is none, or if it has failed."""
         transaction = self._require_open()
         if transaction.cause is not None and transaction.refusal is not None:
-            raise (transaction.refusal if _is_retriable(transaction.cause) else transaction.cause).with_traceback(None)
+            error = transaction.refusal if _is_retriable(transaction.cause) else transaction.cause
+            raise error.with_traceback(None)
         return transaction
 
     def _require_open(self) -> Transaction:
@@ -310,11 +311,13 @@ class Transactions:
             await self._withdraw(last)
         if transaction is None or not transaction.is_accepting:
             return
+
         try:
             if because is None or isinstance(because, Exception):  # Ctrl-C and cancellation don't wait for the broker
                 await self._abort(transaction)
         finally:
             self.leave(transaction)
+
         if because is None and self._fenced is not None:
             raise self._fenced.with_traceback(None)
         if _is_among(because, transaction) and (explained := self._explained(transaction)) is not because:

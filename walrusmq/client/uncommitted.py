@@ -19,7 +19,7 @@ class Uncommitted(NamedTuple):
 
     def after_commit(self, offset: int) -> Uncommitted:
         """Return the state after this offset has been committed."""
-        skipped = [each for each in self.skipped if each.stop > offset]
+        skipped = [span for span in self.skipped if span.stop > offset]
         if skipped and skipped[0].start <= offset:
             offset = skipped.pop(0).stop
         return Uncommitted(offset, tuple(skipped))
@@ -31,21 +31,25 @@ class Uncommitted(NamedTuple):
         """
         if self.start is None or origin is None or offset < self.start:
             return Uncommitted(offset)
+
         if offset < origin:
-            before = (range(each.start, min(each.stop, offset)) for each in self.skipped if each.start < offset)
+            before = (range(span.start, min(span.stop, offset)) for span in self.skipped if span.start < offset)
             return Uncommitted(self.start, tuple(before))
-        later = tuple(each for each in self.skipped if each.start > offset)
+
+        later = tuple(span for span in self.skipped if span.start > offset)
         if last_returned < self.start:
             return Uncommitted(offset, later)
-        earlier = tuple(range(each.start, min(each.stop, offset)) for each in self.skipped if each.start < offset)
+
+        earlier = tuple(range(span.start, min(span.stop, offset)) for span in self.skipped if span.start < offset)
         return Uncommitted(self.start, earlier + later).without(range(origin, offset))
 
     def without(self, skip: range) -> Uncommitted:
         """Return the state with this range of offsets skipped too."""
         if not skip:
             return self
-        before = [each for each in self.skipped if each.stop < skip.start]
-        after = [each for each in self.skipped if each.start > skip.stop]
+
+        before = [span for span in self.skipped if span.stop < skip.start]
+        after = [span for span in self.skipped if span.start > skip.stop]
         touched = [skip, *self.skipped[len(before) : len(self.skipped) - len(after)]]
-        joined = range(min(each.start for each in touched), max(each.stop for each in touched))
+        joined = range(min(span.start for span in touched), max(span.stop for span in touched))
         return Uncommitted(self.start, (*before, joined, *after)[-MAX_SKIPS:])

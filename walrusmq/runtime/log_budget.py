@@ -53,10 +53,13 @@ class LogBudget:
     """
 
     def __init__(self, max_lines: int, period_s: float = 1.0) -> None:
-        self._max_lines = self._max_per_source = max_lines
+        self._max_lines = max_lines
+        self._max_per_source = max_lines
         self._period_s = period_s
+
         self._began_s = float("-inf")
-        self._lines = self._left_out = 0
+        self._lines = 0
+        self._left_out = 0
         self._sources: Counter[str] = Counter()
         """How many lines each source has had in this period. Those that were left out are in `_unlogged` instead."""
         self._unlogged: Counter[str] = Counter()
@@ -72,7 +75,8 @@ class LogBudget:
         ``events``, a plural. Use it on the event loop, and `flush` it when its owner stops.
         """
         budget = cls(lines, SUMMED_S)
-        budget._max_per_source, budget._summary = per_source, (logger, events)
+        budget._max_per_source = per_source
+        budget._summary = (logger, events)
         return budget
 
     def admits(self, source: str) -> bool:
@@ -84,13 +88,16 @@ class LogBudget:
         if now_s - self._began_s >= self._period_s:
             self.flush()
             self._began_s = now_s
+
         if self._lines < self._max_lines and self._sources[source] < self._max_per_source:
             self._lines += 1
             self._sources[source] += 1
             if self._summary is not None:
                 return ""
-            left_out, self._left_out = self._left_out, 0
+            left_out = self._left_out
+            self._left_out = 0
             return f" ({left_out} similar lines suppressed)" if left_out else ""
+
         self._left_out += 1
         if self._summary is not None:
             if source in self._unlogged or len(self._unlogged) < MAX_SOURCES:
@@ -101,15 +108,20 @@ class LogBudget:
 
     def flush(self) -> None:
         """End the period. A `summed` budget logs what it has left out."""
-        self._began_s, self._lines = float("-inf"), 0
+        self._began_s = float("-inf")
+        self._lines = 0
         self._sources.clear()
         if self._summary is None or self._timer is None:
             return
+
         self._timer.cancel()
-        (logger, events), most = self._summary, self._unlogged.most_common(MAX_NAMED_SOURCES)
+        logger, events = self._summary
+        most = self._unlogged.most_common(MAX_NAMED_SOURCES)
         parts = [f"{source} ({count})" for source, count in most]
         if others := self._left_out - sum(count for _, count in most):
             parts.append(f"others ({others})")
         logger.info("%d more %s in the last %.0f s: %s", self._left_out, events, self._period_s, "; ".join(parts))
-        self._timer, self._left_out = None, 0
+
+        self._timer = None
+        self._left_out = 0
         self._unlogged.clear()

@@ -48,7 +48,8 @@ class LoopThread(ABC):
             self.loop.call_soon(self._has_loop.set_result, self.loop)
             self._serve()
         except BaseException as error:
-            (self._has_ended if self._has_loop.done() else self._has_loop).set_exception(error)
+            awaited = self._has_ended if self._has_loop.done() else self._has_loop
+            awaited.set_exception(error)
         else:
             self._has_ended.set_result(None)
 

@@ -309,14 +309,17 @@ class _Compiler:
         if text[0] in _REPEATS:
             self._at += 1
             return _REPEATS[text[0]]
+
         inside, brace, _ = text[1:].partition("}")
         least, comma, most = inside.partition(",")
         if text[0] != "{" or not brace or not _is_count(least) or (most and not _is_count(most)):
             return None
+
         self._at += len(inside) + 2
         if not int(least) <= int(most or least) <= MAX_REPEATS:
             raise self._invalid(f"a repeat's counts must be in order, and at most {MAX_REPEATS}")
-        return int(least), None if comma and not most else int(most or least)
+        is_unbounded = comma and not most
+        return int(least), None if is_unbounded else int(most or least)
 
     def _repeat(self, least: int, most: int | None) -> None:
         if self._operand is None:

@@ -26,14 +26,18 @@ class Throttle:
     async def spend(self, size_bytes: int) -> None:
         """Wait until this many more bytes fit the rate."""
         async with self._lock:
-            self._count()
+            self._refill()
             self._owed_bytes += size_bytes
-            while self._owed_bytes > (rate := self._count()) * SLACK_S:
-                longest_s = aligned_delay_s(MAX_SLEEP_S)
-                await asyncio.sleep(min(self._owed_bytes / rate, longest_s) if rate else longest_s)
-                self._count()
 
-    def _count(self) -> int:
+            rate = self._refill()
+            while self._owed_bytes > rate * SLACK_S:
+                delay_s = aligned_delay_s(MAX_SLEEP_S)
+                if rate:
+                    delay_s = min(self._owed_bytes / rate, delay_s)
+                await asyncio.sleep(delay_s)
+                rate = self._refill()
+
+    def _refill(self) -> int:
         """Reduce the owed bytes by what the elapsed time allows. Returns the current rate."""
         now_s = asyncio.get_running_loop().time()
         rate = self._bytes_per_second()

@@ -83,7 +83,11 @@ class TimeSlicer:
     async def next(self, *, is_urgent: bool = False) -> None:
         """Wait for a slice. An urgent caller goes before the other coroutines."""
         ready = asyncio.get_running_loop().create_future()
-        (self._waiting.appendleft if is_urgent else self._waiting.append)(ready)
+        if is_urgent:
+            self._waiting.appendleft(ready)
+        else:
+            self._waiting.append(ready)
+
         self._schedule_slice()
         await ready
         self._ends_s = self.clock() + SLICE_S

@@ -81,6 +81,7 @@ class Builder:
             return not isinstance(value, dict) or first not in value
         if field is None or not isinstance(value, dict):
             return field is None or not is_model(self.kind)
+
         origins = [get_origin(branch) or branch for branch in _branches(field.hint)]
         return any(
             origin in (Any, object)
@@ -203,7 +204,9 @@ class _Conversion:
             return 0
         if has_fields(origin) and isinstance(value, dict):
             return 1 if value.keys() <= _fields_of(origin).keys() else 3
-        return 1 if origin is type(value) else 4 if origin is NoneType else 2
+        if origin is type(value):
+            return 1
+        return 4 if origin is NoneType else 2
 
     def _prepared(self, hint: Any, value: Any, path: str) -> Any:
         """Input for pydantic, which does the rest. It can't handle names of enums and records, or unset fields."""

@@ -85,7 +85,8 @@ class Sources:
             if entry is None:
                 named = {name: schema for name, (_, schema) in references.items()}
                 kind = schema_class(source.schema_type)
-                schema = (kind.parse if source.is_new else kind.parse_stored)(source.text, named)
+                parse = kind.parse if source.is_new else kind.parse_stored
+                schema = parse(source.text, named)
                 entry = schema, max(len(source.text), MIN_CHARGED_BYTES)
                 self._cached_bytes += entry[1]
 

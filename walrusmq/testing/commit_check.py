@@ -325,6 +325,7 @@ class CommitCheck:
             what = f"{missing} within {self._timeout_s:g} s for {_shown(records[0])}"
         else:
             what = f"didn't get {_shown(records[0])}, or is stuck on it: it {missing} within {self._timeout_s:g} s"
+
         if held := sorted(self._output.first.copy()):
             what += f". It may wait for its output to {_either(held)} first: check each topic on its own"
         if passed := sorted(self._output.passed):

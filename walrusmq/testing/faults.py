@@ -51,7 +51,7 @@ class FaultPlan:
         route = Route(module, api_key, version)
         route.function = self._unless_planned(api_key, route.function)
         route.long_function = self._unless_planned(api_key, route.long_function)
-        route.remember = None  # the fast path for repeated requests would bypass the plan
+        route.new_fast_path = None  # the fast path for repeated requests would bypass the plan
         return route
 
     def end_delays(self) -> None:

@@ -114,10 +114,12 @@ class AssignedGroup(ABC):
             epoch = stored.metadata.epoch
             topics_hash = stored.metadata.metadata_hash
             self.empty_since_ms = stored.metadata.empty_since_ms if stored.metadata.empty_since_ms >= 0 else None
+
         for member_id in stored.identities:
             member = yield from stored.member(member_id)
             self.members.restore(member)
             epoch = max(epoch, member.epoch)
+
         yield from self._start_from_members(epoch, topics_hash)
         self._stored = self.planner.plan
         self._counted_epoch = epoch

@@ -43,7 +43,10 @@ def refused_heartbeat(error: KafkaError) -> ShareGroupHeartbeatResponse:
 
 
 def heartbeat(group: ShareGroup, request: ShareGroupHeartbeatRequest, client: Client, to: object, now_ms: int) -> None:
-    """Let a member join, stay or leave. The request has passed `check_heartbeat`. The answer comes as a Reply."""
+    """Let a member join, stay or leave. The request has passed `check_heartbeat`.
+
+    The response comes as a `Reply` that carries ``to``, the caller's handle for the request.
+    """
     member = group.members.get(request.member_id)
     if member is not None and request.member_epoch in (member.epoch, member.previous_epoch):
         group.touch(member, now_ms)  # extend the session now: the request may have to queue
@@ -52,7 +55,7 @@ def heartbeat(group: ShareGroup, request: ShareGroupHeartbeatRequest, client: Cl
 
 
 def _leave(group: ShareGroup, request: ShareGroupHeartbeatRequest) -> Steps[ShareGroupHeartbeatResponse]:
-    yield
+    yield  # `submit` takes a generator, even for a single step
     group.remove(group.members.known(request.member_id, None).member_id)
     return ShareGroupHeartbeatResponse(member_id=request.member_id, member_epoch=LEAVE_EPOCH)
 

@@ -19,7 +19,8 @@ from walrusmq.protocol.errors import FencedLeaderEpoch, FencedStateEpoch, Invali
 
 #: The start offset until the leader has applied ``share.auto.offset.reset``.
 NO_OFFSET = -1
-NO_LEADER_EPOCH = NO_STATE_EPOCH = -1
+NO_LEADER_EPOCH = -1
+NO_STATE_EPOCH = -1
 #: For ``first_partitions``: the group's members had subscribed to the topic before it was created.
 BEFORE_CREATION = -1
 #: The limit on a state's `StoredRun` entries: twice the largest number of locked records. They take 380 KB.

@@ -183,8 +183,8 @@ def guard(route: Route) -> None:
         guarding = _Guard(route, checked)
         route.function = partial(guarding.serve, route.function)
         route.long_function = partial(guarding.serve_long, route.long_function)
-        if route.remember is not None:
-            route.remember = partial(guarding.remember, route.remember)
+        if route.new_fast_path is not None:
+            route.new_fast_path = partial(guarding.new_fast_path, route.new_fast_path)
 
 
 def _refuse_undeclared(request: Any, context: Context) -> KafkaError:
@@ -198,7 +198,7 @@ class _Guard:
         self._route = route
         self._needs = needs
         self._was_all_allowed = False
-        """Whether nothing was denied in the last call of `serve`. `remember` runs right after that call."""
+        """Whether nothing was denied in the last call of `serve`. `new_fast_path` runs right after that call."""
 
     def serve(self, handler: Function, request: Any, context: Context) -> Outcome:
         self._was_all_allowed = True
@@ -213,11 +213,11 @@ class _Guard:
             outcome = await context.slicer.run(self._serve(handler, request, context))
         return await outcome if type(outcome) is CoroutineType else outcome
 
-    def remember(
-        self, remember: FastPathFactory, request: Any, frame: memoryview, context: Context, route: Route
+    def new_fast_path(
+        self, new_fast_path: FastPathFactory, request: Any, frame: memoryview, context: Context, route: Route
     ) -> FastPath | None:
         """Create a fast path only if the request was fully allowed. The node drops all fast paths when ACLs change."""
-        return remember(request, frame, context, route) if self._was_all_allowed else None
+        return new_fast_path(request, frame, context, route) if self._was_all_allowed else None
 
     def _serve(self, handler: Function, request: Any, context: Context) -> Steps[Outcome]:
         refusals: list[Any] = []

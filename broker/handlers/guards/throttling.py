@@ -36,8 +36,8 @@ def throttle(route: Route) -> None:
         metered = _produce if route.is_produce else _fetch
         route.function = partial(metered, route.function)
         route.long_function = partial(_in_slices, partial(metered, route.long_function))
-        if route.remember is not None:
-            route.remember = partial(_remember, route.remember)
+        if route.new_fast_path is not None:
+            route.new_fast_path = partial(_new_fast_path, route.new_fast_path)
 
 
 def _quota(key: str, context: Context) -> Quota | None:
@@ -53,11 +53,11 @@ async def _in_slices(function: Function, request: Any, context: Context) -> Outc
     return await outcome if type(outcome) is CoroutineType else outcome
 
 
-def _remember(
-    remember: FastPathFactory, request: Any, frame: memoryview, context: Context, route: Route
+def _new_fast_path(
+    new_fast_path: FastPathFactory, request: Any, frame: memoryview, context: Context, route: Route
 ) -> FastPath | None:
     """Only a client without a quota gets a fast path. The node drops all fast paths when the quotas change."""
-    return remember(request, frame, context, route) if _quota(PRODUCER_BYTE_RATE, context) is None else None
+    return new_fast_path(request, frame, context, route) if _quota(PRODUCER_BYTE_RATE, context) is None else None
 
 
 def _produce(handler: Function, request: ProduceRequest, context: Context) -> Outcome:

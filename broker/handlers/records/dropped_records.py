@@ -23,7 +23,13 @@ def records_in(batch: memoryview | bytes | None) -> int:
 def report_dropped(count: int, topic: str | bytes, why: str, context: Context) -> None:
     """Count and log refused records. ``topic`` is a name or an id, as the client sent it."""
     known = context.node.image.topic(topic)
-    name = known.name if known is not None else topic.hex() if isinstance(topic, bytes) else topic
+    if known is not None:
+        name = known.name
+    elif isinstance(topic, bytes):
+        name = topic.hex()
+    else:
+        name = topic
+
     context.node.metrics.dropped_records += count
     context.connection.report(f"dropped records with acks=0 for topic {name[:250]!r} (records: {count}): {why[:500]!r}")
 

@@ -49,7 +49,7 @@ async def scale_down(stateful_set: str, wanted: int, pods: int, bootstrap: str) 
             staying = [node for node in nodes if node not in surplus]
             if not removed and (down := [node.host for node in staying if node.state not in UP]):
                 raise Failed(f"the pods that stay must be up before others are removed. Start {', '.join(down)}")
-            node = min(surplus, key=lambda each: each.state in UP)  # dead voters go first
+            node = min(surplus, key=lambda node: node.state in UP)  # dead voters go first
             await remove_node(UnregisterBrokerRequest(broker_id=node.node_id), admin, as_json=False)
             tell(f"node {node.node_id} ({node.host}) is removed")
             removed.add(node.node_id)

@@ -104,7 +104,7 @@ def _set_aside(folder: Path) -> Path:
     aside = folder / f".removed-{time.time_ns() // 1_000_000}"  # a node ignores hidden names
     aside.mkdir()
     # The metadata and the identity go last, so that an interrupted move is repeated at the next start.
-    for path in sorted(folder.iterdir(), key=lambda each: (each.name == IDENTITY_NAME, each.name == "metadata")):
+    for path in sorted(folder.iterdir(), key=lambda path: (path.name == IDENTITY_NAME, path.name == "metadata")):
         if not path.name.startswith(".") and path.name != "lost+found":
             shared_files.replace(path, aside / path.name)
     return aside

@@ -140,7 +140,8 @@ def _servers() -> tuple[str, str]:
             found.append(named_cluster(option, other))
         except (Failed, click.UsageError) as error:
             message = with_flags_of(option, error.message).replace("--bootstrap", f"--{option}")
-            raise (Failed if isinstance(error, Failed) else click.UsageError)(message) from None
+            error_class = Failed if isinstance(error, Failed) else click.UsageError
+            raise error_class(message) from None
     return found[0], found[1]
 
 

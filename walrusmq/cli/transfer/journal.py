@@ -62,7 +62,7 @@ class Chain:
 
         The range begins with a mark of this partition.
         """
-        at = max(bisect_right(self._bookmarks, source_offset, key=lambda each: each[0]), 1)
+        at = max(bisect_right(self._bookmarks, source_offset, key=lambda bookmark: bookmark[0]), 1)
         last = self._bookmarks[at][1] if at < len(self._bookmarks) else self.last_offset
         return self._bookmarks[at - 1][1], last + 1
 
@@ -188,7 +188,10 @@ class Journal:
 
     async def _marks(self, start: int, end: int) -> AsyncIterator[tuple[int, Mark]]:
         async for _, batch in self._target.batches(WHERE, NO_TOPIC_ID, start, end, READ_UNCOMMITTED):
-            for record in () if batch is None else self._target.records_in(WHERE, batch):
+            if batch is None:
+                continue
+
+            for record in self._target.records_in(WHERE, batch):
                 try:
                     yield record.offset, Mark.decode(record.value)
                 except ValueError:

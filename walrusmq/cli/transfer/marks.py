@@ -68,22 +68,29 @@ class Mark:
             mark = cls(key=(name, topic_id, partition), steps=steps, hole=hole, **fields)
         except (TypeError, KeyError, AttributeError, RecursionError) as error:
             raise ValueError("not a mark") from error
+
         numbers = partition, mark.number, mark.source_offset, mark.target_offset, mark.producer_id, mark.sequence
         has_numbers = all(type(number) is int and number >= 0 for number in (*numbers, mark.room, *steps, *hole))
         has_lengths = len(hole) in (0, 3) and len(steps) % 2 == 1
-        if not (is_known and has_numbers and has_lengths and type(name) is type(topic_id) is str):
+        has_names = type(name) is str and type(topic_id) is str
+        if not (is_known and has_numbers and has_lengths and has_names):
             raise ValueError("not a mark")
         return mark
 
     def _runs(self) -> Iterator[range]:
         offset = self.source_offset
         for skipped, taken in zip(self.steps[::2], (*self.steps[1::2], MAX_RECORDS), strict=True):
-            yield range(offset + skipped, offset := offset + skipped + taken)
+            start = offset + skipped
+            offset = start + taken
+            yield range(start, offset)
 
     def source_offsets(self, first: int, count: int) -> list[int]:
         """The source offsets of ``count`` records, starting at index ``first``."""
+        if self.is_repair:
+            return []
+
         offsets: list[int] = []
-        for run in () if self.is_repair else self._runs():
+        for run in self._runs():
             offsets += run[first : first + count - len(offsets)]
             first = max(0, first - len(run))
         return offsets

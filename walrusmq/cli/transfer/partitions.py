@@ -245,8 +245,12 @@ class PartitionCopy:
         """
         start = max(first, (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where])
         end = min(first + len(records) // FIELDS, self.target_end)
+
         async for _, batch in self._target.batches(self.where, self._topic.target_id, start, end, READ_UNCOMMITTED):
-            for record in () if batch is None else self._target.records_in(self.where, batch):
+            if batch is None:
+                continue
+
+            for record in self._target.records_in(self.where, batch):
                 at = (record.offset - first) * FIELDS
                 if start <= record.offset < end and records[at + 1 : at + 3] != [record.key, record.value]:
                     await self._add_mark([], origin=SPOILT)

@@ -326,9 +326,18 @@ class Transfer:
                 self._producer_id = await self._target.new_producer_id()
             key = pair.key(where.partition)
             origin = self._origin(topic)
-            await self._journal.add(
-                Mark(key, 0, "", origin, starts[where], ends[where], self._producer_id, 0, has_unchecked_keys=False)
+            first_mark = Mark(
+                key=key,
+                number=0,
+                run="",
+                origin=origin,
+                source_offset=starts[where],
+                target_offset=ends[where],
+                producer_id=self._producer_id,
+                sequence=0,
+                has_unchecked_keys=False,
             )
+            await self._journal.add(first_mark)
 
         self.topics[name] = pair
         for number in range(partitions):

@@ -62,16 +62,28 @@ class RetentionPolicy(NamedTuple):
         configs = await side.retried(f"asking for the settings of {name}", lambda: side.describe_configs(name))
         values = {setting: config.value for setting, config in configs.items()}
         policy = values.get("cleanup.policy") or ""
-        limits = (
-            int(values.get(setting) or -1) if "delete" in policy else -1
-            for setting in ("retention.ms", "retention.bytes")
+
+        is_compacted = "compact" in policy
+        if "delete" not in policy:
+            return cls(is_compacted, retention_ms=-1, retention_bytes=-1)
+        return cls(
+            is_compacted,
+            retention_ms=int(values.get("retention.ms") or -1),
+            retention_bytes=int(values.get("retention.bytes") or -1),
         )
-        return cls("compact" in policy, *limits)
 
     def expires_before(self, other: RetentionPolicy) -> bool:
         """Whether this policy may delete a record that the policy ``other`` keeps."""
-        limits = (self.retention_ms, other.retention_ms), (self.retention_bytes, other.retention_bytes)
-        return any(own >= 0 and not 0 <= others <= own for own, others in limits)
+        by_time = _is_stricter(self.retention_ms, other.retention_ms)
+        by_size = _is_stricter(self.retention_bytes, other.retention_bytes)
+        return by_time or by_size
+
+
+def _is_stricter(limit: int, other: int) -> bool:
+    """Compare two retention limits. A negative one means no limit."""
+    if limit < 0:
+        return False
+    return other < 0 or limit < other
 
 
 def check_partitions(source: TopicDescription, target: TopicDescription) -> None:
@@ -95,6 +107,7 @@ async def create_or_grow_topic(
         await target.call(target.add_partitions(name, partitions))
     else:
         return existing
+
     (made,) = await target.retried(f"describing {name}", lambda: target.describe_topics(name))
     if existing is None:
         progress.say(f"created {name} with {count(partitions, 'partition')}")
@@ -123,6 +136,7 @@ async def copy_settings(source: Side, target: Side, name: str, progress: CopyPro
                 f"{name} keeps its own {setting}={target_configs[setting].value} on the target, instead of {value}"
             )
 
+    # If the target refuses the configs together, set them one by one.
     if wanted and await _try_alter_configs(target, name, wanted):
         for setting, value in wanted.items():
             if reason := await _try_alter_configs(target, name, {setting: value}):

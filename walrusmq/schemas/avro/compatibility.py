@@ -48,6 +48,7 @@ class Comparison:
         alike = [branch for branch in reader.members if branch.kind == writer.kind]
         chosen = [branch for branch in alike if branch.full_name == writer.full_name]
         chosen = chosen or [branch for branch in alike if self._has_name_of(branch, writer)]
+
         if chosen:
             yield from self.problems(chosen[0], writer, path, depth)
         elif not any(_is_promoted(branch.kind, writer.kind) for branch in reader.members):

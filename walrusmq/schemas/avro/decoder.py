@@ -76,7 +76,8 @@ class Decoder:
                 return self._string()
             case "int" | "long":
                 number = self._binary.read_long()
-                if (~number if number < 0 else number).bit_length() >= INTEGER_BITS[type_.kind]:
+                without_sign = ~number if number < 0 else number
+                if without_sign.bit_length() >= INTEGER_BITS[type_.kind]:
                     raise TypeMismatch(f"{number} is out of range for {type_}")
                 return number
             case "boolean":

@@ -77,7 +77,8 @@ class Encoder:
             case "boolean" if isinstance(value, bool):
                 self._binary.write_boolean(value)
             case "int" | "long" if is_number and isinstance(value, int):
-                if (~value if value < 0 else value).bit_length() >= INTEGER_BITS[type_.kind]:
+                without_sign = ~value if value < 0 else value
+                if without_sign.bit_length() >= INTEGER_BITS[type_.kind]:
                     raise TypeMismatch(f"{shown(value)} is out of range for {type_}")
                 self._binary.write_long(value)
             case "float" | "double" if is_number or (is_json_text and value in NOT_FINITE):

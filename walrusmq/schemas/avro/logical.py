@@ -44,7 +44,9 @@ def logical_type(type_: Type) -> str | None:
     if name == "decimal":
         precision = type_.extras.get("precision")
         scale = type_.extras.get("scale", 0)
-        is_valid = type(precision) is type(scale) is int and 0 <= scale <= precision and 0 < precision <= MAX_PRECISION
+        if type(precision) is not int or type(scale) is not int:
+            return None
+        is_valid = 0 <= scale <= precision and 0 < precision <= MAX_PRECISION
         return name if is_valid else None
     return None if name == "uuid" and type_.kind == "fixed" and type_.size != 16 else name
 
@@ -102,13 +104,16 @@ def _decimal_bytes(type_: Type, value: Decimal) -> bytes:
     scale = type_.extras.get("scale", 0)
     if not value.is_finite() or (value and value.adjusted() >= precision - scale):
         raise TypeMismatch(f"{shown(str(value))} doesn't fit into {precision - scale} digits before the point")
+
     sign, digits, exponent = value.as_tuple()
     shifted = Decimal((sign, digits, int(exponent) + scale)) if value else Decimal(0)
     if shifted != shifted.to_integral_value():
         raise TypeMismatch(f"{shown(str(value))} has more than {scale} digits after the point")
+
     unscaled = int(shifted)
     size = type_.size if type_.kind == "fixed" else unscaled.bit_length() // 8 + 1
-    if size > MAX_PRECISION or (~unscaled if unscaled < 0 else unscaled).bit_length() >= size * 8:
+    without_sign = ~unscaled if unscaled < 0 else unscaled
+    if size > MAX_PRECISION or without_sign.bit_length() >= size * 8:
         raise TypeMismatch(f"{shown(str(value))} doesn't fit a decimal of {size} bytes")
     return unscaled.to_bytes(size, signed=True)
 
@@ -121,12 +126,14 @@ def from_stored(name: str, type_: Type, stored: Any) -> Any:
         if len(stored) > MAX_PRECISION:
             raise TypeMismatch(f"a decimal of {len(stored):,} bytes is too long")
         return Decimal(f"{int.from_bytes(stored, signed=True)}E-{type_.extras.get('scale', 0)}")
+
     try:
         if family == "uuid":
             return UUID(bytes=stored) if type_.kind == "fixed" else UUID(stored)
         moment = (_EPOCH if family == "timestamp" else _LOCAL_EPOCH) + stored * unit
     except (ValueError, OverflowError):
         return stored
+
     if family == "time":
         return moment.time() if moment.date() == _EPOCH.date() else stored
     return moment.date() if family == "date" else moment

@@ -105,11 +105,13 @@ class Parser:
         self._check_name(full_name, where, full_name.split("."))
         if full_name in PRIMITIVES:
             raise InvalidSchema(f"{where} names a type {full_name!r}, like a primitive. Choose another name.")
+
         named = self._undefined.pop(full_name)[0] if full_name in self._undefined else Type("", full_name)
         named.is_error = node["type"] == "error"
         named.doc = _doc(node)
         named.kind = "record" if named.is_error else node["type"]
         named.aliases = tuple(dict.fromkeys(_qualified(alias, named.namespace) for alias in _aliases(node, full_name)))
+
         if self.named.setdefault(full_name, named) is not named:
             self._repeated.append((where, named))
         return named

@@ -160,6 +160,7 @@ class Comparison:
         attempts = []
         traits = {trait for writer in writers for trait in self._traits(writer)}
         self._budget.spend(len(_branches(reader)) * (1 + len(traits) // 32))
+
         for branch in sorted(_branches(reader), key=lambda branch: -len(traits & self._traits(branch))):
             readers = self._flat([branch])
             if kind not in _kinds(readers):
@@ -167,6 +168,7 @@ class Comparison:
             attempts.append([problem for part in readers for problem in self._remembered(part, parts)])
             if not attempts[-1]:
                 return
+
         if len(attempts) != 1:
             reason = f"No branch of the reader's {next(iter(reader))} takes every {kind} that the writer allows."
             yield Problem("SUM_TYPE_NARROWED", "", reason, "Keep the branch, and add a new one beside it.")
@@ -227,6 +229,7 @@ class Comparison:
     def _array(self, reader: Node, writers: _Parts) -> _Problems:
         if reader.get("uniqueItems") and not any(_values(writers, "uniqueItems")):
             yield _tightened(reader, [], "uniqueItems", "ADDED")
+
         read = len(reader.get("prefixItems", ()))
         written = max(map(len, _values(writers, "prefixItems")), default=0)
         most = min(_values(writers, "maxItems"), default=float("inf"))
@@ -234,6 +237,7 @@ class Comparison:
             given = [_item(writer, index, "items") for writer in writers]
             if index >= most or any(item is NOTHING for item in given):
                 return
+
             wanted = _item(reader, index, "items" if "items" in reader else "unevaluatedItems")
             found = self._problems([wanted], given)
             step = f"[{index}]" if index < max(read, written) else "[]"
@@ -253,6 +257,7 @@ class Comparison:
                 yield self._content_model("PROPERTY", step_to(name), name in read, name in written, wanted, given)
             else:
                 yield from _under(step_to(name), found)
+
         yield from self._unlisted_properties(reader, writers)
         yield from self._requirements(reader, writers, written)
         if "propertyNames" in reader:
@@ -274,6 +279,7 @@ class Comparison:
                 attempts.append([problem for schema in given for problem in self._problems([wanted], [schema])])
             if not all(attempts):
                 continue
+
             if pattern is None:
                 yield self._content_model("PROPERTY", ".*", False, False, [wanted], [])
             else:
@@ -399,7 +405,10 @@ def _numbers(reader: Node, writers: _Parts, *, is_whole: bool) -> _Problems:
         for key in (inclusive, exclusive):
             if key in reader and not any(bound <= (sign * reader[key], key == inclusive) for bound in bounds):
                 yield _tightened(reader, writers, key, change)
+
     if "multipleOf" in reader:
-        steps = [*_values(writers, "multipleOf"), *([1] if is_whole else [])]
+        steps = list(_values(writers, "multipleOf"))
+        if is_whole:
+            steps.append(1)
         if all(Fraction(str(step)) % Fraction(str(reader["multipleOf"])) for step in steps):
             yield _tightened(reader, writers, "multipleOf", "CHANGED")

@@ -70,6 +70,7 @@ def _reason(error: ValidationError) -> str:
         types: list[Any] = [cause.validator_value for cause in error.context]
         keyword = "type"
         wanted = {name: None for names in types for name in names}
+
     if keyword == "type":
         return f"expected {' or '.join(wanted)}, got {value}" if wanted else "the schema allows no value here"
     if keyword == "enum":

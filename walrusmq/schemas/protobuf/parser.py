@@ -135,8 +135,13 @@ class Parser:
         sign = -1 if self._accept("-") else 1
         if not re.fullmatch(r"0[xX][0-9a-fA-F]+|[0-9]+", self._token):
             raise self._expected("an integer")
+
         digits = self._next_token()
-        return sign * int(digits, 16 if "x" in digits.lower() else 8 if digits[0] == "0" else 10)
+        if "x" in digits.lower():
+            return sign * int(digits, 16)
+        if digits[0] == "0":
+            return sign * int(digits, 8)
+        return sign * int(digits)
 
     def _bytes(self) -> bytes:
         parts = []
@@ -151,7 +156,11 @@ class Parser:
         tokens: list[str] = []
         depth = 0
         while not tokens or depth > 0 or tokens[-1] in "+-." or self._token.startswith(("'", '"', ".")):
-            depth += (self._token in ("{", "<", "[")) - (self._token in ("}", ">", "]"))
+            if self._token in ("{", "<", "["):
+                depth += 1
+            elif self._token in ("}", ">", "]"):
+                depth -= 1
+
             if not self._token or depth < 0 or (not depth and self._token in "=;:,()/"):
                 raise self._expected("a value")
             if depth > MAX_NESTING:

@@ -43,12 +43,14 @@ class Positions:
         indexes = []
         scope = self._root
         messages = self._file.message_type
+
         for part in name.removeprefix(f"{self._file.package}.").split("."):
             if uncounted := self._uncounted[0]:
                 messages = [message for message in messages if f"{scope}.{message.name}" not in uncounted]
             names = [None if message.options.map_entry else message.name for message in messages]
             if part not in names:
                 raise DoesNotFit(f"the schema has no message {name!r}")
+
             indexes.append(names.index(part))
             scope = f"{scope}.{part}"
             messages = messages[indexes[-1]].nested_type

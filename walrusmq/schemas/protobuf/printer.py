@@ -76,10 +76,13 @@ class Printer:
         file = self._file
         head = ['edition = "2023";' if file.edition else f'syntax = "{file.syntax or "proto2"}";']
         head += [f"package {file.package};"] if file.package else []
+
         public = set(file.public_dependency)
-        imports = [
-            f"import {'public ' * (index in public)}{_quoted(name)};" for index, name in enumerate(file.dependency)
-        ]
+        imports = []
+        for index, name in enumerate(file.dependency):
+            keyword = "import public" if index in public else "import"
+            imports.append(f"{keyword} {_quoted(name)};")
+
         sections = [head, sorted(imports) if self._normalize else imports, self._option_lines(file)]
         self._groups |= {f"{self._scope}.{message.name}": message for message in file.message_type}
         extends = self._extends(file)
