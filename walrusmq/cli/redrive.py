@@ -104,8 +104,8 @@ async def redrive(
         "skipped": run.skipped,
         "stopped_at": [{"partition": where.partition, "offset": offset} for where, offset in run.stopped_at.items()],
     }
-    parts = [f"{count(number, 'dead_letter')} to {name}" for name, number in sorted(run.sent.items())]
-    text = f"{'would send' if dry_run else 'sent'} {', '.join(parts) or 'no dead_letters'}"
+    parts = [f"{count(number, 'letter')} to {name}" for name, number in sorted(run.sent.items())]
+    text = f"{'would send' if dry_run else 'sent'} {', '.join(parts) or 'no letters'}"
     show_result(as_json, result, text + (f", passing over {run.skipped:,}" if run.skipped else ""))
     return FAILED if run.stopped_at else 0
 
