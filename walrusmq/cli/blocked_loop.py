@@ -43,7 +43,10 @@ def _watch(disk: DiskHealth, hang_up: Callable[[], None], loop_thread: int) -> N
             seen = disk.check_count
             blocked_s = 0.0
             is_reported = False
-        elif (blocked_s := blocked_s + PAUSE_S) >= disk.timeout_s():
+            continue
+
+        blocked_s += PAUSE_S
+        if blocked_s >= disk.timeout_s():
             hang_up()  # before logging, which may block on the same disk
             if not is_reported:
                 is_reported = True

@@ -58,10 +58,9 @@ class Check:
             old = await parsed(self._registry, text)
             problems = [] if level.startswith("FORWARD") else new.problems(old)
             problems += [] if level.startswith("BACKWARD") else old.problems(new)
-            found += [
-                f"version {version}, {problem.field}: {problem.reason.removesuffix('.')} ({problem.rule}). {problem.way_out}"
-                for problem in problems
-            ]
+            for problem in problems:
+                reason = problem.reason.removesuffix(".")
+                found.append(f"version {version}, {problem.field}: {reason} ({problem.rule}). {problem.way_out}")
 
         return found
 
