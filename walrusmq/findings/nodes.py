@@ -53,7 +53,7 @@ def about_node(node: NodeFacts) -> list[Finding]:
     findings += [problem(f"node {node_id}: {what}", "the node's log says more") for what in node.problems]
 
     if node.set_aside_count:
-        what = f"node {node_id} has set aside {count(node.set_aside_count, 'corrupt or unknown file')}"
+        what = f"node {node_id} has set aside {count(node.set_aside_count, 'damaged or unknown file')}"
         advice = "its log says whether records are lost. Check each file in topics/set-aside, and then delete it"
         findings.append(warning(what, advice))
 
