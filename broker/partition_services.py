@@ -162,11 +162,21 @@ class PartitionServices:
         partitions = list(self._store)
 
         def answer_next() -> bool:
-            if partitions and (partition := partitions.pop()).may_be_deposed:
+            if partitions and self._must_give_way(partition := partitions.pop()):
                 self._store.appends.give_way(partition)
             return bool(partitions)
 
         self._parts.slicer.work_off(answer_next)
+
+    def _must_give_way(self, partition: Partition) -> bool:
+        """Batches that all members store are acknowledged without a lease. After an error, they would be sent twice."""
+        followers = partition.followers
+        if followers is None or not partition.may_be_deposed:
+            return False
+
+        has_pending_batches = partition.high_watermark < partition.log_end_offset
+        is_advancing = followers.are_advancing() and not self._parts.disk.fault
+        return not (has_pending_batches and is_advancing)
 
     def _nearest_holders(self, partition: Partition, segment: SealedSegment) -> list[int]:
         return nearest_first(

@@ -22,7 +22,7 @@ logger = logging.getLogger("walrusmq.partitions")
 GRACE_HEARTBEATS = 5
 """Waiting requests are answered after this many heartbeats without a lease, which is about half a second.
 
-After a pause of the process, the first heartbeat may renew the lease. Errors would then only cause duplicates.
+After a pause of the process, the first heartbeat may renew the lease. Errors would then only cause retries.
 """
 
 

@@ -35,6 +35,8 @@ If this node itself stalls, at most twice this time is added to their lag.
 """
 CONNECT_GRACE_S = 0.1
 """How long batches wait for a connection to their follower. A node that has just started may not be connected yet."""
+STALL_S = 2.0
+"""A leader without a lease waits at most this long for a follower's progress, whatever the `ReplicaTimeout` is."""
 WARNINGS_PER_S = 5
 
 
@@ -137,6 +139,10 @@ class ReplicatedSegment:
         """Whether one of its followers is far behind."""
         return any(self in follower.held for follower in self._followers)
 
+    def are_advancing(self) -> bool:
+        """See `Followers.are_advancing`."""
+        return not self.lost and not any(map(self._stream.has_stalled, self._followers))
+
     def report_failed_sync(self) -> None:
         """See `Followers.report_failed_sync`."""
         self._stream.on_failed_sync()
@@ -205,6 +211,10 @@ class Stream:
             for node_id, follower in self._followers.items()
             if node_id in self._image.nodes
         }
+
+    def has_stalled(self, follower: Follower) -> bool:
+        """Whether a follower's batches have got no further for `STALL_S`."""
+        return follower.progress.stalled_s(self._awake_s) >= STALL_S
 
     def replicate(self, partition: Partition) -> None:
         """Begin to stream a partition's open segment, which is empty."""

@@ -105,6 +105,9 @@ class Followers(Protocol):
     def send(self, batch: memoryview) -> None:
         """Send the followers the batch that was just appended."""
 
+    def are_advancing(self) -> bool:
+        """Whether no follower is lost or has stalled, so that the batches that were sent will probably arrive."""
+
     def report_failed_sync(self) -> None:
         """Start a failover, because the followers may have batches that the leader's disk has lost."""
 

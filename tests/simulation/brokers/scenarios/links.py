@@ -145,6 +145,24 @@ def a_leader_that_is_cut_off_with_one_follower_answers_when_its_lease_ends(scene
     expect_within(scene, 0.5, second)
 
 
+@scenario(patience_us=60 * US_PER_S, assigned=(3, 4), copies=2)
+def a_batch_that_is_still_being_copied_outlasts_the_lease(scene: Scene) -> None:
+    """After an error, a producer without idempotence would store the batch a second time."""
+    members = [scene.leader, scene.followers[0]]
+    scene.network.rates = dict.fromkeys(ways_between(members, members), 120_000)
+    large = scene.spawn(PatientProducer(scene, scene.where, 750_000).produce(1))
+    scene.wait(200)
+
+    for machine in scene.machines:
+        if machine not in members:
+            scene.faults.freeze(machine, 5 * US_PER_S)
+    scene.wait(4_000)
+    expect(not scene.leader.node.partitions.leases.is_valid, "the leader still has its lease")
+
+    scene.until(large.done)
+    expect(large.result(), "the batch has failed")
+
+
 def lose_large_packets(scene: Scene) -> None:
     leader = scene.machine_of(scene.checks.partition(scene.where).open.leader)
     scene.network.small_mtu += ways_between([leader], scene.machines)
