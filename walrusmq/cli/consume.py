@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import time
 from collections.abc import AsyncIterator, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -35,6 +36,9 @@ CHECK_INTERVAL_S = 0.5
 COMMIT_INTERVAL_S = 5.0
 STUCK_AFTER_S = 2.0
 """If a partition makes no progress for this long, check whether the nodes that hold its next record are up."""
+STORE_WAIT_S = 25.0
+"""Records in the object store are skipped only after this long without progress. It is below the consumer's timeout."""
+STORE_IS_LATE = "the object store is slow, or can't be read (see `walrusmq doctor`)"
 NEW_PARTITIONS_S = 5.0
 """With --follow: how often to look for partitions that were added."""
 UNREACHABLE_TIMEOUT_MS = 30_000
@@ -419,29 +423,44 @@ class Partitions:
                 f"An open transaction holds back records of {names}: see `walrusmq transactions list`.", err=True
             )
 
-    async def unreadable(self, positions: dict[TopicPartition, int]) -> dict[TopicPartition, int]:
-        """Report the partitions whose next record is only on nodes that are down. Returns where those records end."""
+    async def unreadable(
+        self, positions: dict[TopicPartition, int], *, is_store_late: bool
+    ) -> dict[TopicPartition, int]:
+        """Report the partitions whose next record no live node has. Returns where those records end.
+
+        Records in the object store count only if ``is_store_late``.
+        """
         from walrusmq.client import TopicPartition
+        from walrusmq.client.admin_offsets import find_storage
 
         alive = {node.node_id for node in (await self._admin.describe_cluster()).nodes}
         ends = {}
         for topic in {where.topic for where in positions}:
-            for segment in await self._admin.describe_segments(topic):
+            for segment, is_stored in await find_storage(self._admin, topic):
                 where = TopicPartition(topic, segment.partition)
                 end = segment.end_offset
-                is_next = end is not None and segment.first_offset <= positions.get(where, -1) < end
-                if end is not None and is_next and alive.isdisjoint(segment.nodes):
-                    self._report(where, positions[where], end, segment)
+                if end is None or not segment.first_offset <= positions.get(where, -1) < end:
+                    continue
+
+                may_be_downloading = is_stored or not segment.nodes
+                if alive.isdisjoint(segment.nodes) and (is_store_late or not may_be_downloading):
+                    why = STORE_IS_LATE if may_be_downloading else _nodes_are_down(segment)
+                    self._report(where, positions[where], end, segment, why)
                     ends[where] = end
+
         return ends
 
-    def _report(self, where: TopicPartition, first: int, end: int, segment: Segment) -> None:
+    def _report(self, where: TopicPartition, first: int, end: int, segment: Segment, why: str) -> None:
         if (where, segment.number) not in self._reported:
             self._reported.add((where, segment.number))
             offsets = f"offset {first}" if end == first + 1 else f"offsets {first} to {end - 1}"
-            nodes = " and ".join(f"node {node}" for node in segment.nodes)
-            verb = "is" if len(segment.nodes) == 1 else "are"
-            report(Failed(f"can't read {offsets} of {where}: {nodes} {verb} down (see `walrusmq nodes`)"))
+            report(Failed(f"can't read {offsets} of {where}: {why}"))
+
+
+def _nodes_are_down(segment: Segment) -> str:
+    nodes = " and ".join(f"node {node}" for node in segment.nodes)
+    verb = "is" if len(segment.nodes) == 1 else "are"
+    return f"{nodes} {verb} down (see `walrusmq nodes`)"
 
 
 class ConsumeRun:
@@ -459,6 +478,8 @@ class ConsumeRun:
         """Without --follow: the offset at which reading stops in each partition."""
         self._positions: dict[TopicPartition, int] = {}
         """The positions at the last check for partitions that are stuck."""
+        self._advanced_s = time.monotonic()
+        """When a check last found that any partition had moved, or that the output was busy."""
 
     @property
     def ends(self) -> dict[TopicPartition, int]:
@@ -568,6 +589,8 @@ class ConsumeRun:
         consumer = self._consumer
         before = self._positions
         self._positions = {where: at for where in consumer.assignment() if (at := consumer.position(where)) is not None}
+        if self._positions != before or self._printer.output.is_writing:
+            self._advanced_s = time.monotonic()
 
         stuck = {where: at for where, at in self._positions.items() if before.get(where, at) == at}
         if not self._follows:
@@ -575,7 +598,9 @@ class ConsumeRun:
         if not stuck or self._printer.output.is_writing:
             return
 
-        for where, end in (await self._partitions.unreadable(stuck)).items():
+        is_store_late = self._follows or time.monotonic() - self._advanced_s >= STORE_WAIT_S
+        unreadable = await self._partitions.unreadable(stuck, is_store_late=is_store_late)
+        for where, end in unreadable.items():
             if self._follows or where not in consumer.assignment() or consumer.position(where) != stuck[where]:
                 continue
             if self._is_in_group:

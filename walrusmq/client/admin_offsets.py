@@ -23,3 +23,9 @@ async def find_next(admin: Any, spans: counting.Spans, isolation_level: Isolatio
     """The offset of each span's first record, if it has one that can be read."""
     firsts = await counting.find_firsts(admin._cluster, spans, isolation_of(isolation_level))
     return {where: offset for where, (offset, _) in firsts.items()}
+
+
+@bounded
+async def find_storage(admin: Any, topic: str) -> list[tuple[offsets.Segment, bool]]:
+    """The segments of a topic, and whether the object store has each."""
+    return await offsets.find_storage(admin._cluster, topic)

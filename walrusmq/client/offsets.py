@@ -174,11 +174,16 @@ async def _ask_leader(
 
 async def find_segments(cluster: Cluster, topic: str) -> list[Segment]:
     """The segments of a topic. Empty with other brokers. Raises ClientError."""
+    return [segment for segment, _ in await find_storage(cluster, topic)]
+
+
+async def find_storage(cluster: Cluster, topic: str) -> list[tuple[Segment, bool]]:
+    """The segments of a topic, and whether the object store has each."""
     request = DescribeTopicPartitionsRequest(
         topics=[TopicRequest(name=topic)], include_segments=True, include_copies=True
     )
     return [
-        _segment(part.partition_index, segment)
+        (_segment(part.partition_index, segment), segment.is_stored)
         for part in await _describe(cluster, request)
         for segment in part.segments
     ]
