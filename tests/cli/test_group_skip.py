@@ -86,6 +86,7 @@ def test_a_slip_skips_nothing(run, admin):
         f"{SKIP} -o 5": "has no offset 5",
         f"{SKIP} -o 1 --dead-letter orders": "choose another",
         f"{SKIP} -o 1 --dead-letter table": "would lose letters",
+        f"{SKIP} -o 1 --dead-letter table --dry-run": "is compacted",
         f"{SKIP} -o 1 --dead-letter tiny": "can't be kept",
     }
 

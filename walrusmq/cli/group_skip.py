@@ -256,14 +256,16 @@ class Skip:
     async def _keep(self, where: TopicPartition, start: int, end: int, topic: str, verb: str) -> int:
         """Keep the committed records of a span, and count them. ``redrive`` must not revive aborted ones."""
         from walrusmq.cli.dead_letters import CODEC
-        from walrusmq.cli.skipped_records import DeadLetterWriter
+        from walrusmq.cli.skipped_records import DeadLetterWriter, check_not_compacted
         from walrusmq.client import Consumer, Producer
 
         async with Consumer(self.bootstrap, isolation_level="read_committed") as consumer:
-            if self.is_dry_run:
-                return sum([len(records) async for records in read_span(consumer, where, start, end)])
             if not await first_records(consumer, where, start, end, most=1):
                 return 0
+
+            await check_not_compacted(self.admin, topic)
+            if self.is_dry_run:
+                return sum([len(records) async for records in read_span(consumer, where, start, end)])
 
             async with Producer(self.bootstrap, compression_type=CODEC) as producer:
                 writer = DeadLetterWriter(self.admin, consumer, producer)

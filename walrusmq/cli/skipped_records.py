@@ -59,8 +59,6 @@ class DeadLetterWriter:
 
     async def _prepare(self, topic: str, origin: str) -> None:
         if topic in await self._admin.list_topics():
-            if is_compacted(await readable_configs(self._admin, topic)):
-                raise Failed(f"{topic} is compacted, and would lose letters: choose another with --dead-letter")
             return
 
         configs = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
@@ -101,3 +99,9 @@ def _dead_letter_for(record: Record, reason: str) -> Record:
 def _identity(dead_letter: Record) -> bytes:
     origin = [dead_letter.header(name) for name in ORIGIN_HEADERS]
     return hashlib.sha256(repr((origin, dead_letter.key, dead_letter.value)).encode()).digest()
+
+
+async def check_not_compacted(admin: Admin, topic: str) -> None:
+    """Raise Failed if a dead-letter topic exists and is compacted."""
+    if topic in await admin.list_topics() and is_compacted(await readable_configs(admin, topic)):
+        raise Failed(f"{topic} is compacted, and would lose letters: choose another with --dead-letter")
