@@ -104,6 +104,7 @@ _API_KEYS = {module.rpartition(".")[2]: key for key, module in HANDLER_MODULES.i
 #: Produce must not be listed: a request that waits for an import is dropped if its client leaves, as with ``acks=0``.
 SLOW_IMPORTS: dict[int, tuple[str, ...]] = {
     _API_KEYS["fetch"]: (f"{__name__}.fetch",),
+    _API_KEYS["list_transactions"]: (f"{__name__}.list_transactions", "walrusmq.broker.transactions.coordinator"),
     _API_KEYS["share_fetch"]: _SHARE_DELIVERY_MODULES,
     _API_KEYS["share_acknowledge"]: _SHARE_DELIVERY_MODULES,
     **{_API_KEYS[name]: ("walrusmq.broker.groups.coordinator",) for name in _GROUP_HANDLERS},

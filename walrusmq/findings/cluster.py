@@ -119,7 +119,7 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
         advice = f"unless it is about to return, remove it with {remove}, and add another node"
         return problem(f"{what}, and has been silent for {node.session_age_ms // 60_000:,} minutes", advice)
 
-    advice = f"start it, or remove it permanently with {remove}"
+    advice = f"start it, or remove it permanently with {remove}. If it is running, check its network and the MTU"
     if node.state == "dead" and cluster.copies.feature_level != UNKNOWN and not outage(cluster.copies):
         advice += ". Other nodes have copies of all its records"
     return problem(what, advice)
