@@ -44,8 +44,9 @@ async def held_downloads(folder: Path) -> AsyncIterator[tuple[Node, MemoryBucket
             bucket.gate.set()
 
 
-def start_consume(node: Node) -> asyncio.Task[int]:
-    return asyncio.create_task(asyncio.to_thread(main, ["consume", "t", "--bootstrap", node.bootstrap_servers]))
+def start_consume(node: Node, *options: str) -> asyncio.Task[int]:
+    words = ["consume", "t", *options, "--bootstrap", node.bootstrap_servers]
+    return asyncio.create_task(asyncio.to_thread(main, words))
 
 
 def segment_lookups(node: Node) -> int:
@@ -72,3 +73,12 @@ async def test_consume_names_the_records_that_the_store_never_delivers(
     printed = capfd.readouterr()
     assert printed.out == "local\n"
     assert "can't read offset 0 of t-0: the object store is slow" in printed.err
+
+
+async def test_a_share_group_that_gets_nothing_is_told_of_its_backlog(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    async with held_downloads(tmp_path) as (node, _):
+        assert await start_consume(node, "--share-group", "workers", "--from-beginning") == 0
+
+    assert "has 2 unfinished records" in capfd.readouterr().err

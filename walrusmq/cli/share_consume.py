@@ -10,7 +10,7 @@ from itertools import chain
 from typing import TYPE_CHECKING
 
 from walrusmq.cli import FAILED
-from walrusmq.cli.commands import Failed, report, tell
+from walrusmq.cli.commands import Failed, count, report, tell
 from walrusmq.cli.record_lines import Line
 from walrusmq.cli.record_output import LEAVING_READER_S, Output
 from walrusmq.cli.record_schemas import DecodingLine
@@ -69,7 +69,24 @@ async def consume_shared(
         why = BEGINS_AT_THE_END if is_new else HAS_BEGUN
         reset = f"walrusmq groups reset {shlex.quote(group)} --to earliest"
         tell(f"Group {group} got no records. {why}. `{reset}` moves it back.", err=True)
+    if not (follows or worker.output.written_bytes):
+        await _report_backlog(bootstrap, topics, group)
+
     return FAILED if worker.has_failed else 0
+
+
+async def _report_backlog(bootstrap: str, topics: Sequence[str], group: str) -> None:
+    """A fetch is also empty while its records are being downloaded, so the queue may only have seemed empty."""
+    from walrusmq.client import Admin
+
+    async with Admin(bootstrap) as admin:
+        positions = await admin.share_group_offsets(group)
+
+    unlocked = [position for where, position in positions.items() if where.topic in topics and position.in_flight == 0]
+    if backlog := sum(position.backlog or 0 for position in unlocked):
+        records = count(backlog, "unfinished record")
+        advice = "A slow object store or an open transaction can delay them: --follow waits"
+        tell(f"Nothing arrived in time, but group {group} has {records}. {advice}.", err=True)
 
 
 class Worker:
