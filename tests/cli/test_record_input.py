@@ -158,7 +158,7 @@ def test_any_text_gives_records_or_a_named_error(pieces: list[bytes]) -> None:
             outcome = repr(parse_lines(start + b"".join(pieces) + b"}"))
         except BadInput as error:
             outcome = str(error)
-        assert outcome.startswith(("[Sent(", "line "))
+        assert outcome.startswith(("[InputRecord(", "line "))
         assert outcome.isprintable()
 
 

@@ -14,7 +14,7 @@ from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
 
 from walrusmq import Admin
-from walrusmq.broker.partitions.partition_sizes import holdings
+from walrusmq.broker.partitions.partition_sizes import total_replica_size
 from walrusmq.cli import main
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -72,7 +72,7 @@ async def test_a_topic_counts_once_and_each_disk_counts_its_replicas(tmp_path):
                 assert page[f"held_bytes {state}"] == page[f"topic_size_bytes {state} t"] == BATCH_BYTES
                 assert page[f"held_entries {state}"] == page[f"topic_entries {state} t"] == 3
             assert page["held_segments open"] == page["segments open"] == 1
-            assert await holdings(node.image, node.store, node.slicer) == (6, 2 * BATCH_BYTES)
+            assert await total_replica_size(node.image, node.store, node.slicer) == (6, 2 * BATCH_BYTES)
             async with await Wire.to(node) as wire:
                 (folder,) = (await wire.ask(DescribeLogDirsRequest(topics=None), 4)).results
             assert folder.topics[0].partitions[0].partition_size == 2 * BATCH_BYTES
