@@ -91,7 +91,10 @@ class PartitionState(Enum):
     DELETED = "its topic was deleted"
 
 
-OPEN, STOPPED, GONE, DELETED = PartitionState
+OPEN = PartitionState.OPEN
+STOPPED = PartitionState.STOPPED
+GONE = PartitionState.GONE
+DELETED = PartitionState.DELETED
 
 
 class Followers(Protocol):

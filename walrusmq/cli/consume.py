@@ -516,8 +516,11 @@ class ConsumeRun:
         async for found in batches:
             records = found if wanted is None else (await wanted.pick(found))[:left]
             await self._printer.print(records)
-            if left is not None and (left := left - len(records)) <= 0:
-                return
+
+            if left is not None:
+                left -= len(records)
+                if left <= 0:
+                    return
 
     async def _until_end(self, left: int | None) -> AsyncIterator[list[Record]]:
         """Yield the records up to the end offsets.
