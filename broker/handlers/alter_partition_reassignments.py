@@ -101,7 +101,7 @@ def _plan(
     if request.to_automatic:
         context.require_feature(Feature.BALANCED_PLACEMENT)
         if pool_of(topic, node.settings) is None:
-            raise PolicyViolation("the topic is pinned: set its walrus.rotation to on")
+            raise PolicyViolation(f"the topic {name} is pinned: set its walrus.rotation to on")
         return partial(_mark_automatic, node, topic.id, index, is_automatic=True)
     if request.copies != SAME_REPLICAS:
         _check_replicas(node, request.copies)

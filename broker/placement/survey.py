@@ -11,6 +11,7 @@ from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicIm
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.placement.holders import allowed_crowding
 from walrusmq.broker.placement.layout import Rack, layout_of
+from walrusmq.broker.placement.leaders import willing_nodes
 from walrusmq.broker.placement.replica_loads import is_uneven
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.log_config import LogConfig
@@ -24,6 +25,8 @@ class Survey:
     """How many open segments each node leads or follows."""
     moving_bytes: int = 0
     """What has yet to be copied to follow a partition, or to reach a missing rack."""
+    returning_partitions: int = 0
+    """How many partitions are about to replace a stand-in with an assigned node that is live again."""
     only_in_rack: Counter[Rack] = field(default_factory=Counter)
     """How many segments have several replicas, which are all in this rack."""
     most_min_insync: int = 0
@@ -38,6 +41,7 @@ def survey(image: ClusterImage, config_of: Callable[[TopicImage], LogConfig]) ->
     """Look at each partition once."""
     found = Survey()
     layout = layout_of(image)
+    willing = set(willing_nodes(image))
     compacted: Counter[tuple[int, ...]] = Counter()
     by_hand: dict[str, None] = {}
     for topic in list(image.topics.values()):
@@ -49,6 +53,9 @@ def survey(image: ClusterImage, config_of: Callable[[TopicImage], LogConfig]) ->
                 compacted[partition.assigned] += 1
                 by_hand[topic.name] = None
 
+            if _has_needless_stand_in(partition, willing):
+                found.returning_partitions += 1
+
             found.moving_bytes += _moving_bytes(image, partition, config)
             if layout.has_shared_racks and len(layout.racks) > 1:
                 _check_racks(found, image, topic, partition, config)
@@ -57,6 +64,12 @@ def survey(image: ClusterImage, config_of: Callable[[TopicImage], LogConfig]) ->
     if is_uneven(layout, compacted):
         found.misplaced_by_hand |= by_hand
     return found
+
+
+def _has_needless_stand_in(partition: PartitionImage, willing: set[int]) -> bool:
+    members = set(partition.open.members)
+    assigned = set(partition.assigned)
+    return bool(members - assigned) and not willing.isdisjoint(assigned - members)
 
 
 def _moving_bytes(image: ClusterImage, partition: PartitionImage, config: LogConfig) -> int:

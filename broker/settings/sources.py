@@ -63,7 +63,7 @@ OWN_USERS = "users are in the metadata log: see first.user and `walrusmq users`"
 #: Stands for a value that wasn't given.
 UNSET = object()
 #: Names that aren't settings, each with the setting that the user probably meant.
-MEANT_NAMES = {"host": "listen", "listener": "listen", "port": "listen"}
+MEANT_NAMES = {"host": "listen", "listener": "listen", "port": "listen", "rack": "broker.rack", "zone": "broker.rack"}
 
 _SECRET_NAME = re.compile(
     r"(?i)(?:pas+w\w{0,200}+|passphrase|secret|jaas.config|[._-]key|certificates|certificate.chain)\Z"

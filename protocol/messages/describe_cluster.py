@@ -101,6 +101,8 @@ class PlacementDetails:
     is_balancing_on: bool = field(Bool, "0+")
     moving_bytes: int = field(Int64, "0+")
     """What has yet to be copied to follow a partition, or to reach a missing rack."""
+    returning_partitions: int = field(Int32, "0+")
+    """How many partitions are about to replace a stand-in with an assigned node that is live again."""
     most_min_insync: int = field(Int32, "0+")
     racks_with_all_copies: list[str] = field(Array(String), "0+")
     """The racks that have all replicas of some segment."""

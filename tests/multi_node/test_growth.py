@@ -75,6 +75,7 @@ def test_a_cluster_grows_to_six_nodes_loses_a_rack_gets_it_back_and_shrinks_to_t
         for node in rack_c:
             node.kill()
         settles(lambda: all(len(set(held) - {3, 4}) == 3 for kind in places() for held in kind))
+        assert "rack c is down" in run("doctor")[1]
 
         for node in rack_c:
             node.start()
@@ -99,6 +100,8 @@ def test_a_compacted_topic_that_was_placed_by_hand_stays_until_doctors_advice_is
 
         main(["doctor", *where])
         assert "`walrusmq balance table`" in capsys.readouterr().out
+        assert main(["balance", "", *where]) == 1
+        assert "name is empty" in capsys.readouterr().err
         assert main(["balance", "pinned", *where]) == 1
         assert "walrus.rotation" in capsys.readouterr().err
 

@@ -34,7 +34,7 @@ async def balance(topics: tuple[str, ...], takes_all: bool, as_json: bool, boots
     from walrusmq.client.admin import Admin
 
     if bool(topics) == takes_all:
-        raise click.UsageError("name the topics, or give --all")
+        raise click.UsageError("either name the topics, or give --all")
 
     async with Admin(bootstrap, request_timeout_ms=TIMEOUT_MS + 10_000) as admin:
         await walrusmq_nodes(admin)

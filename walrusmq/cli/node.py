@@ -13,6 +13,7 @@ from walrusmq.cli.commands import Failed, Group, json_option, show_result, tell
 from walrusmq.cli.explanations import refusal
 from walrusmq.cli.nodes import walrusmq_nodes
 from walrusmq.findings.cluster import UP
+from walrusmq.findings.placement import removal_warning
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
 
@@ -174,6 +175,8 @@ async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json
     nodes = await walrusmq_nodes(admin)
     if node_id not in nodes:
         raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
+    if caution := removal_warning(nodes[node_id], nodes.values()):
+        tell(f"warning: {caution}", err=True)
 
     staying = [node.node_id for node in nodes.values() if node.node_id != node_id and node.state in UP and node.host]
     reported = ""

@@ -62,6 +62,9 @@ async def partitions_of(
 
     With a ``sealed_segment_limit`` of 0, only each partition's last segment is sure to be listed.
     """
+    if not topic:
+        raise Failed("the topic's name is empty")
+
     request = DescribeTopicPartitionsRequest(
         topics=[TopicRequest(name=topic)],
         include_segments=True,

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 
 from walrusmq.findings.finding import Finding, ok, warning
 from walrusmq.findings.wording import command, count, printable, some_of
-from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse
+from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse, NodeDetails
 
 BALANCING_LEVEL = 7
 """The feature level from which the cluster spreads followers and voters by itself."""
@@ -28,19 +29,36 @@ def racks(cluster: DescribeClusterResponse) -> list[Finding]:
     if len(named) < 2:
         return findings
 
+    findings += _lost_racks(cluster, named)
     findings += _only_in_one_rack(cluster)
     for rack in named:
         findings += _writes_without(rack, cluster, len(named))
 
-    # While a node is down or a replica is missing, other findings say so, and nothing can be promised.
+    # While a node is down, or a replica is missing or misplaced, other findings say so, and nothing can be promised.
     copies = cluster.copies
     if findings or copies.lacking_topic_count or any(node.state not in ("live", "draining") for node in nodes):
         return findings
+    placement = copies.placement
+    if any(to_move(cluster)) or placement.crowded_pinned.total or placement.crowded_rotating.total:
+        return []
 
     names = ", ".join(map(printable, named))
     exception = ", except for topics with one copy" if copies.single_copy_topic_count else ""
     survival = f"the cluster survives the loss of any one of them ({names}){exception}"
     return [ok(f"copies and voters are spread over {len(named)} racks: {survival}")]
+
+
+def _lost_racks(cluster: DescribeClusterResponse, names: list[str]) -> list[Finding]:
+    """Name the likely cause if a rack has several nodes, and all of them are dead."""
+    findings = []
+    for rack in names:
+        states = [node.state for node in cluster.details if node.rack == rack]
+        if len(states) > 1 and set(states) == {"dead"}:
+            what = f"rack {printable(rack)} is down, with all its {len(states)} nodes"
+            findings.append(
+                warning(what, "check its power and network. Once it is back, its replicas return by themselves")
+            )
+    return findings
 
 
 def _only_in_one_rack(cluster: DescribeClusterResponse) -> list[Finding]:
@@ -81,6 +99,18 @@ def _advice_on_voters(cluster: DescribeClusterResponse, rack_count: int) -> str:
     return "the voters change by themselves once all nodes are up"
 
 
+def removal_warning(removed: NodeDetails, nodes: Iterable[NodeDetails]) -> str:
+    """Say if a node's removal leaves too few racks. Empty if it doesn't."""
+    left = {node.rack or node.node_id for node in nodes if node.node_id != removed.node_id}
+    if not removed.rack or removed.rack in left or not 0 < len(left) < SAFE_RACKS:
+        return ""
+
+    return (
+        f"node {removed.node_id} is the last in rack {printable(removed.rack)}. "
+        f"With {count(len(left), 'rack')} left, losing one can stop the cluster"
+    )
+
+
 def misplaced_topics(cluster: DescribeClusterResponse) -> list[Finding]:
     """Report the topics that aren't where they should be, and that the cluster doesn't move by itself."""
     placement = cluster.copies.placement
@@ -116,6 +146,7 @@ def moves(cluster: DescribeClusterResponse) -> list[Finding]:
 def to_move(cluster: DescribeClusterResponse) -> tuple[int, int]:
     """The partitions and the bytes that are still to move."""
     partitions = sum(node.partitions_to_move for node in cluster.details)
+    partitions += cluster.copies.placement.returning_partitions
     size_bytes = cluster.copies.placement.moving_bytes + sum(node.bytes_to_move for node in cluster.details)
     return partitions, size_bytes
 

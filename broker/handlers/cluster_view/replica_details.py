@@ -59,6 +59,7 @@ async def add_replicas(
     response.copies.placement = PlacementDetails(
         is_balancing_on=node.settings.auto_leader_rebalance_enable,
         moving_bytes=survey.moving_bytes,
+        returning_partitions=survey.returning_partitions,
         most_min_insync=survey.most_min_insync,
         racks_with_all_copies=sorted(map(str, survey.only_in_rack)),
         racks_to_grow=racks_to_grow(layout_of(node.image)),

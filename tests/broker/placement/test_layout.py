@@ -194,6 +194,34 @@ def test_a_segment_in_one_rack_is_still_to_move_only_if_there_is_another_rack(ne
     assert found.moving_bytes == moving_bytes
 
 
+def test_a_partition_with_a_stand_in_is_still_to_move_while_its_assigned_node_would_take_it():
+    cluster = Cluster("abca", partitions=1)
+    cluster.roll(0, (1, 2, 3))
+
+    def returning():
+        return run_to_end(survey(cluster.image, lambda _: LogConfig())).returning_partitions
+
+    assert returning() == 0
+
+    confirmed = list(confirmations(cluster.image).values())
+    cluster.apply(
+        roll(
+            cluster.image,
+            1,
+            0,
+            0,
+            confirmed_by=confirmed,
+            next_leader=1,
+            next_members=[1, 2, 4],
+            next_assigned=[1, 2, 3],
+        )
+    )
+    assert returning() == 1
+
+    cluster.apply(MarkLeaving(node_id=3, is_leaving=True))
+    assert returning() == 0
+
+
 def disk(used_gb, held_gb=None):
     return Disk(DiskSpace((10 - used_gb) * GB, 10 * GB), (held_gb or used_gb) * GB)
 
