@@ -26,7 +26,13 @@ MAX_CPU_S = 0.2
 FLAGS_AT = {"compile": 1, "fullmatch": 2, "match": 2, "search": 2, "findall": 2, "finditer": 2, "split": 3, "sub": 4}
 SAMPLES = "a0 .-\t\n\x00"
 #: Their patterns are in tables, or come from the operator or the program.
-WITH_VARIABLE_PATTERNS = ("settings_file.py", "value_types.py", "principal_rules.py", "subscription.py", "damage.py")
+WITH_VARIABLE_PATTERNS = (
+    "settings_file.py",
+    "value_types.py",
+    "principal_rules.py",
+    "subscription.py",
+    "corruption.py",
+)
 
 
 def patterns_in(path):
