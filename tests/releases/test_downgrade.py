@@ -10,7 +10,7 @@ import pytest
 from support.clients.stock_traffic import PARTITIONS, stock_traffic
 from support.processes.clusters import cluster
 from support.releases.record_release import install
-from support.waiting import eventually
+from support.waiting import PATIENCE_S, eventually
 
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
@@ -19,6 +19,14 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
 KEYS = 40
 """Enough small segments for compaction to merge, if the feature level allowed that."""
+WITH_TIME_TO_STOP = f"""
+from walrusmq.broker import node
+from walrusmq.cli import main, serve
+
+node.MAX_STOP_S = serve.MAX_STOP_S = {PATIENCE_S}
+raise SystemExit(main())
+"""
+"""The old release's command, with the time that this version's nodes get to stop on a busy machine."""
 
 
 @pytest.mark.parametrize(
@@ -30,7 +38,7 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
 ) -> None:
     if subprocess.run(["git", "cat-file", "-e", release], check=False, capture_output=True).returncode:
         pytest.skip("this clone doesn't have the release's commit")
-    old = [str(install(release, tmp_path, "store").with_name("walrusmq"))]
+    old = [str(install(release, tmp_path, "store")), "-c", WITH_TIME_TO_STOP]
     (tmp_path / "store").mkdir()
     given = {
         "feature.level.max": held_level,
@@ -68,7 +76,7 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
         with stock_traffic("confluent-kafka", nodes.bootstrap, "t", retries_while_loading=True) as traffic:
             for node in nodes.nodes.values():
                 traffic.goes_on()
-                assert node.stop() == 0
+                assert node.stop() == 0, node.log_text()
                 node.upgrade()
                 node.start()
             change_the_table(KEYS)
@@ -77,7 +85,7 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
                 if node_id == 2:  # the old version must also replay the new one's journal and logs
                     node.kill()
                 else:
-                    assert node.stop() == 0
+                    assert node.stop() == 0, node.log_text()
                 node.downgrade(old)
                 node.start()
                 change_the_table(2)
@@ -86,14 +94,14 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
         assert level() == held_level
 
         for node in nodes.nodes.values():
-            assert node.stop() == 0
+            assert node.stop() == 0, node.log_text()
             del node.settings["feature.level.max"]
             node.upgrade()
             node.start()
         eventually(lambda: level() > held_level)
         assert read_the_table() == table
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
-        assert node.stop() == 0
+        assert node.stop() == 0, node.log_text()
         node.downgrade(old)
         with pytest.raises(AssertionError, match=r"newer"):
             node.start()

@@ -145,11 +145,12 @@ class BrokerProcess:
 
     def upgrade(self) -> None:
         """Run this version from the next start on."""
-        self._command = installed_command()
+        self._is_forked = True
 
     def downgrade(self, command: Sequence[str]) -> None:
         """Run that older ``walrusmq`` from the next start on."""
         self._command = list(command)
+        self._is_forked = False
 
     def move(self) -> None:
         """Use a different internal address from the next start on."""
