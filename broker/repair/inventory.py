@@ -181,7 +181,9 @@ class Inventory:
         for segment in segments:
             name = SegmentName(command.topic_id, command.partition, segment.id)
             self._store.held.forget((*name, segment.generation))
-            self._add(name, [segment.generation])
+
+            # The change has outdated the segment's marks, which compaction may forget before the check runs.
+            self._add(name, [segment.generation, *self._transfers.known_generations(name)])
 
     def _sealed(self, command: RolloverSegment, segment: SealedSegment) -> None:
         if not (segment.size_bytes and self._store.holds(segment)):
