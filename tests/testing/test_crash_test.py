@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 from collections import Counter
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 
 import psutil
 import pytest
@@ -161,7 +161,8 @@ def test_an_escaped_service_without_a_group_gets_no_verdict(tmp_path):
         failure = verdict(service("as_assigned_daemon"), group=None, env={"PIDS": pids})
     finally:
         for pid in pids.read_text().split():
-            psutil.Process(int(pid)).kill()
+            with suppress(psutil.NoSuchProcess):  # a worker that was still busy has died, since its folder is gone
+                psutil.Process(int(pid)).kill()
 
     assert "has survived its kill" in str(failure)
 
