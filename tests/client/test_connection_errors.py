@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from support.nodes.embedded import running_node
 from support.processes.broker_process import BrokerProcess, free_address
+from support.timing.clocks import pausable
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer, cluster
@@ -245,9 +246,13 @@ async def test_a_name_works_despite_a_slow_lookup_and_a_frozen_first_host(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     real_lookup = socket.getaddrinfo
+    is_asked = threading.Event()
     may_answer = threading.Event()
+    pause = pausable(monkeypatch)
+    monkeypatch.setattr("walrusmq.runtime.resolver.LOOKUP_TIMEOUT_S", 1000)
 
     def slow_lookup(host, *more, **named):
+        is_asked.set()
         may_answer.wait(PATIENCE_S)
         return real_lookup("127.0.0.2", *more, **named) + real_lookup("127.0.0.1", *more, **named)
 
@@ -255,8 +260,11 @@ async def test_a_name_works_despite_a_slow_lookup_and_a_frozen_first_host(
         _, port = node.listen_address
         with socket.create_server(("127.0.0.2", port)), monkeypatch.context() as patch:
             patch.setattr(socket, "getaddrinfo", slow_lookup)
-            opening = asyncio.create_task(Connection.open("all.test", port, client_id="c", timeout_s=2.9))
-            await until(lambda: "still waiting for DNS" in caplog.text)  # this takes longer than the timeout
+            opening = asyncio.create_task(Connection.open("all.test", port, client_id="c", timeout_s=PATIENCE_S))
+            await until(is_asked.is_set)
+
+            pause(PATIENCE_S + 1)  # the lookup takes longer than the timeout
+            await until(lambda: "still waiting for DNS" in caplog.text)
             may_answer.set()
             connection = await opening
 

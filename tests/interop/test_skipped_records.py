@@ -14,6 +14,7 @@ import pytest
 from interop.compat.piped_consumers import PATIENCE_S, PipedConsumers
 from interop.compat.programs import ENVIRONMENT
 from support.processes.broker_process import installed_command
+from support.waiting import eventually
 
 from walrusmq.blocking import Admin, Consumer, Producer
 
@@ -50,6 +51,9 @@ def get_past(bootstrap: str, admin: Admin, producer: Producer, consumers: PipedC
     output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
     with subprocess.Popen([*skip, "--wait", str(PATIENCE_S)], env=ENVIRONMENT, **output) as skipping:
         said = "".join(takewhile(lambda line: "Waiting" not in line, skipping.stdout))
+
+        # A consumer that has printed its error may still be exiting.
+        eventually(lambda: skipping.poll() is not None or not consumers.running, PATIENCE_S)
         if not consumers.running:
             consumers.start()
         assert "moves again" in skipping.stdout.read(), said

@@ -18,7 +18,8 @@ def service(name):
 
 def verdict(command, *, new_broker=Broker, topic="orders", output="invoices", **arguments):
     """The failure of a crash test, or None. A result is the first number in a record, or in a line of results.txt."""
-    with new_broker() as broker, tempfile.TemporaryDirectory() as folder:
+    # A service that has escaped its kill may create its files again while the folder is being removed.
+    with new_broker() as broker, tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
         broker.create_topic(topic, partitions=3)
         broker.create_topic(output)
         file = Path(folder, "results.txt")

@@ -214,9 +214,13 @@ def never_commits():
 
 
 def with_worker_process():
-    worker = subprocess.Popen([sys.executable, "-P", __file__, "never_commits"])
-    Path("pids").write_text(f"{os.getpid()} {worker.pid}")
-    worker.wait()
+    subprocess.call([sys.executable, "-P", __file__, "as_worker", str(os.getpid())])
+
+
+def as_worker():
+    """Writes its parent's pid and its own before it reads, because a kill may follow at once."""
+    Path("pids").write_text(f"{sys.argv[2]} {os.getpid()}")
+    never_commits()
 
 
 def as_daemon():
