@@ -110,7 +110,7 @@ class DurableLog:
             first = self._path(indexes[0]) if indexes else self._folder
             raise MetadataDamaged(first, f"the entries from {after_index + 1} on are missing before it")
 
-        # Files that the snapshot fully covers aren't read. They are kept in case the snapshot gets corrupt.
+        # Files that the snapshot fully covers aren't read. They are kept in case the snapshot is corrupted.
         needed = [index for index, following in pairwise(indexes) if following > after_index + 1] + indexes[-1:]
         self._first_indexes = indexes
         files = self._without_void(self._read(index) for index in needed)

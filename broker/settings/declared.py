@@ -239,7 +239,7 @@ class StorageSettings:
     scrub_bytes_per_second: int = ours(
         Integer(0, MAX_INT64),
         2 << 20,
-        "How fast a node rereads its sealed segments, to find damage before a consumer does. 0 turns that off.",
+        "How fast a node rereads its sealed segments, to find corruption before a consumer does. 0 turns that off.",
         is_changeable=True,
     )
     monitor_check_ms: int = ours(Integer(1), 10_000, "How often open segments are checked against their limits.")

@@ -159,7 +159,7 @@ class SealedLog:
             self._corruption = f"only {size} of its {segment.size_bytes} bytes are there"
         if self._corruption is not None and not self._skips_corruption:
             if self._report_corruption(self._folder, self.segment, self._corruption):
-                raise IndexBeingRebuilt(f"{self.file.path} is being mended: {self._corruption}")
+                raise IndexBeingRebuilt(f"{self.file.path} is being repaired: {self._corruption}")
             self._skips_corruption = True
 
         index_files = IndexFiles(files, self._folder, segment.id, segment.generation)

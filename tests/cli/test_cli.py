@@ -57,6 +57,7 @@ def test_no_command_is_a_usage_error_that_shows_the_help(capsys: pytest.CaptureF
     [
         ("serv", "no command 'serv': did you mean serve?"),
         ("start", "did you mean serve?"),
+        ("node list", "no command 'node list': did you mean nodes?"),
         ("drain 2", "no command 'drain': did you mean node drain?"),
         ("nodes drain 2", "no command 'nodes drain': did you mean node drain?"),
         ("zzz", "walrusmq --help"),

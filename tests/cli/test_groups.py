@@ -404,3 +404,14 @@ async def test_a_cluster_that_always_times_out_is_not_asked_about_every_group(ca
     assert await group_lags.offsets_of_groups(time_out, names) == dict.fromkeys(names)
     assert len(asked) == group_lags.MAX_UNANSWERED_BATCHES * group_lags.OFFSET_FETCHES_AT_ONCE
     assert "750 more groups" in capsys.readouterr().err
+
+
+def test_a_share_group_that_gets_all_it_asked_for_is_not_warned(capsys: pytest.CaptureFixture[str]) -> None:
+    said(capsys, "produce", "errands", "a", "b")
+    words = ["consume", "errands", "--share-group", "couriers", "--from-beginning"]
+
+    assert main([*words, "--max", "1"]) == 0
+    assert capsys.readouterr() == ("a\n", "")
+
+    assert main(words) == 0
+    assert capsys.readouterr() == ("b\n", "")

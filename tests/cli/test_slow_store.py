@@ -17,6 +17,7 @@ from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.cli import FAILED, consume, main
+from walrusmq.client import Producer
 from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest
 
 pytestmark = pytest.mark.slow
@@ -82,3 +83,16 @@ async def test_a_share_group_that_gets_nothing_is_told_of_its_backlog(
         assert await start_consume(node, "--share-group", "workers", "--from-beginning") == 0
 
     assert "has 2 unfinished records" in capfd.readouterr().err
+
+
+async def test_a_share_group_that_gets_only_some_records_is_told_of_the_rest(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    async with held_downloads(tmp_path) as (node, _):
+        async with Producer(node.bootstrap_servers) as producer:
+            await producer.send("other", b"at hand")
+
+        assert await start_consume(node, "other", "--share-group", "workers", "--from-beginning") == 0
+        printed = capfd.readouterr()
+        assert printed.out == "at hand\n"
+        assert "has 2 unfinished records" in printed.err

@@ -196,3 +196,4 @@ def test_a_manual_rollover_goes_to_the_next_node_or_the_requested_one(nodes: Clu
     assert walrusmq(nodes, "rollover", "turning").stdout == f"turning/0: node {first % 3 + 1} leads segment 2\n"
     refused = walrusmq(nodes, "rollover", "turning", "--to", "9")
     assert (refused.returncode, "no such broker is registered" in refused.stderr) == (1, True)
+    assert refused.stdout == ""

@@ -33,6 +33,7 @@ HABITS = {
     **dict.fromkeys(("start", "up", "server", "broker"), "serve"),
     **{typed: f"node {verb}" for verb in ("set", "drain", "remove", "recover") for typed in (verb, f"nodes {verb}")},
     **dict.fromkeys(("mirror", "migrate", "cp"), "copy"),
+    **dict.fromkeys(("node list", "node ls", "nodes list", "nodes ls"), "nodes"),
     "gateway": "serve --gateway-listen",
 }
 #: Other spellings that work.

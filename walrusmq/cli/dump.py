@@ -42,7 +42,7 @@ def dump(paths: tuple[Path, ...], with_records: bool, exports: bool, as_json: bo
     """Show and check the files of segments.
 
     For a file, this prints batches, index and checks. For a folder, it checks all segments in it. It only reads, so the
-    node may be running. It exits with 1 if it finds damage.
+    node may be running. It exits with 1 if it finds corruption.
     """
     is_intact = True
     is_brief = all(path.is_dir() for path in paths) and not with_records

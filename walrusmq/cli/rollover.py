@@ -54,27 +54,21 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
         await walrusmq_nodes(admin)
         present = [described.partition_index for described in await partitions_of(topic, admin, sealed_segment_limit=0)]
         requested = present if partition is None else [partition]
-        problems = [
-            f"{topic}/{refused.partition_index}: {refusal(refused.error_code, 'refused', refused.error_message)}"
+        problems = {
+            refused.partition_index: refusal(refused.error_code, "refused", refused.error_message)
             async for refused in refused_rollovers(admin, topic, requested, to)
-        ]
+        }
         after = await partitions_of(topic, admin, sealed_segment_limit=0)
+
     for described in after:
-        if described.partition_index in requested:
+        index = described.partition_index
+        if index in requested and index not in problems:
             last = described.segments[-1]
-            result = {
-                "topic": topic,
-                "partition": described.partition_index,
-                "segment": last.segment_id,
-                "leader": last.leader_id,
-            }
-            show_result(
-                as_json,
-                result,
-                f"{topic}/{described.partition_index}: node {last.leader_id} leads segment {last.segment_id}",
-            )
-    for problem in problems:
-        tell(f"walrusmq rollover: {problem}", err=True)
+            result = {"topic": topic, "partition": index, "segment": last.segment_id, "leader": last.leader_id}
+            show_result(as_json, result, f"{topic}/{index}: node {last.leader_id} leads segment {last.segment_id}")
+
+    for index, problem in problems.items():
+        tell(f"walrusmq rollover: {topic}/{index}: {problem}", err=True)
     return FAILED if problems else 0
 
 

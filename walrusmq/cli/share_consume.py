@@ -69,7 +69,7 @@ async def consume_shared(
         why = BEGINS_AT_THE_END if is_new else HAS_BEGUN
         reset = f"walrusmq groups reset {shlex.quote(group)} --to earliest"
         tell(f"Group {group} got no records. {why}. `{reset}` moves it back.", err=True)
-    if not (follows or worker.output.written_bytes):
+    if worker.has_timed_out:
         await _report_backlog(bootstrap, topics, group)
 
     return FAILED if worker.has_failed else 0
@@ -82,11 +82,15 @@ async def _report_backlog(bootstrap: str, topics: Sequence[str], group: str) -> 
     async with Admin(bootstrap) as admin:
         positions = await admin.share_group_offsets(group)
 
-    unlocked = [position for where, position in positions.items() if where.topic in topics and position.in_flight == 0]
-    if backlog := sum(position.backlog or 0 for position in unlocked):
-        records = count(backlog, "unfinished record")
-        advice = "A slow object store or an open transaction can delay them: --follow waits"
-        tell(f"Nothing arrived in time, but group {group} has {records}. {advice}.", err=True)
+    unlocked = 0
+    for partition, position in positions.items():
+        if partition.topic in topics and position.backlog and position.in_flight is not None:
+            unlocked += max(0, position.backlog - position.in_flight)
+
+    if unlocked:
+        records = count(unlocked, "unfinished record")
+        advice = "A slow object store, an open transaction or other workers' locks can delay them: --follow waits"
+        tell(f"No more records arrived in time, but group {group} has {records}. {advice}.", err=True)
 
 
 class Worker:
@@ -95,6 +99,8 @@ class Worker:
     def __init__(self, consumer: ShareConsumer, line: Line) -> None:
         self.output = Output()
         self.has_failed = False
+        self.has_timed_out = False
+        """Whether it has stopped because no more records arrived."""
         self._consumer = consumer
         self._format_line = line
         self._accepting: deque[asyncio.Task[None]] = deque()
@@ -109,6 +115,7 @@ class Worker:
                 size = min(left or MAX_RECORDS, MAX_RECORDS)
                 records = await anext(self._consumer.batches(size, idle_timeout_ms=idle_timeout_ms), None)
                 if records is None:
+                    self.has_timed_out = True
                     return
 
                 self._unanswered[id(records)] = records

@@ -39,7 +39,7 @@ class Address(NamedTuple):
 def parse_addresses(servers: str | Iterable[str]) -> list[Address]:
     """Parse ``"host:port,host:port"`` or a list of addresses. A bare port means this machine. Raises ValueError.
 
-    >>> [str(each) for each in parse_addresses("localhost, PLAINTEXT://[::1]:19092,9192,")]
+    >>> [str(address) for address in parse_addresses("localhost, PLAINTEXT://[::1]:19092,9192,")]
     ['localhost:9092', 'PLAINTEXT://[::1]:19092', '127.0.0.1:9192']
     """
     is_list = isinstance(servers, Iterable) and not isinstance(servers, (str, bytes, Mapping))

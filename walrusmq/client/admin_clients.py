@@ -26,7 +26,7 @@ async def list_rebalances(self: Any, group: str) -> list[Rebalance]:
     >>> async with Admin("localhost:9092") as admin:
     ...     await admin.create_topic("tallies", partitions=1)
     ...     await admin.reset_group("counting", "earliest", "tallies", live=True)
-    ...     print([each.reason.partition(" (")[0] for each in await admin.list_rebalances("counting")])
+    ...     print([event.reason.partition(" (")[0] for event in await admin.list_rebalances("counting")])
     ['its offsets were reset']
     """
     response = await self._cluster.ask_coordinator(
@@ -59,7 +59,7 @@ async def list_clients(
     ``user``. Apache Kafka has no equivalent, and raises BrokerError.
 
     >>> async with Admin("localhost:9092", client_id="inspector") as admin:
-    ...     print("inspector" in [each.client_id for each in await admin.list_clients()])
+    ...     print("inspector" in [client.client_id for client in await admin.list_clients()])
     True
     """
     found = await find_connections(self, topic=topic, group=group, user=user, node=node)

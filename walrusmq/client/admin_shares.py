@@ -72,7 +72,7 @@ async def reset_share_group(
     >>> async with Admin("localhost:9092") as admin:
     ...     await admin.create_topic("thumbnails", partitions=1)
     ...     await admin.reset_share_group("resizers", "earliest", "thumbnails")
-    ...     print([each.start_offset for each in (await admin.share_group_offsets("resizers")).values()])
+    ...     print([position.start_offset for position in (await admin.share_group_offsets("resizers")).values()])
     [0]
     """
     what = f"resetting share group {group}"
