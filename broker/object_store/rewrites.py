@@ -246,14 +246,19 @@ class Rewrites:
     def cleaner_limit(self, key: PartitionKey) -> StoreLimit | None:
         """What the cleaner may do with a partition now. None if it must wait for uploads."""
         progress = self._progress_of(key)
-        if progress is None or not progress.unstored_ids:
+        if progress is None:
             return NO_LIMIT
+
+        # The open segment may be sealed before the cleaner has planned its round.
+        sealed_so_far = StoreLimit(end_offset=self._image.partition(*key).open.first_offset)
+        if not progress.unstored_ids:
+            return sealed_so_far
 
         is_due = progress.due_s <= self._clock.monotonic()
         stored_offset = self.stored_offset(key)
         if not is_due and stored_offset == sys.maxsize:
             progress.awaited_below_id = 0
-            return NO_LIMIT
+            return sealed_so_far
 
         if self._is_store_down() or self._has_timed_out(key, progress):
             return STORE_IS_BEHIND

@@ -74,6 +74,23 @@ async def test_a_snapshot_is_fresh_although_no_rewrite_is_uploaded(tmp_path, mon
         assert dict(await records_of(new)) == {b"kept": b"1", b"gone": None, b"new": b"2"}
 
 
+async def test_a_segment_that_is_sealed_while_the_cleaner_plans_is_not_used_before_its_upload(tmp_path, monkeypatch):
+    async with table_node(tmp_path, log_cleaner_backoff_ms=10**6) as node:
+        await write(node, a=b"1")
+        await seal(node)
+        hold_uploads(monkeypatch, lambda current: True)
+        cleaner = node.partitions.cleaner
+        plan = cleaner._due
+
+        async def seal_and_plan(*arguments):
+            await write_segment(node, a=b"2")
+            return await plan(*arguments)
+
+        monkeypatch.setattr(cleaner, "_due", seal_and_plan)
+        await cleaner._compact_due()
+        assert await records_of(node) == [(b"a", b"1"), (b"a", b"2")]
+
+
 async def test_a_segment_that_is_rewritten_often_is_uploaded_once(tmp_path):
     large = bytes(rewrites.DEFERRED_BYTES)
     async with table_node(tmp_path, remote_snapshot_interval_ms=10**6) as node:

@@ -531,7 +531,7 @@ MERGE_MISTAKES = (
         FRESH,
         (
             Edit("broker.object_store.rewrites:_Progress.add_original", "if lacks_object(segment) or", "if True or"),
-            Edit("broker.object_store.rewrites:Rewrites.cleaner_limit", "if progress is None or", "if True or"),
+            Edit("broker.object_store.rewrites:Rewrites.cleaner_limit", "if progress is None:", "if True:"),
             Edit("broker.object_store.snapshots:Snapshots._describe", "stale_partitions=stale", "stale_partitions=[]"),
         ),
     ),
