@@ -145,6 +145,16 @@ def test_the_image_is_small_and_runs_without_privileges(
     assert built.attrs["Config"]["User"] == "10001:10001"
 
 
+def test_a_start_finds_bytecode_for_its_imports(image: str, engine: docker.DockerClient) -> None:
+    log = engine.containers.run(
+        image, ["-vc", "import walrusmq.broker.node"], entrypoint="python", stderr=True, remove=True
+    )
+    files = re.findall(r"^# code object from (.*)$", log.decode(), re.MULTILINE)
+
+    assert files
+    assert [file for file in files if file.endswith(".py")] == []
+
+
 def test_the_image_can_make_certificates_and_check_tokens(image: str, engine: docker.DockerClient) -> None:
     script = "walrusmq certificates --help >/dev/null && python -c 'import jwt, cryptography.x509'"
     assert engine.containers.run(image, ["sh", "-c", script], remove=True) == b""
