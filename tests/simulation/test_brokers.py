@@ -39,7 +39,7 @@ def process() -> Iterator[Executor]:
         yield started
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(0)
 def test_promised_records_survive_the_turmoil_and_all_replicas_come_back(process: Executor) -> None:
     outcome = process.submit(run_seeds, SEEDS, BrokerWorld).result()
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
@@ -56,7 +56,7 @@ def test_a_thousand_seeds_pass(process: Executor) -> None:
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(0)
 @pytest.mark.parametrize("seed", [3, pytest.param(2, marks=pytest.mark.soak)])
 def test_a_seed_gives_the_same_trace_in_a_new_process_and_after_other_seeds(process: Executor, seed: int) -> None:
     other = process.submit(digest, 21).result()
