@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.placement.disks import Disk, Disks
+from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
     KafkaError,
@@ -50,6 +51,7 @@ class Rebalancing:
         call_peer: CallPeer,
         move_replica: Callable[[ReplicaMove], Awaitable[None]],
     ) -> None:
+        self._me = parts.me
         self._settings = parts.settings
         self._image = parts.image
         self._proposer = parts.proposer
@@ -59,6 +61,7 @@ class Rebalancing:
         self._call_peer = call_peer
         self._move_replica = move_replica
         self._balance: Balance | None = None
+        self._previous_controller = NOBODY
         self._tasks = Tasks(logger)
 
         # The first pause is longer than the interval between checks, so that other nodes get their partitions while one
@@ -89,11 +92,12 @@ class Rebalancing:
         if log.is_alone or not log.core.may_serve:
             self._balance = None
             self._metrics.partitions_to_move = 0
+            if log.leader not in (NOBODY, self._me.node_id):
+                self._previous_controller = log.leader
             return
-        if self._balance is None:
-            from walrusmq.broker.placement.balance import Balance
 
-            self._balance = Balance()
+        if self._balance is None:
+            self._balance = self._take_over()
 
         plan = await self._plan(self._balance)
         self._metrics.partitions_to_move = len(plan.moves) + plan.later_moves
@@ -112,6 +116,17 @@ class Rebalancing:
             await self._move(self._balance, possible)
         elif self._retry_at_s == math.inf:
             self._backoff.reset()
+
+    def _take_over(self) -> Balance:
+        """Begin as the controller. If the previous one has left the cluster, nobody has balanced the rest yet."""
+        from walrusmq.broker.placement.balance import Balance
+        from walrusmq.broker.placement.layout import layout_of
+
+        previous = self._previous_controller
+        self._previous_controller = NOBODY
+
+        has_left = previous != NOBODY and previous not in layout_of(self._image).nodes
+        return Balance(has_new_layout=has_left)
 
     async def _plan(self, balance: Balance) -> Plan:
         now_s = asyncio.get_running_loop().time()

@@ -65,11 +65,12 @@ class Balance:
     Nothing moves until two checks have found the same nodes, so that a rolling restart is over first.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_new_layout: bool = False) -> None:
+        """``has_new_layout`` says that a node has left for good before the first check."""
         self._state: object = None
         """The feature level, and the nodes that accept segments with their incarnations, as of the last check."""
         self._staying: list[int] = []
-        self._has_new_layout = False
+        self._has_new_layout = has_new_layout
         self._refused: set[int] = set()
         self._kept_leaders: set[PartitionKey] = set()
         self._checks_left: int | None = 0

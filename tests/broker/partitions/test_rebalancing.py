@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from support.nodes.embedded import Wire, create_topic, running_node
-from support.nodes.embedded_clusters import put
+from support.nodes.embedded_clusters import known_to_all, put
 from support.nodes.replicated_topic import replicated_topic
 from support.waiting import PATIENCE_S, until
 from support.wire.group_members import commit, committed, fetch_error, loaded, make_coordinator
@@ -23,6 +23,7 @@ from walrusmq.broker.placement.balance import Plan
 from walrusmq.consensus.transport.errors import NotSent
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.files import OsFiles
+from walrusmq.segments.rollover_reason import RolloverReason
 
 QUICK: dict[str, Any] = {"monitor_check_ms": 20}
 
@@ -192,3 +193,27 @@ async def test_retries_while_a_leader_is_away_are_not_logged(
         await nodes.start(2)
         await until(lambda: len(attempts) >= 3)
     assert (caplog.text.count("balancing the leaders"), caplog.text.count("rebalancing is paused")) == (1, 1)
+
+
+async def test_compacted_partitions_are_evened_out_after_the_controller_is_removed(tmp_path: Path) -> None:
+    async with (
+        running_node(tmp_path / "1", auto_leader_rebalance_enable="false") as one,
+        running_node(tmp_path / "2", join=join(one), **QUICK) as two,
+        running_node(tmp_path / "3", join=join(one), **QUICK) as three,
+    ):
+        async with await Wire.to(one) as wire:
+            await create_topic(wire, "table", 2, cleanup_policy="compact")
+        await known_to_all([one, two, three], "table")
+
+        # Two partitions on one node aren't uneven enough to move without a change of the nodes.
+        topic_id = one.image.topics_by_name["table"].id
+        requested = one.partitions._rebalancing._requested
+        for index in range(2):
+            await requested.roll_over(topic_id, index, 2, RolloverReason.REBALANCE, assigned=[2])
+        await until(lambda: led(two) == [0, 2, 0])
+        await looks(2)
+
+        async with asyncio.timeout(PATIENCE_S):
+            while 1 in two.image.nodes:
+                await two.cluster.remove_node(1)
+        await until(lambda: led(two) == [1, 1])
