@@ -62,7 +62,8 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
 
     for described in after:
         index = described.partition_index
-        if index in requested and index not in problems:
+        is_shown = as_json or index not in problems  # programs expect one object for each partition
+        if index in requested and is_shown:
             last = described.segments[-1]
             result = {"topic": topic, "partition": index, "segment": last.segment_id, "leader": last.leader_id}
             show_result(as_json, result, f"{topic}/{index}: node {last.leader_id} leads segment {last.segment_id}")
