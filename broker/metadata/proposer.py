@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
 from walrusmq.broker.metadata.command_encoding import encode_command, encode_command_in_steps
-from walrusmq.broker.metadata.commands import MAX_BATCHED, CommandBatch
+from walrusmq.broker.metadata.commands import MAX_BATCHED, Command, CommandBatch
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.reserve_shares import ReserveShares
@@ -56,7 +56,7 @@ class Proposer:
         """The node that leads the metadata log; -1 if there is none."""
         return self.log.leader
 
-    async def propose(self, command: Any) -> Any:
+    async def propose(self, command: Command) -> Any:
         """Propose a command, and return the result of applying it.
 
         Raises a KafkaError if the command was refused, or if its outcome is unknown.
@@ -65,7 +65,7 @@ class Proposer:
         with self.shares.admitted(command, len(payload)):
             return await self.log.propose(payload)
 
-    async def propose_batched(self, command: Any) -> Any:
+    async def propose_batched(self, command: Command) -> Any:
         """Like `propose`, for the types in `BATCHED`. Concurrent commands share a log entry, and may be reordered."""
         if not self._image.supports(Feature.REPLICATION) or self.log.is_alone or is_too_long_to_batch(command):
             return await self.propose(command)

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import IntEnum
-from typing import Any
 
 from walrusmq.broker.metadata.commands import (
+    Command,
     CommandBatch,
     DeleteTopic,
     EndSession,
@@ -53,7 +53,7 @@ class ReserveSpent(ProposalRefused):
     """The disks are full, and the rest of the reserve is kept for other commands. Nothing was written."""
 
 
-def share_of(command: Any, image: ClusterImage) -> Share:
+def share_of(command: Command, image: ClusterImage) -> Share:
     """How much of the reserve a command may use."""
     if isinstance(command, (*ESSENTIAL, CommandBatch)):  # a batch's commands were admitted one by one
         return Share.ALL
@@ -95,7 +95,7 @@ class ReserveShares:
         finally:
             self._offloading.remove((segment, share))
 
-    def _share_of(self, command: Any) -> Share:
+    def _share_of(self, command: Command) -> Share:
         shares = [share_of(command, self._image)]
         if isinstance(command, BeginTurn):
             shares += [share for _, share in self._offloading]
@@ -105,7 +105,7 @@ class ReserveShares:
         return max(shares)
 
     @contextmanager
-    def admitted(self, command: Any, size_bytes: int) -> Iterator[None]:
+    def admitted(self, command: Command, size_bytes: int) -> Iterator[None]:
         """Count a proposal while it is in progress. Raises ReserveSpent. A node's start may propose anything."""
         size_bytes += ENTRY_BYTES
         share = self._share_of(command) if self._lifecycle.is_serving else Share.ALL

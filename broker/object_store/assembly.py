@@ -207,8 +207,8 @@ class ObjectStore:
     def _follow(self, change: MetadataChange) -> None:
         command = change.command
         self._follow_rewrites(change)
-        self._uploads.follow(command)
-        self.backlog.follow(command)
+        self._uploads.follow(change)
+        self.backlog.follow(change)
 
         match command:
             case SetHolders() if command.stored_key:

@@ -12,7 +12,7 @@ import logging
 from itertools import chain
 from math import inf
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from zlib import crc32
 
 from walrusmq.broker.metadata.commands import ForgetTails, RolloverSegment, SetHolders
@@ -30,6 +30,7 @@ from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:
+    from walrusmq.broker.metadata.changes import MetadataChange
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.health import Health
     from walrusmq.broker.object_store.rewrites import Rewrites
@@ -105,7 +106,8 @@ class Backlog:
         monitor_ms = self._parts.settings.monitor_check_ms
         return min(monitor_ms, max(self._tails_ms / CHECKS_PER_TAIL or monitor_ms, SHORTEST_CHECK_MS)) / 1000
 
-    def follow(self, command: Any) -> None:
+    def follow(self, change: MetadataChange) -> None:
+        command = change.command
         if isinstance(command, RolloverSegment | SetHolders):
             name = SegmentName(command.topic_id, command.partition, command.segment_id)
             if self._waits(find_sealed(self._image, name)):

@@ -12,7 +12,7 @@ import logging
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import (
     CompactSegment,
@@ -37,6 +37,7 @@ from walrusmq.runtime.background import Background
 from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 
 if TYPE_CHECKING:
+    from walrusmq.broker.metadata.changes import MetadataChange
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
@@ -112,8 +113,9 @@ class Uploads:
             await queue.stop()
         await self._thread.stop()
 
-    def follow(self, command: Any) -> None:
+    def follow(self, change: MetadataChange) -> None:
         """Check the segments that an applied command may have affected."""
+        command = change.command
         if isinstance(command, RolloverSegment | SetHolders | CompactSegment | MoveSegment):
             self._consider(SegmentName(command.topic_id, command.partition, command.segment_id))
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
@@ -177,7 +177,9 @@ class Inventory:
         self._store.counters.damaged_replicas += 1
         self.replica_repair.log(logging.WARNING, "%s (%s) is damaged: %s", folder.log_of(segment), folder.topic, why)
 
-    def _changed(self, command: Any, segments: Iterable[SealedSegment]) -> None:
+    def _changed(
+        self, command: RolloverSegment | SetHolders | MoveSegment | MoveLogStart, segments: Iterable[SealedSegment]
+    ) -> None:
         for segment in segments:
             name = SegmentName(command.topic_id, command.partition, segment.id)
             self._store.held.forget((*name, segment.generation))
