@@ -1,6 +1,7 @@
 """Tiered storage: keeps sealed segments in an object store. Only a node with ``remote.storage.url`` loads this.
 
-``assembly`` builds it all. ``bucket`` talks to the store, and ``objects`` is the format of a stored segment.
+``assembly`` builds it all. ``bucket`` talks to the store, with a ``part_feed`` for each multipart upload. ``objects``
+is the format of a stored segment.
 
 - ``claim`` finds the folder in which this cluster may write, and ``turns`` keeps clones out. ``health`` tells what
   fails. ``scans`` walks through the metadata's segments.

@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 from walrusmq._extras import the_extra
 from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS
+from walrusmq.broker.object_store.part_feed import PartFeed
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.value_types import HIDDEN
 from walrusmq.protocol.errors import KafkaStorageError
@@ -207,26 +208,22 @@ class _Obstore:
             await self._sync(key)
 
     async def put_parts(self, key: str, parts: AsyncIterator[Buffer]) -> None:
-        failure: Exception | None = None
         loop = asyncio.get_running_loop()
         part_timeout_s = _time_for(PARTS_AT_ONCE * PART_BYTES)
+        limit = asyncio.timeout(None)
 
-        async def watched() -> AsyncIterator[Buffer]:
-            nonlocal failure
-            try:
-                async for part in parts:
-                    limit.reschedule(loop.time() + part_timeout_s)
-                    yield part
-            except Exception as error:
-                failure = error
-                raise
+        def restart_timeout() -> None:
+            if not limit.expired():
+                limit.reschedule(loop.time() + part_timeout_s)
 
+        feed = PartFeed(parts, on_part=restart_timeout)
         try:
-            async with self._write(key, None) as store, asyncio.timeout(part_timeout_s) as limit:
-                await store.put_async(key, watched(), chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE)
+            async with self._write(key, None) as store, limit, aclosing(feed):
+                restart_timeout()
+                await store.put_async(key, feed, chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE)
                 await self._sync(key)
         except StoreError as error:
-            raise failure or error from None
+            raise feed.failure or error from None
 
     async def create(self, key: str, data: bytes) -> bool:
         from obstore.exceptions import AlreadyExistsError

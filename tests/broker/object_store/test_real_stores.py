@@ -171,6 +171,33 @@ async def test_parts_are_equal_as_r2_needs_and_throttled_ones_are_sent_again(tmp
     assert sizes == {1: 5 << 20, 2: 5 << 20, 3: 5 << 20, 4: 3 << 20}
 
 
+@pytest.mark.parametrize("end", [asyncio.CancelledError, StoreError], ids=["cancelled", "timed out"])
+async def test_an_interrupted_upload_leaves_its_source_and_stores_nothing(tmp_path, monkeypatch, end):
+    bucket = open_bucket((tmp_path / "store").as_uri(), settings(tmp_path))
+    is_reading = asyncio.Event()
+
+    async def slow_disk():
+        yield b"a part"
+        is_reading.set()
+        await asyncio.Event().wait()
+
+    if end is StoreError:
+        monkeypatch.setattr(buckets, "_time_for", lambda size_bytes: 0.2)
+    parts = slow_disk()
+    upload = asyncio.create_task(bucket.put_parts("key", parts))
+    if end is asyncio.CancelledError:
+        await is_reading.wait()
+        upload.cancel()
+
+    with pytest.raises(end):
+        await upload
+    assert not parts.ag_running
+
+    with pytest.raises(ObjectMissing):
+        await bucket.size_of("key")
+    await bucket.close()
+
+
 async def test_a_store_that_never_answers_holds_up_no_start_and_no_stop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
