@@ -10,6 +10,7 @@ import aiokafka
 import confluent_kafka
 import kafka
 import pytest
+from support.clients.kafka_python import WITHOUT_GROUP
 from support.nodes.tls import issue, trusting
 from support.processes.broker_process import free_address
 from support.waiting import PROCESS_PATIENCE_S, eventually
@@ -43,7 +44,7 @@ def with_kafka_python(address, ca, pair, topic, is_refused):
     with contextlib.closing(kafka.KafkaProducer(**config)) as producer:
         for value in VALUES:
             producer.send(topic, value).get(PROCESS_PATIENCE_S)
-    with contextlib.closing(kafka.KafkaConsumer(topic, auto_offset_reset="earliest", **config)) as consumer:
+    with contextlib.closing(kafka.KafkaConsumer(topic, **WITHOUT_GROUP, **config)) as consumer:
         return [next(consumer).value for _ in VALUES]
 
 

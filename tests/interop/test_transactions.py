@@ -10,6 +10,7 @@ import aiokafka
 import confluent_kafka
 import kafka
 import pytest
+from support.clients.kafka_python import WITHOUT_GROUP
 from support.clients.topics import make_topic
 from support.nodes.embedded import batch_of
 from support.processes.broker_process import BrokerProcess, StartBroker
@@ -155,7 +156,7 @@ def test_kafka_python_commits_and_aborts_records_with_offsets(broker: BrokerProc
             producer.flush()
             producer.send_offsets_to_transaction({place: kafka.OffsetAndMetadata(number, "", -1)}, topic)
             (producer.commit_transaction if is_commit else producer.abort_transaction)()
-    given = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", "fetch_max_wait_ms": 20}
+    given = {"isolation_level": "read_committed", "fetch_max_wait_ms": 20, **WITHOUT_GROUP}
     with closing(kafka.KafkaConsumer(topic, bootstrap_servers=broker.bootstrap, **given)) as consumer:
         assert [next(consumer).value for _ in EXPECTED] == EXPECTED
     assert committed_offset(broker, topic) == 3

@@ -48,7 +48,11 @@ def check_all_clients_read(walrus, topic, values):
 
     assert asyncio.run(with_aiokafka()) == values
     reader = kafka.KafkaConsumer(
-        topic, bootstrap_servers=address, auto_offset_reset="earliest", consumer_timeout_ms=30_000
+        topic,
+        bootstrap_servers=address,
+        auto_offset_reset="earliest",
+        consumer_timeout_ms=30_000,
+        metadata_max_age_ms=1000,  # it misses a subscription while a metadata request is in flight
     )
     assert [next(reader).value for _ in values] == values
     reader.close()

@@ -8,6 +8,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaConsumer, KafkaProducer
 from kafka.errors import KafkaError as PythonError
+from support.clients.kafka_python import WITHOUT_GROUP
 from support.waiting import PATIENCE_S, eventually, until
 
 from walrusmq import blocking
@@ -54,9 +55,7 @@ def test_the_other_batches_of_a_produce_request_are_stored(walrus, aim, failing)
 
 
 def test_a_consumer_with_a_fetch_session_reads_its_other_partitions_and_misses_nothing(walrus):
-    consumer = KafkaConsumer(
-        "orders", "audit", bootstrap_servers=walrus.bootstrap_servers, auto_offset_reset="earliest"
-    )
+    consumer = KafkaConsumer("orders", "audit", bootstrap_servers=walrus.bootstrap_servers, **WITHOUT_GROUP)
     got = []
 
     def has(count):
