@@ -36,11 +36,12 @@ BEGIN, END = "<!-- python -m benchmarks.compare --write -->\n", "<!-- end of its
 HEADLINES = (
     "| load |",
     "| --- |",
-    "| 500 records/s, 100 partitions, 1 group |",
-    "| 10,000 records/s, 100 partitions, 1 group |",
+    "| 100 records/s, 12 partitions, 1 group |",
+    "| 2,000 records/s, 12 partitions, 1 group |",
     "| start |",
     "| 32 connections, both sync | requests/s |",
     "| produce large batches |",
+    "| consume |",
 )
 #: A start takes long, and varies little.
 MAX_START_ROUNDS = 3
