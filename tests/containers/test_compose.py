@@ -88,8 +88,9 @@ def test_compose_accepts_the_file_as_it_is(program: list[str]) -> None:
     subprocess.run([*program, "-f", FILE, "-f", STORE_FILE, "config", "--quiet"], check=True)
 
 
-def test_the_cluster_keeps_its_records_in_new_containers_even_without_the_first_nodes_volume(
-    compose: Callable[..., str], engine: docker.DockerClient
+@pytest.mark.parametrize("loses_volume", [False, *soak_only(True)])
+def test_the_cluster_serves_and_keeps_its_records_even_without_the_first_nodes_volume(
+    compose: Callable[..., str], engine: docker.DockerClient, loses_volume: bool
 ) -> None:
     def container(service: str) -> Container:
         return engine.containers.get(compose("ps", "-a", "-q", service))
@@ -107,13 +108,18 @@ def test_the_cluster_keeps_its_records_in_new_containers_even_without_the_first_
     up()
     with CheckedTraffic(address(9092), "orders") as traffic:
         traffic.wait_for_progress()
-    (volume,) = (mount["Name"] for mount in container("node-1").attrs["Mounts"])
-    compose("down")
-    engine.volumes.get(volume).remove()
-    up()
+
+    greetings = "hello\n"
+    if loses_volume:
+        (volume,) = (mount["Name"] for mount in container("node-1").attrs["Mounts"])
+        compose("down")
+        engine.volumes.get(volume).remove()
+        up()
+        greetings += "hello\n"
+
     until(lambda: has_all_replicas(container("node-1"), "orders", 4))
     traffic.read_again()
-    assert run(container("node-2"), "walrusmq", "consume", "greetings") == "hello\nhello\n"
+    assert run(container("node-2"), "walrusmq", "consume", "greetings") == greetings
     with CheckedTraffic(address(9095), "through-the-gateway") as other:
         other.wait_for_progress()
     prometheus = container("prometheus")

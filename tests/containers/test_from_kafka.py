@@ -54,7 +54,7 @@ def swapped(text: str, image: str) -> tuple[str, str]:
     [
         ("apache", 19092, [1]),
         pytest.param("confluent", 29092, [1], marks=pytest.mark.soak),
-        ("bitnami", 9092, [0]),
+        pytest.param("bitnami", 9092, [0], marks=pytest.mark.soak),
         ("three", 19092, [1, 2, 3]),
     ],
 )

@@ -171,6 +171,7 @@ def test_a_rolling_update_drains_each_pod_and_loses_nothing(kubelet: Kubelet, im
         assert shell("walrusmq consume orders | sort -n") == shell("seq $(cat /tmp/last)")
 
 
+@pytest.mark.soak
 def test_after_a_full_stop_two_pods_with_new_addresses_are_enough(kubelet: Kubelet, base_image: str) -> None:
     run(kubelet.pods[0], "walrusmq", "produce", "greetings", "hello", "--bootstrap", "127.0.0.1:9095")
     kubelet.stop_all()

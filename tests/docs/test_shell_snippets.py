@@ -93,7 +93,13 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
     assert terminal.run("walrusmq consume logs") == "before\n"
 
 
-@pytest.mark.parametrize("command", commands("".join(snippets("docs/simulation.md"))))
+SIMULATIONS = [
+    pytest.param(command, marks=pytest.mark.soak if command.endswith(("--growth", "--merges", "--brokers")) else ())
+    for command in commands("".join(snippets("docs/simulation.md")))
+]
+
+
+@pytest.mark.parametrize("command", SIMULATIONS)
 def test_the_simulator_runs(command: str) -> None:
     short = command.replace(".venv/bin/", "").replace("--minutes 10", "--minutes 1")
     assert "virtual" in Terminal(ROOT).run(f"{short} --seeds 1 --processes 1")

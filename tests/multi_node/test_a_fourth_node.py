@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from itertools import cycle, islice, pairwise
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +23,7 @@ RING_OF_3 = {1: 2, 2: 3, 3: 1}
 RING_OF_4 = {1: 2, 2: 3, 3: 4, 4: 1}
 
 #: The first run of a toolchain's clients fetches and compiles them.
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(800)]
+pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.timeout(800)]
 
 
 def state(nodes: ClusterOfProcesses) -> dict[str, Any]:
@@ -51,9 +51,8 @@ def fill_segments(nodes: ClusterOfProcesses, start: int, segments: int) -> int:
     return number
 
 
-@pytest.mark.parametrize("nodes_per_client", [1, pytest.param(4, marks=pytest.mark.soak)])
 def test_a_fourth_node_leads_every_fourth_segment_and_all_clients_read_the_whole_topic(
-    tmp_path: Path, workshop: Workshop, nodes_per_client: int
+    tmp_path: Path, workshop: Workshop
 ) -> None:
     with patient_cluster(tmp_path, 3) as nodes:
         admin = nodes.admin(1)  # the client must outlive the request
@@ -70,12 +69,11 @@ def test_a_fourth_node_leads_every_fourth_segment_and_all_clients_read_the_whole
         since = [leader for segment, leader in four.items() if int(segment) >= len(three)]
         assert all(RING_OF_4[last] == following for last, following in pairwise(since))
         assert since.count(4) >= 2
-        entry_points = cycle(nodes.nodes.values())
         for name, client in CLIENTS.items():
             try:
                 command = workshop.command(client)
             except NotHere:
                 continue  # the compatibility table reports missing clients
-            for node in islice(entry_points, nodes_per_client):
+            for node in nodes.nodes.values():
                 outcome = measured(command, node.bootstrap, "read", "logs", str(count))
                 assert outcome.verdict is Verdict.PASS, f"{name} through {node.bootstrap}: {outcome.remark}"

@@ -11,7 +11,7 @@ from unittest.mock import patch
 from warnings import simplefilter
 
 import pytest
-from simulation.brokers.mistakes import MISTAKES, Mistake, play
+from simulation.brokers.mistakes import MISTAKES, Mistake, planted, play
 from simulation.brokers.scenarios import PLANS
 from simulation.brokers.scene import Script
 from simulation.brokers.world import BrokerWorld, digest
@@ -70,13 +70,27 @@ def test_the_broker_keeps_its_promises_in_a_scenario(process: Executor, script: 
     assert not check, text
 
 
-@pytest.mark.parametrize("mistake", MISTAKES, ids=lambda mistake: mistake.name)
+def one_for_each_check() -> Iterator[object]:
+    """A soak run plants the other mistakes."""
+    covered = set()
+    for mistake in MISTAKES:
+        yield pytest.param(mistake, id=mistake.name, marks=pytest.mark.soak if mistake.check in covered else ())
+        covered.add(mistake.check)
+
+
+@pytest.mark.parametrize("mistake", list(one_for_each_check()))
 def test_a_planted_mistake_is_caught_by_the_expected_check(process: Executor, mistake: Mistake) -> None:
     for seed in range(ATTEMPTS):  # some mistakes need bad timing, which any change to the broker may shift
         check, text = process.submit(play, mistake.script, mistake.edits, seed=seed).result()
         if check:
             break
     assert check == mistake.check, text
+
+
+def test_every_mistake_still_fits_the_brokers_code() -> None:
+    for mistake in MISTAKES:
+        with planted(mistake.edits):  # it asserts that each edit has exactly one place
+            assert mistake.edits
 
 
 def test_the_page_names_every_mistake_and_its_check() -> None:

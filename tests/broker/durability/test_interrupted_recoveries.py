@@ -57,7 +57,13 @@ async def start_and_die(nodes, *, after_calls, loses_power):
 @pytest.mark.slow
 @pytest.mark.parametrize("loses_power", [pytest.param(False, marks=pytest.mark.soak), True])
 @pytest.mark.parametrize(
-    ("damage", "is_killed"), [(flip_last_offset, True), (shorten, True), (os.unlink, True), (shorten, False)]
+    ("damage", "is_killed"),
+    [
+        (flip_last_offset, True),
+        pytest.param(shorten, True, marks=pytest.mark.soak),
+        (os.unlink, True),
+        (shorten, False),
+    ],
 )
 async def test_no_offset_is_reused_wherever_a_recovery_ends(tmp_path, monkeypatch, damage, is_killed, loses_power):
     monkeypatch.setattr(found_segments, "RETRY_S", 0)
