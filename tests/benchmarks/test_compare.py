@@ -67,7 +67,7 @@ def test_the_warm_up_repeats_the_loads_until_its_time_is_over_even_if_one_fails(
 def test_a_run_replaces_the_tables_of_the_page_and_the_readme_and_nothing_else(tmp_path):
     (tmp_path / "docs").mkdir()
     head, start = ["| load | unit |", "| --- | --- |"], "| start | MB idle |"
-    lines = ["a machine", "", *head, start, "", *head, "| consume | broker CPU s/GB |"]
+    lines = ["a machine", "", *head, start, "", *head, "| TLS, consume | broker CPU s/GB |"]
     expected = {"docs/performance.md": lines, "README.md": [*head, start]}
     for name in expected:
         (tmp_path / name).write_bytes((ROOT / name).read_bytes())
