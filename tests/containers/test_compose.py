@@ -116,8 +116,8 @@ def test_the_cluster_serves_and_keeps_its_records_even_without_the_first_nodes_v
         engine.volumes.get(volume).remove()
         up()
         greetings += "hello\n"
+        until(lambda: has_all_replicas(container("node-1"), "orders", 4))
 
-    until(lambda: has_all_replicas(container("node-1"), "orders", 4))
     traffic.read_again()
     assert run(container("node-2"), "walrusmq", "consume", "greetings") == greetings
     with CheckedTraffic(address(9095), "through-the-gateway") as other:
