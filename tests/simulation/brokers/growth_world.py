@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from itertools import combinations
+from itertools import combinations, pairwise
 from random import Random
 from typing import Any
 from unittest.mock import patch
@@ -115,9 +115,11 @@ class GrowthWorld(BrokerWorld):
 
     def _grow(self) -> None:
         before = self._places()
+        stages = [before]
         while len(self.machines) < len(self._layout):
             self.add_machine().start()
             self.run_until(self._not_serving, STARTS, 10_000)
+            stages.append(self._places())
         self._settle()
 
         after = self._places()
@@ -127,7 +129,8 @@ class GrowthWorld(BrokerWorld):
                 raise Violation(FEW_COPIES, f"{segment} has moved from {nodes} to {after[segment]}")
 
         # Each replica that has changed its node may have been copied once, and a third as much again.
-        changed = sum(len(after[segment] - nodes) for segment, nodes in before.items())
+        # Each join counts by itself, since the balancer can't know that another will follow.
+        changed = sum(len(new[segment] - old[segment]) for old, new in pairwise([*stages, after]) for segment in before)
         self._check_copied(0, changed * 4 // 3)
 
     def _restart(self) -> None:

@@ -143,7 +143,8 @@ class StoreWorld(BrokerWorld):
         self.transactional: set[bytes] = set()
         self.acknowledged_us: dict[bytes, int] = {}
         """When each record outside a transaction was acknowledged."""
-        self._harmed: set[str] = set()
+        self._harmed: dict[str, int] = {}
+        """When each object was damaged."""
 
     def settings(self, machine: Machine) -> dict[str, object]:
         cluster = self.cluster_of[machine]
@@ -204,10 +205,27 @@ class StoreWorld(BrokerWorld):
         self._pause(8)  # long enough for the nodes to delete the objects that they consider unused
         for cluster in self.clusters:
             self._check_records(cluster)
+            if self._has_unread_damage(cluster):
+                self._empty_caches(cluster)
+                self._check_records(cluster)
+
         self.run_until(lambda: next(self._unhealed(), None), HEALED, US_PER_S // 2)
         for machine in self.in_service:
             machine.process.report_lost_errors()
         self.run_for(0)
+
+    def _has_unread_damage(self, cluster: Cluster) -> bool:
+        """An object without holders isn't scrubbed, so no node sees its damage while a cache serves the readers."""
+        keys = [segment.stored_key for segment in cluster.segments() if not segment.holders]
+        return any(self.bucket.used_us.get(key, 0) < self._harmed.get(key, 0) for key in keys)
+
+    def _empty_caches(self, cluster: Cluster) -> None:
+        for machine in cluster.machines:
+            machine.kill()
+            self.events.after(US_PER_S // 2, machine.start)
+
+        self._pause(1)
+        self.run_until(self._not_serving, STARTS)
 
     def _pause(self, seconds: float) -> None:
         self.run_for(int(seconds * US_PER_S))
@@ -386,7 +404,7 @@ class StoreWorld(BrokerWorld):
     def _harm(self, key: str, marks: set[bytes], content: bytes | None) -> None:
         """A cluster that may rely on the object no longer owes the records that only the object had."""
         self.trace.note("store", f"{key} loses {sorted(marks)}")
-        self._harmed.add(key)
+        self._harmed[key] = self.events.now_us
         for cluster in self.clusters:
             if key.startswith(cluster.image.store.folder) or key in (each.stored_key for each in cluster.segments()):
                 cluster.owed -= marks - cluster.on_disks()
