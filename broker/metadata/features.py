@@ -47,6 +47,9 @@ class Feature(Enum):
     DEFERRED_UPLOADS = 7, "deferred uploads of compacted segments"
     """Every node can take a snapshot while such uploads wait."""
 
+    FOLLOWER_READS = 8, "reads from followers"
+    """A leader sends consumers to a replica in their own rack, and tells its followers the high watermark."""
+
     def __init__(self, level: int, label: str) -> None:
         self.level = level
         self.label = label

@@ -30,7 +30,12 @@ raise SystemExit(main())
 
 
 @pytest.mark.parametrize(
-    ("release", "held_level"), [("ddd61ee9", 6), pytest.param("74f3713b", 5, marks=pytest.mark.soak)]
+    ("release", "held_level"),
+    [
+        ("f47df959", 7),
+        pytest.param("ddd61ee9", 6, marks=pytest.mark.soak),
+        pytest.param("74f3713b", 5, marks=pytest.mark.soak),
+    ],
 )
 @pytest.mark.traceback  # the old release logs one when it refuses the new level
 def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
