@@ -12,6 +12,7 @@ from walrusmq.broker.gateway.link import Link, NoResponse, PendingResponse, form
 from walrusmq.broker.gateway.newest_connections import NewestConnections
 from walrusmq.broker.gateway.response_memory import Account
 from walrusmq.broker.gateway.upstreams import Links
+from walrusmq.broker.handlers.cluster_view.loopback import choose_address, report_guess
 from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, SHORT_ELEMENTS
@@ -19,6 +20,7 @@ from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.broker.shares.sessions import OPENING_EPOCH, PartitionKey, Sessions
 from walrusmq.protocol.errors import LongMessage, TooManyElements
 from walrusmq.runtime.address import MAX_PORT, HostPort, is_loopback
+from walrusmq.runtime.vicinity import Vicinity
 
 #: A large response is dropped while more than this fraction of max.buffered.bytes is in use. Decoding multiplies its
 #: size.
@@ -119,13 +121,18 @@ class GatewayContext(ForwardingContext):
         settings = self.node.settings
         advertised = settings.gateway_advertised_listener
         of_node = settings.advertised_listener
-        if advertised is not None and (not is_loopback(advertised.host) or connection.is_on_this_machine):
-            return advertised.host, advertised.port
+        reached_at = connection.local_host, connection.local_port
+        if advertised is not None:
+            return choose_address(self, (advertised.host, advertised.port), reached_at)
 
-        comes_from_host = connection.is_on_this_machine and not is_loopback(connection.peer_host)
-        if comes_from_host and of_node is not None and is_loopback(of_node.host):
-            return of_node.host, connection.local_port  # a container whose ports are published
-        return connection.local_host, connection.local_port
+        if of_node is None or not is_loopback(of_node.host) or not settings.advertised_loopback_adapt:
+            return reached_at
+
+        if not is_loopback(connection.peer_host) and connection.vicinity is Vicinity.HOST:
+            published = of_node.host, connection.local_port
+            report_guess(self, published, instead_of=reached_at, reason="seems to come through a published port")
+            return published
+        return reached_at
 
 
 def changed(message: Any, **fields: Any) -> Any:

@@ -191,6 +191,8 @@ class Services:
     """
     registry_url: str | None = None
     """Where the schema registry listens. None if it is off."""
+    reported_guesses: set[str] = field(default_factory=set)
+    """The reasons for adapting an advertised address that have been logged."""
     is_ending_waits: bool = False
     """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)

@@ -12,9 +12,10 @@ from walrusmq.broker.server.ports import Port
 from walrusmq.runtime.address import address_text, is_loopback
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.sockets import has_hung_up, is_on_this_machine, without_twin
+from walrusmq.runtime.sockets import has_hung_up, without_twin
 from walrusmq.runtime.system import system
 from walrusmq.runtime.tls import channel_binding
+from walrusmq.runtime.vicinity import Vicinity, locate_client
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, sender_id
 
 logger = logging.getLogger("walrusmq.connection")
@@ -27,9 +28,9 @@ class ClientSocket(asyncio.BufferedProtocol):
         "_clock",
         "_closing_lines",
         "_is_ending",
-        "_is_on_this_machine",
         "_is_reading",
         "_transport",
+        "_vicinity",
         "activity",
         "client_host",
         "client_id",
@@ -41,6 +42,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         "local_port",
         "peer",
         "peer_host",
+        "peer_port",
         "port",
         "principal",
         "sender",
@@ -56,6 +58,7 @@ class ClientSocket(asyncio.BufferedProtocol):
 
         self.peer = ""
         self.peer_host = ""
+        self.peer_port = 0
         #: The address that ACLs and memory limits apply to. On a connection from a gateway, this is the address of the
         #: client behind the gateway.
         self.client_host = ""
@@ -71,7 +74,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         self.client_id = ""
 
         self.activity = ClientActivity()
-        self._is_on_this_machine: bool | None = None
+        self._vicinity: Vicinity | None = None
         #: Identifies this client in the memory budgets that clients share.
         self.sender = UNKNOWN_SENDER
 
@@ -93,6 +96,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         local = transport.get_extra_info("sockname") or ("127.0.0.1", 0)
 
         self.peer_host = self.client_host = without_twin(peer[0], self.port.address[0])
+        self.peer_port = peer[1]
         self.sender = sender_id(*peer[:2])
         self.peer = address_text(peer[0], peer[1])
         self.local_host = without_twin(local[0], self.port.address[0])
@@ -102,11 +106,11 @@ class ClientSocket(asyncio.BufferedProtocol):
             system.send_unpaced(transport.get_extra_info("socket"))
 
     @property
-    def is_on_this_machine(self) -> bool:
-        """Whether "localhost" is the same machine for the client and this node. Cached per connection."""
-        if self._is_on_this_machine is None:
-            self._is_on_this_machine = is_on_this_machine(self.peer_host)
-        return self._is_on_this_machine
+    def vicinity(self) -> Vicinity:
+        """Where the client is. It is looked up once, and only if a loopback address is to be advertised."""
+        if self._vicinity is None:
+            self._vicinity = locate_client((self.peer_host, self.peer_port), (self.local_host, self.local_port))
+        return self._vicinity
 
     def _pause_reading(self) -> None:
         if self._is_reading and self._transport is not None and not self.is_closing:

@@ -101,8 +101,14 @@ class AddressSettings:
         None,
         "The address advertised to clients, for example when ports are mapped. Unset: each client gets the address "
         "that it used to reach this node. Other nodes advertise the address in listen, or this machine's address if "
-        "that is 0.0.0.0. A loopback address, such as localhost:9092, is only advertised to clients on this machine "
-        "or on this container's host. Other clients get the address that they used.",
+        "that is 0.0.0.0.",
+    )
+    advertised_loopback_adapt: bool = ours(
+        Boolean(),
+        True,
+        "Whether clients on the node's own network, such as other containers, get its network address instead of an "
+        "advertised loopback address, such as localhost:9092. With false, every client gets the advertised address, as "
+        "in Kafka.",
     )
     gateway_listen: Address | None = ours(
         AddressText(bare_port_host=LOOPBACK),
@@ -114,7 +120,7 @@ class AddressSettings:
         AddressText(min_port=1),
         None,
         "The address advertised to the gateway's clients, for example that of a load balancer. Unset: the address at "
-        "which a client's connection arrived. A loopback address is treated as in advertised.listener.",
+        "which a client's connection arrived.",
     )
     internal_listen: Address = ours(
         AddressText(bare_port_host=LOOPBACK),

@@ -80,6 +80,8 @@ class Settings(
     of_listeners: dict[str, dict[str, Any]] = dataclasses.field(default_factory=dict)
     #: The advertised address of each listener but the main one, by its key.
     advertised_by_others: dict[str, Address | None] = dataclasses.field(default_factory=dict)
+    #: The advertised addresses whose host our container image has filled in, because the user has named none.
+    assumed_addresses: set[Address] = dataclasses.field(default_factory=set)
     #: The port that each listener was bound to, by name. The node sets this in its own copy of the settings.
     real_ports: dict[str, int] = dataclasses.field(default_factory=dict)
     #: The name of a listener that the embedding program uses itself. The node doesn't warn that it is unprotected.
@@ -302,6 +304,7 @@ class Settings(
             if name not in own or (name == "data.dir" and is_from_log_dirs):
                 self._set(name, entry.text, entry.source, entry.where)
         self._blanks |= dict.fromkeys(translation.blanks - self._blanks.keys(), (Source.KAFKAS_VARIABLE, ""))
+        self.assumed_addresses = translation.assumed_addresses
         if is_in_image:
             self._set_image_addresses(translation.addresses)
 
@@ -315,6 +318,8 @@ class Settings(
         is_protected = self.protection.is_on
         for name, text in image.fitting_addresses(defaults, self, set(self._blanks), is_protected=is_protected).items():
             self._set(name, text, image.DEFAULT.source, image.DEFAULT.where)
+        if self.advertised_listener is not None and not self.is_chosen("advertised.listener"):
+            self.assumed_addresses.add(self.advertised_listener)
         if self.source("http.listen") is Source.FILE and self.http_listen.port != image.HTTP_PORT:
             line = "the image's health check doesn't read http.listen from a file: set WALRUS_HTTP_LISTEN"
             self.notes.append((logging.WARNING, line))

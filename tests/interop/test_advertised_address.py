@@ -78,6 +78,6 @@ def test_a_configured_address_is_advertised(start_broker: StartBroker) -> None:
 
 
 @pytest.mark.slow
-def test_a_loopback_address_is_not_advertised_to_a_remote_client(tmp_path: Path) -> None:
+def test_a_loopback_address_with_another_port_is_not_advertised_on_the_network_address(tmp_path: Path) -> None:
     told, port = told_elsewhere(tmp_path, advertised_listener="localhost:9092")
     assert told == f"{ELSEWHERE}:{port}"

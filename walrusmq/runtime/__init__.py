@@ -12,7 +12,7 @@
   it is failing, from what the ``watched_files`` have seen. The ``recovery_table`` distinguishes a crash from
   corruption. ``shared_files`` are those that another process may be reading or replacing.
 - Clients' regular expressions are ``patterns``, with their ``character_classes``.
-- Network: an ``address``, ``sockets``, the ``resolver``, ``dialing``, and ``tls``.
+- Network: an ``address``, ``sockets``, the ``resolver``, ``dialing``, ``tls``, and a client's ``vicinity``.
 - All that differs between Linux, macOS and Windows is in ``system``.
 - Commands: the ``signals`` that stop them, their ``streams``, their ``children``, a
   ``folder_lock``, and the ``user_folder`` where they find each other.

@@ -32,14 +32,6 @@ MAX_COMMAND_CHARACTERS = 120
 """How much of another process's command line an error shows. More would bury the advice."""
 
 
-def is_on_this_machine(host: str) -> bool:
-    """Whether "localhost" refers to this machine for a client at this address.
-
-    In a container, "this machine" is the host. Its connections to a mapped port come from the default gateway.
-    """
-    return is_loopback(host) or host.removeprefix("::ffff:") == system.default_gateway()
-
-
 def keep_alive(connection: socket.socket, *, idle_s: int, interval_s: int, send_timeout_s: int = 0) -> None:
     """Have the kernel probe an idle connection, so that it notices a dead peer, and a NAT keeps its entry.
 

@@ -6,9 +6,10 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from walrusmq.broker.cluster.registration import network_key
+from walrusmq.broker.handlers.cluster_view.loopback import choose_address
 from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.metadata.image import ClusterImage, TopicKey
-from walrusmq.runtime.address import HostPort, is_loopback
+from walrusmq.runtime.address import HostPort
 
 NO_CONTROLLER = -1
 
@@ -46,17 +47,18 @@ def node_addresses(context: Context, topic_ids: Iterable[bytes] = ()) -> list[No
 def address_of(node_id: int, context: Context) -> HostPort | None:
     """A node's address for this client, from the listener with the same name as the one that the client used.
 
-    A loopback address is advertised only to clients on this machine. Other clients, such as one in another container,
-    get the node's network address.
+    A client that can't use a loopback address, such as one in another container, gets the node's network address.
     """
     if node_id == context.node.me.node_id and not context.only_broker():
         return own_address(context)
     node = context.node.image.nodes.get(node_id)
     connection = context.connection
     address = None if node is None else node.listeners.get(connection.listener_name)
-    if node is None or address is None or not is_loopback(address[0]) or connection.is_on_this_machine:
-        return address
-    return node.listeners.get(network_key(connection.listener_name), address)
+    if node is None or address is None:
+        return None
+
+    network_address = node.listeners.get(network_key(connection.listener_name), address)
+    return choose_address(context, address, network_address)
 
 
 def controller_for_clients(context: Context, addresses: Sequence[NodeAddress]) -> int:
@@ -77,9 +79,8 @@ def own_address(context: Context) -> HostPort:
     connection = context.connection
     settings = context.node.settings
     advertised = settings.advertised_by_others.get(connection.listener_name, settings.advertised_listener)
-    if advertised is None or (is_loopback(advertised.host) and not connection.is_on_this_machine):
-        return connection.local_host, connection.local_port
-    return advertised.host, advertised.port
+    reached_at = connection.local_host, connection.local_port
+    return reached_at if advertised is None else choose_address(context, (advertised.host, advertised.port), reached_at)
 
 
 def addresses_of(node_ids: Iterable[int], context: Context) -> list[NodeAddress]:

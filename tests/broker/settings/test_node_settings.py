@@ -38,6 +38,7 @@ OTHER_TEXTS = {
     "join": "10.0.0.1:9093,node2.example.com:9093",
     "health.listen": "0.0.0.0:19099",
     "join.or.found": "true",
+    "advertised.loopback.adapt": "false",
     "lease.ms": "5000",
     "remote.storage.url": "s3://records/cluster",
     "remote.storage.endpoint": "http://127.0.0.1:8333",

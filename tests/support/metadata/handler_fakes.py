@@ -28,9 +28,9 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import FencedLeaderEpoch, KafkaError, UnknownLeaderEpoch
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.schema import schema_of
-from walrusmq.runtime.sockets import is_on_this_machine
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.vicinity import Vicinity, locate_client
 from walrusmq.segments.log_config import LogConfig
 
 
@@ -55,8 +55,8 @@ class FakeConnection:
         self.reports.append(what)
 
     @property
-    def is_on_this_machine(self) -> bool:
-        return is_on_this_machine(self.peer_host)
+    def vicinity(self) -> Vicinity:
+        return locate_client((self.peer_host, 50000), (self.local_host, self.local_port))
 
     @property
     def peer(self) -> str:
@@ -70,6 +70,7 @@ class FakeContext:
     connection: FakeConnection = field(default_factory=FakeConnection)
     client_id: str | None = "test"
     access: Access = UNRESTRICTED
+    is_gateway: bool = False
 
     @property
     def slicer(self) -> TimeSlicer:
@@ -124,6 +125,7 @@ class FakeNode:
         self.controller_id = 1
         self.authorizer = None
         self.audit_log = new_audit_log()
+        self.reported_guesses: set[str] = set()
         self.proposer = self.cluster = self
         self.settings = Settings(**settings)
         self.image = ClusterImage()

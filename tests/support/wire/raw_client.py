@@ -15,9 +15,11 @@ TIMEOUT_S = 20.0
 class RawClient:
     """One connection to a broker."""
 
-    def __init__(self, bootstrap: str) -> None:
-        host, port = bootstrap.rsplit(":", 1)
-        self.socket = socket.create_connection((host, int(port)), TIMEOUT_S)
+    def __init__(self, bootstrap: str | socket.socket) -> None:
+        if isinstance(bootstrap, str):
+            host, port = bootstrap.rsplit(":", 1)
+            bootstrap = socket.create_connection((host, int(port)), TIMEOUT_S)
+        self.socket = bootstrap
         self._correlation_id = 0
 
     def __enter__(self) -> RawClient:

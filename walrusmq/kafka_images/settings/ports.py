@@ -70,23 +70,26 @@ def imply_listeners(setup: KafkaSetup) -> None:
             setup.imply("listeners", ",".join(f"{port.name}://:{port.address.port}" for port in ports), advertised)
 
 
-def name_advertised_hosts(setup: KafkaSetup, host: str | None) -> None:
-    """Fill in the empty hosts in ``advertised.listeners``, where Kafka would use its host name.
+def name_advertised_hosts(setup: KafkaSetup, host: str | None) -> set[Address]:
+    """Fill in the empty hosts in ``advertised.listeners``, where Kafka would use its host name. Returns the results.
 
     If ``host`` is None, such an entry is removed, and each client is given the address that it connected to.
     """
     kept = []
+    filled_in = set()
     for word in setup.text("advertised.listeners").replace(",", " ").split():
         parsed = _parsed(word)
         if not parsed or parsed[0].address.host != ALL_INTERFACES:
             kept.append(word)
         elif host is not None:
             kept.append(f"{parsed[0].name}://{host}:{parsed[0].address.port}")
+            filled_in.add(Address(host, parsed[0].address.port))
 
     if kept:
         setup.rewrite("advertised.listeners", ",".join(kept))
     else:
         setup.consume("advertised.listeners")
+    return filled_in
 
 
 def _parsed(text: str) -> tuple[NamedAddress, ...]:

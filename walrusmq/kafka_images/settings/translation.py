@@ -22,6 +22,7 @@ from walrusmq.kafka_images.settings.protection import (
     translate_protection,
 )
 from walrusmq.kafka_images.settings.quorum import translate_quorum
+from walrusmq.runtime.address import Address
 
 #: Where a setting has several names, the first that is given wins, as in Kafka.
 SYNONYMS = (
@@ -50,6 +51,8 @@ class Translation(NamedTuple):
     """The image's default addresses. `image.fitting_addresses` chooses among them, once all else is known."""
     blanks: set[str]
     """The settings that were given, but empty."""
+    assumed_addresses: set[Address]
+    """The advertised addresses that were given without a host."""
 
 
 def translate(
@@ -79,7 +82,7 @@ def translate(
     is_cluster = translate_quorum(setup, is_protected=is_protected)
     users = translate_protection(setup, is_cluster=is_cluster)
 
-    name_advertised_hosts(setup, "localhost" if is_in_image and not is_cluster else None)
+    assumed_addresses = name_advertised_hosts(setup, "localhost" if is_in_image and not is_cluster else None)
     _choose_among_synonyms(setup)
 
     addresses = {}
@@ -100,6 +103,7 @@ def translate(
         notes=_log_lines(setup),
         addresses=addresses,
         blanks=setup.blanks,
+        assumed_addresses=assumed_addresses,
     )
 
 

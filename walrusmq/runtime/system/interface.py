@@ -5,7 +5,7 @@ from __future__ import annotations
 import selectors
 from abc import ABC, abstractmethod
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
     import mmap
@@ -13,9 +13,18 @@ if TYPE_CHECKING:
     import signal
     import socket
     from collections.abc import Callable, Sequence
+    from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
     from pathlib import Path
 
 STDIN = 0
+
+
+class Routes(NamedTuple):
+    """Where this machine sends packets."""
+
+    default_gateways: list[IPv4Address | IPv6Address]
+    attached_networks: list[IPv4Network | IPv6Network]
+    """The networks that it reaches without a gateway."""
 
 
 class Keyboard(Protocol):
@@ -130,9 +139,13 @@ class NetworkCalls:
         """Whether fixed buffers of this size are allowed. Smaller ones do worse than the kernel's own tuning."""
         return False
 
-    def default_gateway(self) -> str | None:
-        """The gateway's IPv4 address, if it is known."""
+    def routes(self) -> Routes | None:
+        """This machine's routes, if they are known."""
         return None
+
+    def is_connected_from_inside(self, client: tuple[str, int], server: tuple[str, int]) -> bool:
+        """For a connection from this machine's own address: False if its process is outside this container."""
+        return True
 
     def port_holder(self, port: int) -> tuple[int, str] | None:
         """The id and the command line of the process that listens on a port, if they are known."""

@@ -14,6 +14,8 @@ from functools import partial
 from pathlib import Path
 from struct import Struct
 
+from walrusmq.runtime.system import linux_network
+from walrusmq.runtime.system.interface import Routes
 from walrusmq.runtime.system.posix import Posix
 
 BOOT_ID_FILE = "/proc/sys/kernel/random/boot_id"
@@ -29,8 +31,6 @@ ESTABLISHED = 1
 """Linux's number for a connection that both ends hold open. The state is the first byte of TCP_INFO."""
 RETRANSMITS_AT = 2
 """The position of the byte tcpi_retransmits in TCP_INFO."""
-LISTENING = "0A"
-"""The state of a listening socket in /proc/net/tcp."""
 #: glibc's names for what ``mallopt`` sets (malloc.h).
 M_TRIM_THRESHOLD = -1
 M_MMAP_THRESHOLD = -3
@@ -75,13 +75,11 @@ class Linux(Posix):
         except OSError:
             return ""
 
-    def default_gateway(self) -> str | None:
-        try:
-            routes = [line.split() for line in Path("/proc/net/route").read_text().splitlines()[1:]]
-        except OSError:  # this system has no /proc
-            return None
-        gateways = (int(route[2], 16) for route in routes if int(route[1], 16) == 0)
-        return next((socket.inet_ntoa(gateway.to_bytes(4, sys.byteorder)) for gateway in gateways), None)
+    def routes(self) -> Routes | None:
+        return linux_network.read_routes()
+
+    def is_connected_from_inside(self, client: tuple[str, int], server: tuple[str, int]) -> bool:
+        return linux_network.is_held_inside(client[1], server[1])
 
     def allows_socket_buffers(self, size_bytes: int) -> bool:
         try:
@@ -113,7 +111,8 @@ class Linux(Posix):
             return 0
 
     def port_holder(self, port: int) -> tuple[int, str] | None:
-        sockets = {f"socket:[{inode}]" for inode in _listening_inodes(port)}
+        listening = (row for row in linux_network.read_sockets() if row.state == linux_network.LISTENING)
+        sockets = {row.link for row in listening if row.local.endswith(f":{port:04X}")}
         if not sockets:
             return None
 
@@ -154,17 +153,3 @@ class Linux(Posix):
         import ctypes
 
         ctypes.pythonapi.malloc_trim(ctypes.c_size_t(0))  # pythonapi finds any symbol of this process
-
-
-def _listening_inodes(port: int) -> set[str]:
-    inodes = set()
-    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
-        try:
-            lines = Path(table).read_text().splitlines()[1:]
-        except OSError:  # this system has no /proc
-            continue
-        for line in lines:
-            columns = line.split()
-            if columns[3] == LISTENING and int(columns[1].rpartition(":")[2], 16) == port:
-                inodes.add(columns[9])
-    return inodes

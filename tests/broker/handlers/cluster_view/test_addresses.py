@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from ipaddress import ip_address, ip_network
+
 import pytest
 from support.metadata.handler_fakes import FakeConnection, FakeContext, FakeNode
 
@@ -14,6 +16,13 @@ from walrusmq.broker.handlers.cluster_view.addresses import (
 )
 from walrusmq.broker.metadata.commands import EndSession
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.system.interface import Routes
+
+
+@pytest.fixture(autouse=True)
+def routes(monkeypatch: pytest.MonkeyPatch) -> None:
+    known = Routes(default_gateways=[ip_address("10.0.0.254")], attached_networks=[ip_network("10.0.0.0/24")])
+    monkeypatch.setattr("walrusmq.runtime.system.system.routes", lambda: known)
 
 
 def addresses(node: FakeNode, **connection: str) -> list[NodeAddress]:
@@ -57,16 +66,15 @@ def test_a_local_client_can_get_a_loopback_address(host: str) -> None:
     assert own(FakeNode(advertised_listener=Address("localhost", 9999)), host) == ("localhost", 9999)
 
 
-def test_a_client_on_the_container_host_can_get_a_loopback_address(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("walrusmq.runtime.system.system.default_gateway", lambda: "172.17.0.1")
-    assert own(FakeNode(advertised_listener=Address("localhost", 9999)), "172.17.0.1") == ("localhost", 9999)
+def test_a_client_on_the_container_host_can_get_a_loopback_address() -> None:
+    assert own(FakeNode(advertised_listener=Address("localhost", 9999)), "10.0.0.254") == ("localhost", 9999)
 
 
-def test_a_remote_client_gets_the_address_it_connected_to_instead_of_loopback() -> None:
-    assert own(FakeNode(advertised_listener=Address("localhost", 9999)), "192.0.2.7") == ("10.0.0.1", 9092)
+def test_a_neighbour_gets_the_address_it_connected_to_instead_of_loopback() -> None:
+    assert own(FakeNode(advertised_listener=Address("localhost", 9999)), "10.0.0.9") == ("10.0.0.1", 9092)
 
 
-def test_a_remote_client_gets_the_network_addresses_of_other_nodes() -> None:
+def test_a_neighbour_gets_the_network_addresses_of_other_nodes() -> None:
     node = FakeNode()
     node.join(2, CLIENT=("localhost", 2000), NETWORK=("10.0.0.2", 9092))
     node.join(3, CLIENT=("three", 3000), NETWORK=("10.0.0.3", 9092))
@@ -77,4 +85,13 @@ def test_a_remote_client_gets_the_network_addresses_of_other_nodes() -> None:
     assert addresses(node, peer_host="10.0.0.9")[1:] == [
         NodeAddress(2, "10.0.0.2", 9092, None),
         NodeAddress(3, "three", 3000, None),
+    ]
+
+
+def test_a_client_behind_a_router_gets_the_given_addresses_of_all_nodes() -> None:
+    node = FakeNode(advertised_listener=Address("localhost", 1000))
+    node.join(2, CLIENT=("localhost", 2000), NETWORK=("10.0.0.2", 9092))
+    assert [address[1:3] for address in addresses(node, peer_host="10.7.0.9")] == [
+        ("localhost", 1000),
+        ("localhost", 2000),
     ]

@@ -1,0 +1,60 @@
+"""Linux's network namespaces, which imitate machines and containers. No packet leaves them. They need root."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+import pytest
+from support.wire.raw_client import TIMEOUT_S
+
+T = TypeVar("T")
+
+
+class Namespace:
+    """A network of its own, with only a loopback device at first."""
+
+    def __init__(self, pid: int) -> None:
+        self.pid = pid
+        #: Put these words before a command to run it in the namespace.
+        self.enter = ["nsenter", "-t", str(pid), "-n"]
+
+    def ip(self, *commands: str) -> None:
+        subprocess.run([*self.enter, "ip", "-batch", "-"], input="\n".join(commands), text=True, check=True)
+
+    def call(self, function: Callable[[], T]) -> T:
+        """Call a function in a thread that has joined the namespace. Its sockets stay there."""
+
+        def join_and_call() -> T:
+            with open(f"/proc/{self.pid}/ns/net") as namespace:
+                assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0
+            return function()
+
+        with ThreadPoolExecutor(1) as pool:
+            return pool.submit(join_and_call).result()
+
+    def connect(self, host: str, port: int, *, source: str | None = None) -> socket.socket:
+        return self.call(lambda: socket.create_connection((host, port), TIMEOUT_S, source and (source, 0)))
+
+
+@contextlib.contextmanager
+def new_namespace() -> Iterator[Namespace]:
+    """Skips the test if this process may not create a namespace."""
+    if sys.platform != "linux" or not all(map(shutil.which, ("ip", "nsenter", "unshare"))):
+        pytest.skip("needs ip, nsenter and unshare, on Linux")
+
+    holding = ["unshare", "-n", "sh", "-c", "echo; read _"]
+    with subprocess.Popen(holding, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        if not holder.stdout.readline():
+            pytest.skip("needs root, to create a network namespace")
+
+        namespace = Namespace(holder.pid)
+        namespace.ip("link set lo up")
+        yield namespace
