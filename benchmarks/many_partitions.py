@@ -24,7 +24,7 @@ from benchmarks.failover import LARGE_PATIENCE_S, TOPIC, Writer
 from benchmarks.local_cluster import NODES, LocalNode, describe_quorum, local_cluster
 from benchmarks.process import cpu_s
 from benchmarks.report import machine
-from walrusmq.cli.state import partitions_of
+from walrusmq.cli.topics.state import partitions_of
 from walrusmq.client import Admin
 
 SWEEPS = 3

@@ -22,8 +22,8 @@ from confluent_kafka.cimpl import NewTopic
 from benchmarks.local_cluster import LocalNode, local_cluster
 from benchmarks.target import PATIENCE_S, Target
 from benchmarks.throughput import Figure, consume, produce
-from walrusmq.cli.rollover import refused_rollovers
-from walrusmq.cli.state import partitions_of
+from walrusmq.cli.topics.rollover import refused_rollovers
+from walrusmq.cli.topics.state import partitions_of
 from walrusmq.client import Admin
 
 TOPIC = "rolling"

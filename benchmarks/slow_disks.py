@@ -23,7 +23,7 @@ from confluent_kafka.cimpl import NewTopic
 from benchmarks.failover import TOPIC, Writer
 from benchmarks.local_cluster import LocalNode, describe_quorum, local_cluster
 from benchmarks.report import machine
-from walrusmq.cli.state import partitions_of
+from walrusmq.cli.topics.state import partitions_of
 from walrusmq.client import Admin
 
 PARTITIONS = 6

@@ -15,7 +15,7 @@ from benchmarks.local_cluster import LocalNode, local_cluster
 from benchmarks.target import PATIENCE_S, POLL_S
 from benchmarks.throughput import Figure
 from walrusmq import Admin, Producer
-from walrusmq.cli.state import partitions_of
+from walrusmq.cli.topics.state import partitions_of
 
 TOPICS = 10_000
 TOPICS_PER_REQUEST = 1000

@@ -21,7 +21,7 @@ from walrusmq.broker.settings.sources import Setting, TopicConfig
 from walrusmq.broker.settings.topic_defaults import EFFECTIVE_DEFAULTS, TOPIC_CONFIGS
 from walrusmq.broker.settings.value_types import Fixed
 from walrusmq.broker.settings.without_effect import MEANING, SETTINGS_WITHOUT_EFFECT, TOPIC_CONFIGS_WITHOUT_EFFECT
-from walrusmq.cli.settings_command import SettingOption, SettingsCommand
+from walrusmq.cli.serve.settings_command import SettingOption, SettingsCommand
 from walrusmq.metrics.catalogue import CATALOGUE, Metric
 from walrusmq.metrics.kafka_names import KAFKA_CATALOGUE
 from walrusmq.protocol.messages import API_BY_KEY

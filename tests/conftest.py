@@ -105,13 +105,13 @@ def no_garbage_from_earlier_files() -> None:
 @pytest.fixture(scope="session", autouse=True)
 def nothing_slow_by_chance() -> Iterator[None]:
     """Give more time to the nodes in this process, in its forks, and in the test kit's child process."""
-    from walrusmq.testing.child import PROGRAM
+    from walrusmq.testing.process.child import PROGRAM
 
     lines = [f"import {name.rpartition('.')[0]}; {name} = float('{value}')\n" for name, value in MORE_TIME.items()]
     with pytest.MonkeyPatch.context() as patch:
         for name, value in MORE_TIME.items():
             patch.setattr(name, value)
-        patch.setattr("walrusmq.testing.child.PROGRAM", PROGRAM.replace("main()", "".join(lines) + "main()"))
+        patch.setattr("walrusmq.testing.process.child.PROGRAM", PROGRAM.replace("main()", "".join(lines) + "main()"))
         yield
 
 

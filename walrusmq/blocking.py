@@ -19,16 +19,16 @@ from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from walrusmq import client
-from walrusmq.client.client_thread import Call, ClientThread
-from walrusmq.client.exit_hook import Exit
-from walrusmq.client.listeners import Partitions, inside_a_listener
-from walrusmq.client.progress import THREAD
+from walrusmq.client.consumer.group.callbacks import Partitions, inside_a_listener
+from walrusmq.client.consumer.progress import THREAD
+from walrusmq.client.producer.transactions import Transaction
 from walrusmq.client.records import K, Record, V
-from walrusmq.client.share_consumer import DEFAULT_MAX_RECORDS
-from walrusmq.client.share_processing import DEFAULT_RETRY_DELAY_MS, DEFAULT_STOP_TIMEOUT_MS
-from walrusmq.client.share_records import ShareRecord
-from walrusmq.client.transactions import Transaction
-from walrusmq.client.user_threads import call_in_thread, iterate, process_in_threads
+from walrusmq.client.share.consumer import DEFAULT_MAX_RECORDS
+from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS, DEFAULT_STOP_TIMEOUT_MS
+from walrusmq.client.share.records import ShareRecord
+from walrusmq.client.threads.client_thread import Call, ClientThread
+from walrusmq.client.threads.exit_hook import Exit
+from walrusmq.client.threads.user_threads import call_in_thread, iterate, process_in_threads
 
 LISTENERS = ("on_assigned", "on_revoked", "on_lost")
 

@@ -178,7 +178,7 @@ def pytest_runtest_call(item: pytest.Item) -> None:
 @pytest.hookimpl(hookwrapper=True)  # the newer kind of wrapper would break every run of an older pytest
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
     """Show the broker's log, topics and groups when a test fails."""
-    if (log := getattr(sys.modules.get("walrusmq.testing.child"), "LOG", None)) is not None:
+    if (log := getattr(sys.modules.get("walrusmq.testing.process.child"), "LOG", None)) is not None:
         item.add_report_section(call.when, "walrus log", log.unreported())
     report = (yield).get_result()
     for fixture in ("walrus", "walrus_cluster", "walrus_session"):

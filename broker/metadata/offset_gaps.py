@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image_parts import PartitionImage
-    from walrusmq.client.gaps import Gaps
+    from walrusmq.client.offsets.gaps import Gaps
 
 
 def gaps_of(partition: PartitionImage, offset: int = 0) -> Gaps:

@@ -14,8 +14,8 @@ from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.overview.cluster_activity import ClusterActivity, RecordPlace
 from walrusmq.broker.overview.record_times import sealed_at
 from walrusmq.broker.overview.segment_map import is_lost
-from walrusmq.client.gaps import BEHIND_S, count_between, joined
-from walrusmq.client.lag import is_dropped, total_lag, unread_span
+from walrusmq.client.offsets.gaps import BEHIND_S, count_between, joined
+from walrusmq.client.offsets.lag import is_dropped, total_lag, unread_span
 from walrusmq.findings.applications import Lag, behind
 from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
 from walrusmq.runtime.time_slicer import Steps

@@ -39,7 +39,7 @@ from walrusmq.broker.overview.lag import LagWatch, readings
 from walrusmq.broker.overview.live_findings import LiveFindings, node_states
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, SegmentMap, compact_json
 from walrusmq.broker.security.gateway_tokens import Client
-from walrusmq.client.lag import is_dropped
+from walrusmq.client.offsets.lag import is_dropped
 from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import Finding, Verdict, problem
 from walrusmq.findings.placement import shares, still_to_move

@@ -12,7 +12,7 @@ from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.record_times import describe_record_times
 from walrusmq.broker.overview.tails import Tails
-from walrusmq.client.gaps import count_between
+from walrusmq.client.offsets.gaps import count_between
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityRequest,

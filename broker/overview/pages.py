@@ -25,7 +25,7 @@ from walrusmq.broker.security.authorizer import Access
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, find_quota
 from walrusmq.broker.server.http import HttpRequest, HttpResponse
-from walrusmq.client.admin import Admin
+from walrusmq.client.admin.admin import Admin
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import to_wire

@@ -18,13 +18,13 @@ from walrusmq.broker.overview.record_forms import IN_LIST, WHOLE, plain, shown
 from walrusmq.broker.overview.record_query import UNKNOWN, RecordQuery
 from walrusmq.broker.overview.record_walk import PageState, Walk
 from walrusmq.broker.overview.segment_map import Json
-from walrusmq.client.admin import Admin
-from walrusmq.client.backoff import RequestBackoff
-from walrusmq.client.cluster import Cluster
+from walrusmq.client.admin.admin import Admin
+from walrusmq.client.consumer.isolation import READ_COMMITTED
 from walrusmq.client.errors import ClientError
-from walrusmq.client.isolation import READ_COMMITTED
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets import LATEST, find_some_offsets
+from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.network.cluster import Cluster
+from walrusmq.client.offsets.lookups import LATEST, find_some_offsets
 from walrusmq.client.records import Record
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.time_slicer import Steps

@@ -15,9 +15,9 @@ from typing import NamedTuple
 from uuid import UUID
 
 from walrusmq.client.records import Record
-from walrusmq.client.registry import RegistryError, SchemaRegistry, SchemaText
-from walrusmq.client.registry_http import NOT_FOUND, RegistryUnavailable
-from walrusmq.client.registry_imports import parsed
+from walrusmq.client.registry.http import NOT_FOUND, RegistryUnavailable
+from walrusmq.client.registry.imports import parsed
+from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, SchemaText
 from walrusmq.runtime.background import Pace
 from walrusmq.schemas.formats import MissingExtra
 from walrusmq.schemas.framing import Framed, unframe

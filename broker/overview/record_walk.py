@@ -16,15 +16,15 @@ from walrusmq.broker.metadata.image_parts import PartitionImage
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.overview.record_search import Search
 from walrusmq.broker.overview.segment_map import Json, is_lost
-from walrusmq.client.backoff import RequestBackoff
-from walrusmq.client.cluster import Cluster
-from walrusmq.client.counting import fetch_once
+from walrusmq.client.consumer.isolation import READ_COMMITTED
+from walrusmq.client.consumer.positions import Position
 from walrusmq.client.errors import BrokerError, ClientError
-from walrusmq.client.gaps import count_between, joined, start_of_last
-from walrusmq.client.isolation import READ_COMMITTED
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets import EARLIEST, find_offsets
-from walrusmq.client.positions import Position
+from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.network.cluster import Cluster
+from walrusmq.client.offsets.counting import fetch_once
+from walrusmq.client.offsets.gaps import count_between, joined, start_of_last
+from walrusmq.client.offsets.lookups import EARLIEST, find_offsets
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.background import Pace

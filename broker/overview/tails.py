@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Generator, Iterable, Sequence
 
 from walrusmq.broker.handlers.context import Services
-from walrusmq.client.counting import MAX_COUNTED_OFFSETS
+from walrusmq.client.offsets.counting import MAX_COUNTED_OFFSETS
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header

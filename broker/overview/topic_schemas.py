@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from http import HTTPStatus
 
 from walrusmq.broker.overview.segment_map import Json
-from walrusmq.client.registry import NO_SUBJECT, NO_VERSION, Registered, RegistryError, SchemaRegistry
+from walrusmq.client.registry.registry import NO_SUBJECT, NO_VERSION, Registered, RegistryError, SchemaRegistry
 from walrusmq.schemas.limits import MAX_SCHEMA_BYTES
 
 MAX_VERSIONS = 1_000

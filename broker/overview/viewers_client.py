@@ -16,10 +16,10 @@ from walrusmq.broker.cluster.registration import advertised_addresses, listener_
 from walrusmq.broker.handlers.api_versions import FIRST_VERSION_WITH_EXPECTATIONS
 from walrusmq.broker.security.gateway_tokens import ANY_NODE, Client
 from walrusmq.broker.settings.listeners import protocol_of_key
-from walrusmq.client.admin import Admin
-from walrusmq.client.cluster import CONNECT_TIMEOUT_S
-from walrusmq.client.connection import Connection
+from walrusmq.client.admin.admin import Admin
 from walrusmq.client.errors import check
+from walrusmq.client.network.cluster import CONNECT_TIMEOUT_S
+from walrusmq.client.network.connection import Connection
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.tls import channel_binding

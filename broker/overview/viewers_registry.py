@@ -12,8 +12,8 @@ from walrusmq.broker.overview.segment_map import Json
 from walrusmq.broker.overview.topic_schemas import subjects_of
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.broker.server.http import HttpRequest
-from walrusmq.client.registry import RegistryError, SchemaRegistry
-from walrusmq.client.registry_http import SERVER_ERROR, RegistryHttp, RegistryUnavailable
+from walrusmq.client.registry.http import SERVER_ERROR, RegistryHttp, RegistryUnavailable
+from walrusmq.client.registry.registry import RegistryError, SchemaRegistry
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from walrusmq.cli.client_properties import read_client_properties
+from walrusmq.cli.connecting.client_properties import read_client_properties
 from walrusmq.runtime.saved_text import UnreadableText
 
 MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"

@@ -31,11 +31,11 @@ from support.processes.copying import (
 from walrusmq import client
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.cli import main
-from walrusmq.cli.commands import Failed
-from walrusmq.cli.transfer import journal, keys, partitions
-from walrusmq.cli.transfer.marks import Mark
-from walrusmq.cli.transfer.passes import Transfer
-from walrusmq.cli.transfer.sides import Side
+from walrusmq.cli.copy import journal, keys, partitions
+from walrusmq.cli.copy.marks import Mark
+from walrusmq.cli.copy.passes import Transfer
+from walrusmq.cli.copy.sides import Side
+from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client import Acl, TopicPartition
 from walrusmq.testing import Broker
 
@@ -384,7 +384,7 @@ def test_following_restores_offsets_that_have_expired_on_the_target(
     source.send("t", "a")
     commit(source.bootstrap_servers, "g", "t", 1)
     for name in ("PAUSE_S", "FULL_PASS_EVERY_S", "RECHECK_GROUPS_S"):
-        monkeypatch.setattr(f"walrusmq.cli.transfer.passes.{name}", 0)
+        monkeypatch.setattr(f"walrusmq.cli.copy.passes.{name}", 0)
     monkeypatch.setattr(Transfer, "_full_pass", then_expire)
     copy("t", "--follow")
     assert seen == [1, 1]

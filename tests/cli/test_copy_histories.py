@@ -12,7 +12,7 @@ from support.seeds import seeds
 
 from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
-from walrusmq.cli.transfer import journal, partitions
+from walrusmq.cli.copy import journal, partitions
 from walrusmq.testing import Broker
 
 STEPS = 45

@@ -7,10 +7,10 @@ import pytest
 from support.external.planned_registry import planned_registry
 
 from walrusmq.cli import main
-from walrusmq.cli.commands import Failed
-from walrusmq.cli.transfer import journal
-from walrusmq.cli.transfer.schemas import RegistrySide
-from walrusmq.client.registry import SchemaRegistry, quoted
+from walrusmq.cli.copy import journal
+from walrusmq.cli.copy.schemas import RegistrySide
+from walrusmq.cli.parsing.commands import Failed
+from walrusmq.client.registry.registry import SchemaRegistry, quoted
 from walrusmq.testing import Broker
 
 EVERYTHING = "/schemas?deleted=true&subjectPrefix=:*:"

@@ -10,7 +10,7 @@ import click
 import pytest
 from click.exceptions import Exit
 
-from walrusmq.cli.commands import command, confirm
+from walrusmq.cli.parsing.commands import command, confirm
 
 
 def assert_interrupted(work: Callable[[], Awaitable[None]]) -> None:

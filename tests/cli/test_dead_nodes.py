@@ -116,7 +116,7 @@ def test_consume_follows_a_partition_once_its_leader_is_back() -> None:
 def test_consume_names_the_records_of_a_segment_whose_node_is_dead(
     capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("walrusmq.cli.consume.STUCK_AFTER_S", 0)
+    monkeypatch.setattr("walrusmq.cli.consume.command.STUCK_AFTER_S", 0)
     with Cluster(nodes=2, **LONG_LEASES) as cluster:
         alive, dead = cluster.brokers
         where = ["--bootstrap", alive.bootstrap_servers]

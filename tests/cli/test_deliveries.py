@@ -12,7 +12,7 @@ from collections.abc import Iterator
 import pytest
 from support.waiting import PROCESS_PATIENCE_S
 
-from walrusmq.cli.deliveries import MAX_LISTED_RANGES, Ranges
+from walrusmq.cli.produce.deliveries import MAX_LISTED_RANGES, Ranges
 from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow

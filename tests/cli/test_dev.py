@@ -33,12 +33,12 @@ from support.processes.pages import snippets
 from support.seeds import soak_only
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
-from walrusmq.cli import dev as dev_command
 from walrusmq.cli import main
-from walrusmq.cli.commands import Failed
-from walrusmq.cli.demo.traffic import Traffic
-from walrusmq.cli.dev_addresses import FIRST_PORT, DevAddresses, choose_ports
-from walrusmq.cli.dev_node import DevNode, NodeEnded
+from walrusmq.cli.dev import command as dev_command
+from walrusmq.cli.dev.demo.traffic import Traffic
+from walrusmq.cli.dev.node_process import DevNode, NodeEnded
+from walrusmq.cli.dev.stored_addresses import FIRST_PORT, DevAddresses, choose_ports
+from walrusmq.cli.parsing.commands import Failed
 
 DEV = [sys.executable, "-m", "walrusmq", "dev"]
 

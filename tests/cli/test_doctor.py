@@ -9,7 +9,7 @@ import pytest
 from support.processes.broker_process import BrokerProcess, free_address
 
 from walrusmq.cli import main
-from walrusmq.cli.doctor import file_limit
+from walrusmq.cli.doctor.command import file_limit
 from walrusmq.findings.cluster import feature_level, majority, racks, replicas, single_copies, states, versions
 from walrusmq.findings.finding import Verdict
 from walrusmq.findings.nodes import GIB, clock, clock_ahead_ms, disk

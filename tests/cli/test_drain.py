@@ -12,8 +12,8 @@ from support.nodes.embedded_clusters import leading, three_nodes
 from support.waiting import until
 
 from walrusmq import Admin
-from walrusmq.cli import drain
-from walrusmq.cli.commands import Failed
+from walrusmq.cli.nodes import drain
+from walrusmq.cli.parsing.commands import Failed
 from walrusmq.runtime import disk_space
 
 

@@ -2,8 +2,9 @@
 
 import gc
 
-from walrusmq.cli import main, nodes
-from walrusmq.cli.commands import Failed
+from walrusmq.cli import main
+from walrusmq.cli.nodes import listing
+from walrusmq.cli.parsing.commands import Failed
 
 
 def test_a_command_collects_garbage_while_it_talks_to_a_broker(walrus, monkeypatch):
@@ -13,6 +14,6 @@ def test_a_command_collects_garbage_while_it_talks_to_a_broker(walrus, monkeypat
         seen.append(gc.isenabled())
         raise Failed("that is all")
 
-    monkeypatch.setattr(nodes, "described", note_the_collector)
+    monkeypatch.setattr(listing, "described", note_the_collector)
     assert main(["nodes", "--bootstrap", walrus.bootstrap_servers]) == 1
     assert seen == [True]

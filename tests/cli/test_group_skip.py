@@ -9,7 +9,8 @@ import pytest
 from support.waiting import eventually
 
 from walrusmq.blocking import Admin, Producer
-from walrusmq.cli import group_skip, main
+from walrusmq.cli import main
+from walrusmq.cli.groups import skip
 from walrusmq.client import TopicPartition
 
 FIRST = TopicPartition("orders", 0)
@@ -111,13 +112,13 @@ def test_aborted_records_never_become_letters(run, admin, walrus):
 
 @pytest.mark.parametrize(("step", "offset", "text"), [("_check_unmoved", 5, "has moved"), ("_confirm", 1, "older")])
 def test_it_fails_if_a_consumer_commits_in_between(run, admin, monkeypatch, step, offset, text):
-    original = getattr(group_skip.Skip, step)
+    original = getattr(skip.Skip, step)
 
     async def after_a_commit(self, *arguments):
         await self.admin.reset_group("billing", {SECOND: offset})
         return await original(self, *arguments)
 
-    monkeypatch.setattr(group_skip.Skip, step, after_a_commit)
+    monkeypatch.setattr(skip.Skip, step, after_a_commit)
     assert text in run("groups skip billing -p 1 -o 3", code=1).err
     assert admin.group_offsets("billing")[SECOND] == offset
 

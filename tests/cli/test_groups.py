@@ -18,11 +18,12 @@ from walrusmq.blocking import Consumer, Producer, ShareConsumer
 from walrusmq.broker.handlers import api_versions, offset_commit
 from walrusmq.broker.monitoring import clients, unmoved_offsets
 from walrusmq.broker.monitoring.clients import CLOSED_ONE_RECORD_CONNECTIONS
-from walrusmq.cli import group_lags, main
+from walrusmq.cli import main
+from walrusmq.cli.groups import lags
 from walrusmq.client import Admin, Timeout, TopicPartition
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.testing import Broker
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 DESCRIBE_GROUPS = 15
 
@@ -370,9 +371,9 @@ async def test_the_offsets_of_many_groups_are_not_asked_for_at_once() -> None:
         waiting.remove(name)
         return number
 
-    found = await group_lags.offsets_of_groups(count_waiting, [str(number) for number in range(1050)])
+    found = await lags.offsets_of_groups(count_waiting, [str(number) for number in range(1050)])
     assert len(found) == 1050
-    assert max(found.values()) == group_lags.OFFSET_FETCHES_AT_ONCE
+    assert max(found.values()) == lags.OFFSET_FETCHES_AT_ONCE
 
 
 @pytest.mark.parametrize("call", ["group_offsets", "describe_topics", "find_offsets", "count_records", "find_times"])
@@ -401,8 +402,8 @@ async def test_a_cluster_that_always_times_out_is_not_asked_about_every_group(ca
         asked.append(name)
         raise Timeout("no answer in time")
 
-    assert await group_lags.offsets_of_groups(time_out, names) == dict.fromkeys(names)
-    assert len(asked) == group_lags.MAX_UNANSWERED_BATCHES * group_lags.OFFSET_FETCHES_AT_ONCE
+    assert await lags.offsets_of_groups(time_out, names) == dict.fromkeys(names)
+    assert len(asked) == lags.MAX_UNANSWERED_BATCHES * lags.OFFSET_FETCHES_AT_ONCE
     assert "750 more groups" in capsys.readouterr().err
 
 

@@ -11,14 +11,15 @@ import pytest
 from support.processes.broker_process import free_address
 
 from walrusmq.broker.settings import Settings
-from walrusmq.cli import local_brokers
-from walrusmq.cli.bootstrap import BOOTSTRAP_VARIABLE
-from walrusmq.cli.commands import Failed
-from walrusmq.cli.local_brokers import find, published
+from walrusmq.cli.connecting import local_brokers
+from walrusmq.cli.connecting.bootstrap import BOOTSTRAP_VARIABLE
+from walrusmq.cli.connecting.local_brokers import find, published
+from walrusmq.cli.parsing.commands import Failed
 
 FIND_WHEN_READY = """
 import os, sys
-from walrusmq.cli import local_brokers, main
+from walrusmq.cli import main
+from walrusmq.cli.connecting import local_brokers
 
 def find_when_ready(event, arguments):
     if event == "os.rename" and str(arguments[1]).endswith("ready.json"):

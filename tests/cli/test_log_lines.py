@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from support.processes.broker_process import BrokerProcess, installed_command
 
 from walrusmq.cli import main
-from walrusmq.cli.log_lines import KeyValueFormatter, TerminalFormatter, log_to_stderr
+from walrusmq.cli.serve.log_lines import KeyValueFormatter, TerminalFormatter, log_to_stderr
 
 
 def record(message: str, *arguments: object, **extra: object) -> logging.LogRecord:

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from walrusmq.cli.moments import EPOCH, parse_moment
+from walrusmq.cli.parsing.moments import EPOCH, parse_moment
 
 NOW = datetime(2026, 1, 31, 12, 0).astimezone()
 

@@ -54,7 +54,7 @@ class Answering:
 @pytest.fixture
 def answer(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
     """Set the responses of the fake cluster."""
-    return lambda *answers: monkeypatch.setattr("walrusmq.client.admin.Admin", Answering(*answers))
+    return lambda *answers: monkeypatch.setattr("walrusmq.client.admin.admin.Admin", Answering(*answers))
 
 
 def described(*details: NodeDetails, problems: tuple[str, ...] = (), controller_id: int = 1) -> DescribeClusterResponse:
@@ -130,7 +130,7 @@ def test_the_brokers_error_message_is_printed(capsys: pytest.CaptureFixture[str]
 def test_a_removal_prints_its_progress(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, answer: Callable[..., None]
 ) -> None:
-    monkeypatch.setattr("walrusmq.cli.node.RETRY_S", 0.0)
+    monkeypatch.setattr("walrusmq.cli.nodes.command.RETRY_S", 0.0)
     left = [UnregisterBrokerResponse(error_code=60, error_message=f"{count} left") for count in (2, 2, 1)]
     answer(described(live(), DEAD), *left, UnregisterBrokerResponse())
     assert main(["node", "remove", "2", *ANY]) == 0

@@ -12,8 +12,8 @@ from support.nodes.embedded import running_node
 from walrusmq.broker.groups.share.share_state import RecordState, ShareState, StoredRun, pack_runs
 from walrusmq.cli import main
 from walrusmq.client import Consumer
-from walrusmq.testing.contents import Span
-from walrusmq.testing.records import span_of
+from walrusmq.testing.state.contents import Span
+from walrusmq.testing.state.records import span_of
 
 
 @pytest.mark.parametrize("new", ["", "de"])

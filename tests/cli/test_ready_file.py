@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from walrusmq.cli.ready_file import JsonFile, Readiness
+from walrusmq.cli.serve.ready_file import JsonFile, Readiness
 
 READINESS = asdict(Readiness(7, 1, "127.0.0.1:9092", None, "127.0.0.1:9094"))
 

@@ -14,9 +14,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from walrusmq.cli.record_dumps import InputRecord
-from walrusmq.cli.record_input import CHUNK_BYTES, BadInput, Input, LineReader, Syntax
-from walrusmq.cli.record_lines import json_line
+from walrusmq.cli.consume.record_lines import json_line
+from walrusmq.cli.produce.record_dumps import InputRecord
+from walrusmq.cli.produce.record_input import CHUNK_BYTES, BadInput, Input, LineReader, Syntax
 from walrusmq.client import Record
 
 PLAIN, PAIRS, JSON = Syntax("t"), Syntax("t", b":"), Syntax("t", as_json=True)
@@ -185,7 +185,7 @@ def test_the_work_grows_no_faster_than_the_input(make: Callable[[int], bytes]) -
 
 
 def test_an_object_that_never_ends_is_not_kept_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("walrusmq.cli.record_dumps.MAX_RECORD_BYTES", 1 << 20)
+    monkeypatch.setattr("walrusmq.cli.produce.record_dumps.MAX_RECORD_BYTES", 1 << 20)
     with pytest.raises(BadInput, match="more than 1 MiB"):
         parse_lines(b'{"value": [\n' + b'"%s",\n' % (b"x" * 1000) * 2000)
 

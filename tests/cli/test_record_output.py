@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.laptop]
 RECORDS = 3000
 LINE_BYTES = 100
 """Together, several times what a pipe holds."""
-COMMIT_OFTEN = "import walrusmq.cli.consume as c; c.COMMIT_INTERVAL_S = 0; c.CHECK_INTERVAL_S = 0.02"
+COMMIT_OFTEN = "import walrusmq.cli.consume.command as c; c.COMMIT_INTERVAL_S = 0; c.CHECK_INTERVAL_S = 0.02"
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="needs /dev/full, or a pipe that tells its writer")
 
 
@@ -66,7 +66,7 @@ def wait_for_output(process: subprocess.Popen) -> None:
 @pytest.mark.parametrize("words", [("consume", "few", "--group"), ("get", "few", "--cursor")], ids=["consume", "get"])
 @pytest.mark.parametrize("fault", ["closed", "unread", "full"])
 def test_nothing_is_committed_if_nothing_gets_out(broker: Broker, group: str, words: tuple, fault: str) -> None:
-    patient = "import walrusmq.cli.record_output as o; o.READER_TIMEOUT_S = 60"
+    patient = "import walrusmq.cli.consume.record_output as o; o.READER_TIMEOUT_S = 60"
     with (
         open("/dev/full", "wb") as full,
         running(broker, *words, group, before=patient, stdout=full if fault == "full" else subprocess.PIPE) as process,
@@ -93,7 +93,7 @@ def test_a_disk_that_fills_up_commits_the_whole_lines_on_it(broker: Broker, grou
     "words", [["many"], ["few", "--follow"], ["few"]], ids=["much-is-left", "following", "all-was-read"]
 )
 def test_records_that_head_drops_are_not_committed(broker: Broker, group: str, words: list[str]) -> None:
-    patient = "import walrusmq.cli.consume as c; c.LEAVING_READER_S = 60"
+    patient = "import walrusmq.cli.consume.command as c; c.LEAVING_READER_S = 60"
     with running(broker, "consume", *words, "-g", group, before=patient) as process:
         process.stdout.read(8192)
         process.stdout.close()
@@ -104,7 +104,7 @@ def test_records_that_head_drops_are_not_committed(broker: Broker, group: str, w
 
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP], ids=lambda each: each.name)
 def test_a_signal_stops_a_blocked_command_and_commits_exactly_its_lines(broker: Broker, group: str, stop) -> None:
-    quick = "import walrusmq.cli.record_output as o; o.READER_TIMEOUT_S = 0.05"
+    quick = "import walrusmq.cli.consume.record_output as o; o.READER_TIMEOUT_S = 0.05"
     with running(broker, "consume", "many", "-g", group, before=quick) as process:
         wait_for_output(process)
         process.send_signal(stop)
@@ -124,7 +124,7 @@ def test_commits_while_following_keep_behind_a_slow_reader(broker: Broker, group
 
 
 def test_after_a_rebalance_the_next_member_continues_after_the_printed_records(broker: Broker, group: str) -> None:
-    never = "import walrusmq.cli.consume as c; c.COMMIT_INTERVAL_S = 999"
+    never = "import walrusmq.cli.consume.command as c; c.COMMIT_INTERVAL_S = 999"
     with running(broker, "consume", "few", "-g", group, "--follow", before=never) as process:
         for _ in range(10):
             process.stdout.readline()

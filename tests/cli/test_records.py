@@ -20,8 +20,8 @@ from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
-from walrusmq.cli.consume import Partitions
-from walrusmq.cli.record_lines import formatted, json_line, shown_line
+from walrusmq.cli.consume.command import Partitions
+from walrusmq.cli.consume.record_lines import formatted, json_line, shown_line
 from walrusmq.client import Admin as AsyncAdmin
 from walrusmq.client import Record
 from walrusmq.testing import Broker
@@ -134,7 +134,7 @@ def test_only_produce_creates_a_topic_and_it_says_so(run: Run, broker: Broker) -
 
 
 def test_produce_obeys_a_broker_that_creates_no_topics(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("walrusmq.client.cluster.CREATION_TIMEOUT_S", 0.2)
+    monkeypatch.setattr("walrusmq.client.network.cluster.CREATION_TIMEOUT_S", 0.2)
     with Broker(auto_create_topics_enable=False) as strict:
         assert b"the broker didn't create it" in run("produce", "t", "x", "-b", strict.bootstrap_servers, code=1)
 
@@ -197,7 +197,7 @@ def test_following_reads_all_of_a_partition_that_is_added(
                 broker.send(topic, value, partition=1)
 
     monkeypatch.setattr(Partitions, "assign", then_grow)
-    monkeypatch.setattr("walrusmq.cli.consume.NEW_PARTITIONS_S", 0)
+    monkeypatch.setattr("walrusmq.cli.consume.command.NEW_PARTITIONS_S", 0)
     assert sorted(run("consume", topic, "--follow", "--max", "4", *start).split()) == [b"2", b"a", b"b", b"c"]
 
 

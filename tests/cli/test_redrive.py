@@ -10,7 +10,8 @@ from support.clients.kit import values_in
 from support.waiting import PATIENCE_S, eventually
 
 from walrusmq.blocking import Admin, Producer, ShareConsumer
-from walrusmq.cli import main, redrive
+from walrusmq.cli import main
+from walrusmq.cli.redrive import command as redrive
 from walrusmq.client import Acl, Consumer
 from walrusmq.testing import Broker
 

@@ -12,7 +12,8 @@ from support.clients.schema_samples import ORDER, TEXTS, Confluent
 from support.external.planned_registry import planned_registry
 
 from walrusmq.certificates import make_certificates
-from walrusmq.cli import main, registries
+from walrusmq.cli import main
+from walrusmq.cli.connecting import registries
 from walrusmq.client import SchemaRegistry
 from walrusmq.schemas import formats
 from walrusmq.testing import Broker

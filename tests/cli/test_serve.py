@@ -17,14 +17,15 @@ from support.systems import IS_LINUX
 from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S
 
 from walrusmq import __version__
-from walrusmq.cli.serve import MAX_STOP_S
+from walrusmq.cli.serve.command import MAX_STOP_S
 
 pytestmark = pytest.mark.slow
 
 #: A fake node whose start or stop misbehaves.
 STAND_IN = """
 import asyncio, collections, resource, sys, types
-from walrusmq.cli import main, serve
+from walrusmq.cli import main
+from walrusmq.cli.serve import command as serve
 
 Port = collections.namedtuple("Port", "key name address")
 

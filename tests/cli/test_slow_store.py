@@ -16,7 +16,8 @@ from support.nodes.tiered import in_memory, only_stored
 from support.waiting import until
 
 from walrusmq.broker.node import Node
-from walrusmq.cli import FAILED, consume, main
+from walrusmq.cli import FAILED, main
+from walrusmq.cli.consume import command as consume
 from walrusmq.client import Producer
 from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest
 

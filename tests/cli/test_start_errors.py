@@ -12,7 +12,7 @@ from support.processes.broker_process import free_address
 
 from walrusmq.broker.data_folder import FolderInUse
 from walrusmq.broker.settings import Settings
-from walrusmq.cli.start_errors import LISTENERS, explain
+from walrusmq.cli.serve.start_errors import LISTENERS, explain
 
 TAKEN = OSError(errno.EADDRINUSE, "Address already in use")
 

@@ -7,7 +7,7 @@ import sys
 import click
 import pytest
 
-from walrusmq.cli.tables import show_table
+from walrusmq.cli.output.tables import show_table
 
 
 def test_a_terminal_gets_coloured_headings_and_untruncated_text(

@@ -14,8 +14,8 @@ from support.nodes.logins import PASSWORD, Issuer
 
 from walrusmq.broker.settings import Settings
 from walrusmq.cli import COMMANDS, commands, main
-from walrusmq.cli.bootstrap import SECURITY_OPTIONS
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.cli.connecting.bootstrap import SECURITY_OPTIONS
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 
 @pytest.fixture(scope="module")

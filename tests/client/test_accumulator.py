@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from walrusmq.client.accumulator import Accumulator
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, pack_headers, size_of
+from walrusmq.client.producer.accumulator import Accumulator
 
 
 @pytest.mark.parametrize(("key", "partition"), [(b"key", None), (None, 0)])

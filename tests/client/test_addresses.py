@@ -7,7 +7,7 @@ import ssl
 import pytest
 
 from walrusmq.client import Admin, Consumer, Producer
-from walrusmq.client.addresses import parse_addresses
+from walrusmq.client.network.addresses import parse_addresses
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from walrusmq.client.assignors import ASSIGNORS, Assignment, Subscription, cooperative_sticky, sticky
+from walrusmq.client.consumer.group.assignors import ASSIGNORS, Assignment, Subscription, cooperative_sticky, sticky
 from walrusmq.client.metadata import TopicPartition
 
 topics = st.sampled_from(["a", "b", "c"])

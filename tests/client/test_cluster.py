@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from walrusmq.client import Admin, BrokerError
-from walrusmq.client.cluster import Cluster
+from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.error_codes import ErrorCode
 
 
@@ -52,7 +52,7 @@ async def test_a_refresh_shows_a_deleted_and_a_recreated_topic(bootstrap: str, t
 
 
 async def test_only_the_latest_coordinators_are_remembered(bootstrap: str, topic: str, monkeypatch) -> None:
-    monkeypatch.setattr("walrusmq.client.cluster.MAX_COORDINATORS", 2)
+    monkeypatch.setattr("walrusmq.client.network.cluster.MAX_COORDINATORS", 2)
     groups = [f"{topic}-{number}" for number in range(4)]
     async with connected(bootstrap) as (cluster, _):
         found = [await cluster.coordinator(group) for group in groups]

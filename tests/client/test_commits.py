@@ -12,17 +12,8 @@ import pytest
 from support.timing.cancelling import cancelled_at
 from support.waiting import until
 
-from walrusmq.client import (
-    Admin,
-    BrokerError,
-    ClientError,
-    Closed,
-    Consumer,
-    Producer,
-    Timeout,
-    TopicPartition,
-    committer,
-)
+from walrusmq.client import Admin, BrokerError, ClientError, Closed, Consumer, Producer, Timeout, TopicPartition
+from walrusmq.client.consumer import committer
 from walrusmq.protocol.error_codes import ErrorCode
 
 

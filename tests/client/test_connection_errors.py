@@ -17,10 +17,11 @@ from support.processes.broker_process import BrokerProcess, free_address
 from support.timing.clocks import pausable
 from support.waiting import PATIENCE_S, until
 
-from walrusmq.client import Admin, ConnectError, Consumer, Producer, cluster
-from walrusmq.client.connection import Connection, _refused
+from walrusmq.client import Admin, ConnectError, Consumer, Producer
 from walrusmq.client.errors import none_reached
-from walrusmq.client.login import LoginFailed, NoToken
+from walrusmq.client.network import cluster
+from walrusmq.client.network.connection import Connection, _refused
+from walrusmq.client.network.login import LoginFailed, NoToken
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse

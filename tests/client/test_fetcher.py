@@ -10,7 +10,8 @@ from freezegun import freeze_time
 from support.external.foreign_broker import foreign_broker
 from support.waiting import until
 
-from walrusmq.client import Admin, BrokerError, Closed, Consumer, Producer, Timeout, Unreadable, outages, reader
+from walrusmq.client import Admin, BrokerError, Closed, Consumer, Producer, Timeout, Unreadable
+from walrusmq.client.consumer import outages, reader
 from walrusmq.client.encoding import NO_HEADERS, encode_batch
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchableTopicResponse, FetchResponse, PartitionData

@@ -9,9 +9,10 @@ import pytest
 from support.external.foreign_broker import foreign_broker
 from support.waiting import until
 
-from walrusmq.client import Admin, ConnectError, Consumer, Producer, subscription
-from walrusmq.client.member import DEFAULT_ASSIGNORS, Membership
-from walrusmq.client.reconciliation import Reconciliation
+from walrusmq.client import Admin, ConnectError, Consumer, Producer
+from walrusmq.client.consumer import subscription
+from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, Membership
+from walrusmq.client.consumer.group.consumer_protocol import Reconciliation
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.api_versions import FinalizedFeatureKey
 from walrusmq.protocol.messages.consumer_group_heartbeat import (

@@ -11,7 +11,8 @@ from support.clients.own import fill
 from support.waiting import PROCESS_PATIENCE_S, until
 
 from walrusmq import blocking
-from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition, group
+from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition
+from walrusmq.client.consumer.group import membership
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 
@@ -240,7 +241,7 @@ async def test_an_offset_in_an_open_transaction_is_waited_for_without_a_rebalanc
 ) -> None:
     await fill(bootstrap, topic, 2, partitions=2)
     pending = {TopicPartition(topic, 0): BrokerError(ErrorCode.UNSTABLE_OFFSET_COMMIT, "an offset")}
-    monkeypatch.setattr(group, "fetch_some_committed", lambda *_: asyncio.sleep(0, ({}, pending.copy())))
+    monkeypatch.setattr(membership, "fetch_some_committed", lambda *_: asyncio.sleep(0, ({}, pending.copy())))
     async with quick(bootstrap, topic) as consumer:
         generation = consumer._member.generation
         assert (await consumer.getone()).partition == 1

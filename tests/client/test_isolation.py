@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from walrusmq.client import TopicPartition, Unreadable
+from walrusmq.client.consumer.positions import Position
 from walrusmq.client.metadata import NO_TOPIC_ID
-from walrusmq.client.positions import Position
 from walrusmq.protocol.messages.fetch import AbortedTransaction
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.protocol.records.header import CONTROL, TRANSACTIONAL

@@ -18,7 +18,7 @@ from support.processes.broker_process import free_address
 from support.waiting import until
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer
-from walrusmq.client.login import Login, LoginFailed
+from walrusmq.client.network.login import Login, LoginFailed
 from walrusmq.faststream import WalrusBroker
 
 ADA = {"sasl_plain_username": "ada", "sasl_plain_password": "oysters"}

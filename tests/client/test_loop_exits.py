@@ -11,7 +11,7 @@ import pytest
 from support.clients import loop_programs
 
 from walrusmq import Consumer, TopicPartition, blocking
-from walrusmq.client import loop_exits
+from walrusmq.client.consumer import loop_exits
 
 ROOT = Path(__file__).parents[2]
 

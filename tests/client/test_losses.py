@@ -15,7 +15,8 @@ from support.clients.own import read_values
 from support.nodes.embedded import running_node
 from support.timing.cancelling import cancelled_at
 
-from walrusmq.client import Admin, BrokerError, Closed, Producer, batch
+from walrusmq.client import Admin, BrokerError, Closed, Producer
+from walrusmq.client.producer import batch
 
 BAD_NAME = "no/slashes"
 YEAR_3000_MS = 32_503_680_000_000

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 import pytest
 from support.external.foreign_broker import ForeignBroker, foreign_broker
 
-from walrusmq.client import Admin, BrokerError, ConnectError, TopicPartition, cluster
+from walrusmq.client import Admin, BrokerError, ConnectError, TopicPartition
+from walrusmq.client.network import cluster
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages import (
     create_partitions,

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from walrusmq.client.partitioner import murmur2
+from walrusmq.client.producer.partitioner import murmur2
 
 
 @pytest.mark.parametrize(

@@ -10,18 +10,8 @@ from support.clients.own import read_records
 from support.processes.broker_process import BrokerProcess
 from support.seeds import soak_only
 
-from walrusmq.client import (
-    Admin,
-    BrokerError,
-    BufferFull,
-    ClientError,
-    Closed,
-    Consumer,
-    Producer,
-    Record,
-    routes,
-    sender,
-)
+from walrusmq.client import Admin, BrokerError, BufferFull, ClientError, Closed, Consumer, Producer, Record
+from walrusmq.client.producer import routes, sender
 
 
 async def test_headers_and_nulls_survive_a_round_trip(bootstrap: str, topic: str) -> None:

@@ -7,8 +7,8 @@ from uuid import UUID
 import pytest
 from support.external.planned_registry import planned_registry
 
-from walrusmq.client import registry_http
-from walrusmq.client.registry import Reference, RegistryError, RegistryUnavailable, SchemaRegistry, SchemaText
+from walrusmq.client.registry import http
+from walrusmq.client.registry.registry import Reference, RegistryError, RegistryUnavailable, SchemaRegistry, SchemaText
 from walrusmq.schemas.framing import frame, unframe
 
 GUID = UUID(int=7)
@@ -54,7 +54,7 @@ async def test_each_ip_address_of_a_name_is_tried_and_one_that_failed_comes_last
         dialed.append(address)
         return socket.create_connection(("127.0.0.1", port), timeout_s)
 
-    monkeypatch.setattr(registry_http, "dial_blocking", dial)
+    monkeypatch.setattr(http, "dial_blocking", dial)
     server.answers = [(500, {"error_code": 50003, "message": "no leader"}), (200, ["a"]), (200, [1])]
     registry = SchemaRegistry(server.url.replace("127.0.0.1", "localhost"))
 
@@ -84,7 +84,7 @@ async def test_looking_up_checking_and_deleting(server):
     ],
 )
 async def test_an_odd_answer_is_a_clear_error(server, monkeypatch, status, answer, told):
-    monkeypatch.setattr(registry_http, "MAX_ANSWER_BYTES", 100)
+    monkeypatch.setattr(http, "MAX_ANSWER_BYTES", 100)
     server.answers = [(status, answer)]
     with pytest.raises(RegistryError, match=told):
         await SchemaRegistry(server.url).version("s")

@@ -131,7 +131,7 @@ async def test_a_consumer_waits_for_the_registry_and_skips_nothing(walrus, plann
 
 
 async def test_a_registry_that_stays_down_ends_the_wait(walrus, planned):
-    from walrusmq.client.deserializers import Deserializers
+    from walrusmq.client.consumer.deserializers import Deserializers
 
     walrus.send("numbers", number(1, 1))
     planned.answers = [DOWN] * 100

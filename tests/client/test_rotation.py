@@ -11,7 +11,7 @@ from support.nodes.embedded_clusters import leading, roll, three_nodes
 from support.timing.long_leases import LONG_LEASES
 
 from walrusmq.client import Admin, Consumer, Producer
-from walrusmq.client.cluster import Cluster
+from walrusmq.client.network.cluster import Cluster
 
 pytestmark = pytest.mark.slow
 

@@ -10,8 +10,9 @@ from freezegun import freeze_time
 from support.external.foreign_broker import foreign_broker
 from support.waiting import until
 
-from walrusmq.client import Admin, BrokerError, BufferFull, Consumer, Producer, Timeout, accumulator, routes
-from walrusmq.client.partitioner import partition_for
+from walrusmq.client import Admin, BrokerError, BufferFull, Consumer, Producer, Timeout
+from walrusmq.client.producer import accumulator, routes
+from walrusmq.client.producer.partitioner import partition_for
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdResponse
 from walrusmq.protocol.messages.metadata import MetadataResponsePartition
@@ -156,7 +157,7 @@ async def test_keyless_records_avoid_a_partition_until_it_has_a_leader(broker, m
 
 async def test_a_stalled_partition_cannot_take_the_whole_buffer(broker, monkeypatch):
     monkeypatch.setattr(accumulator, "STALL_S", 0.01)
-    monkeypatch.setattr("walrusmq.client.producer.STALL_S", 0.05)
+    monkeypatch.setattr("walrusmq.client.producer.producer.STALL_S", 0.05)
     describe(broker, [-1, 1])
     async with Producer(broker.address, max_buffer_bytes=10_000) as producer:
         producer.send_nowait("t", bytes(10_000), partition=0)

@@ -1,6 +1,6 @@
 """Reading a schema's file with its imports."""
 
-from walrusmq.client.schema_files import read_schema, schema_from
+from walrusmq.client.registry.schema_files import read_schema, schema_from
 
 
 def test_avro_may_have_comments(tmp_path):

@@ -14,10 +14,12 @@ from support.clients.kit import send_each
 from support.waiting import PROCESS_PATIENCE_S, eventually, until
 
 from walrusmq import Admin, Producer, ShareConsumer, blocking
-from walrusmq.client import ClientError, share_processing, share_session
-from walrusmq.client.share_configs import ShareConfigs
-from walrusmq.client.share_processing import Rules
-from walrusmq.client.share_session import ShareSession
+from walrusmq.client import ClientError
+from walrusmq.client.share import processing as share_processing
+from walrusmq.client.share import session
+from walrusmq.client.share.group_configs import ShareConfigs
+from walrusmq.client.share.processing import Rules
+from walrusmq.client.share.session import ShareSession
 
 QUICK = {"retry_delay_ms": 0, "idle_timeout_ms": 1}
 QUICK_HEARTBEATS = pytest.mark.walrus(group_share_heartbeat_interval_ms=100, group_share_min_heartbeat_interval_ms=100)
@@ -32,7 +34,7 @@ def has_own_fields(request, monkeypatch):
     """Without them, the broker acts as Kafka does."""
     if request.param == "own fields":
         return True
-    fetch_request, ranges = ShareSession.fetch_request, share_session._ranges
+    fetch_request, ranges = ShareSession.fetch_request, session._ranges
 
     def plain_request(*arguments):
         request, sent = fetch_request(*arguments)
@@ -45,7 +47,7 @@ def has_own_fields(request, monkeypatch):
         return found
 
     monkeypatch.setattr(ShareSession, "fetch_request", plain_request)
-    monkeypatch.setattr(share_session, "_ranges", plain_ranges)
+    monkeypatch.setattr(session, "_ranges", plain_ranges)
     return False
 
 
@@ -378,7 +380,7 @@ async def test_a_lock_is_renewed_by_the_duration_that_it_was_given_with(walrus):
 
 @QUICK_HEARTBEATS
 async def test_a_worker_whose_topic_is_deleted_says_so_and_becomes_idle(walrus, monkeypatch, caplog):
-    monkeypatch.setattr("walrusmq.client.share_fetcher.SILENCE_S", 0.01)
+    monkeypatch.setattr("walrusmq.client.share.fetcher.SILENCE_S", 0.01)
     async with worker(walrus) as consumer, Admin(walrus.bootstrap_servers) as admin:
         await admin.delete_topic("jobs")
         await until(lambda: not consumer._member.assigned)
@@ -424,7 +426,7 @@ def test_a_blocking_worker_that_is_never_closed_still_sends_its_answers(walrus):
     send_each(walrus, "jobs", "a")
     program = f"""
 from walrusmq import blocking
-from walrusmq.client import share_fetcher
+from walrusmq.client.share import fetcher as share_fetcher
 share_fetcher.LINGER_S = 60
 worker = blocking.ShareConsumer({walrus.bootstrap_servers!r}, "jobs", group="g", auto_offset_reset="earliest")
 worker.start()

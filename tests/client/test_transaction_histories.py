@@ -19,17 +19,8 @@ from support.seeds import seeds
 from support.timing.cancelling import cancelled_at
 from support.waiting import PROCESS_PATIENCE_S, until
 
-from walrusmq.client import (
-    ClientError,
-    Closed,
-    Consumer,
-    Fenced,
-    OutcomeUnknown,
-    Producer,
-    TopicPartition,
-    Unreadable,
-    transaction_requests,
-)
+from walrusmq.client import ClientError, Closed, Consumer, Fenced, OutcomeUnknown, Producer, TopicPartition, Unreadable
+from walrusmq.client.producer import transaction_requests
 from walrusmq.testing import Cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]

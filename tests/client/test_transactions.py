@@ -25,8 +25,8 @@ from walrusmq.client import (
     TransactionAborted,
     TransactionTimedOut,
     Unreadable,
-    transaction_requests,
 )
+from walrusmq.client.producer import transaction_requests
 
 
 @pytest.fixture(params=["first", "second"])

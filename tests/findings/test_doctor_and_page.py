@@ -24,14 +24,14 @@ from walrusmq.broker.metadata.commands import MarkAutomatic
 from walrusmq.broker.monitoring import clients
 from walrusmq.broker.overview import health, live_findings, live_picture, own_activity
 from walrusmq.certificates import make_certificates
-from walrusmq.cli.doctor import diagnose
+from walrusmq.cli.doctor.command import diagnose
 from walrusmq.findings import applications, cluster
 from walrusmq.findings.finding import Verdict, warning
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.runtime.clock import SystemClock
-from walrusmq.testing.local_cluster import LocalCluster
+from walrusmq.testing.nodes.local_cluster import LocalCluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_late_reports")]
 

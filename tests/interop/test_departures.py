@@ -18,7 +18,7 @@ from support.processes.broker_process import installed_command
 from support.timing.long_leases import LONG_LEASES
 
 from walrusmq.blocking import Admin
-from walrusmq.testing.local_cluster import LocalCluster
+from walrusmq.testing.nodes.local_cluster import LocalCluster
 
 #: The first run of a toolchain's clients fetches and compiles them.
 pytestmark = [pytest.mark.slow, pytest.mark.posix("process groups"), pytest.mark.timeout(800)]

@@ -19,7 +19,7 @@ from support.waiting import PROCESS_PATIENCE_S, eventually
 
 import walrusmq.blocking
 import walrusmq.client
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 try:
     from kafka.net.sasl.oauth import AbstractTokenProvider

@@ -14,7 +14,7 @@ from support.waiting import PATIENCE_S, eventually
 from walrusmq import Acl
 from walrusmq.blocking import Admin
 from walrusmq.testing import Broker, Cluster
-from walrusmq.testing.local_cluster import LocalCluster
+from walrusmq.testing.nodes.local_cluster import LocalCluster
 
 RULES = [
     Acl.producer("shop", topic="orders", transactional_id="till"),

@@ -17,7 +17,7 @@ from support.waiting import PROCESS_PATIENCE_S, eventually
 
 import walrusmq.blocking
 from walrusmq.certificates import make_certificates
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 VALUES = [random.Random(size).randbytes(size) for size in (1, 20_000, 900_000)]
 

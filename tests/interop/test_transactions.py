@@ -24,7 +24,7 @@ from walrusmq.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from walrusmq.protocol.messages.describe_transactions import DescribeTransactionsRequest
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.protocol.records.header import TRANSACTIONAL
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 #: Each transaction has this many records, and a segment has 100.
 RECORDS = 60

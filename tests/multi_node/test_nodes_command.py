@@ -20,7 +20,7 @@ from support.waiting import PROCESS_PATIENCE_S, eventually
 from support.wire.raw_client import RawClient
 
 from walrusmq.cli import REMOVED as REMOVED_CODE
-from walrusmq.cli.nodes import HEADINGS
+from walrusmq.cli.nodes.listing import HEADINGS
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.protocol.messages.describe_quorum import DescribeQuorumRequest, RequestedPartition, RequestedTopic

@@ -17,7 +17,7 @@ import pytest
 from walrusmq import blocking
 from walrusmq.client import Unreadable
 from walrusmq.protocol.records.compression import CodecMissing
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 EXTRA = 'the extra "codecs": pip install "cramjam'
 LONG = b"walrus " * 1000

@@ -23,9 +23,9 @@ from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S, eventually, until
 from support.wire.reading import only_partition
 
 from walrusmq.broker.cluster.founding import listening_time_s
-from walrusmq.cli.record_output import Output
-from walrusmq.client.connection import ConnectError, Connection
-from walrusmq.client.registry_http import RegistryHttp
+from walrusmq.cli.consume.record_output import Output
+from walrusmq.client.network.connection import ConnectError, Connection
+from walrusmq.client.registry.http import RegistryHttp
 from walrusmq.consensus.transport.errors import ConnectTimedOut
 from walrusmq.consensus.transport.limits import TransportTimes
 from walrusmq.consensus.transport.link import CLOSED_PORT_RETRY_MS, Link

@@ -14,9 +14,9 @@ from types import SimpleNamespace
 import pytest
 
 from walrusmq.certificates import _Issuer
-from walrusmq.cli import local_brokers
-from walrusmq.cli.dev_node import DevNode
-from walrusmq.cli.ready_file import JsonFile
+from walrusmq.cli.connecting import local_brokers
+from walrusmq.cli.dev.node_process import DevNode
+from walrusmq.cli.serve.ready_file import JsonFile
 from walrusmq.consensus.transport import generated_secret
 from walrusmq.runtime import shared_files
 from walrusmq.runtime.files import OsFiles

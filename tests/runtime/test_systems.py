@@ -15,8 +15,8 @@ import pytest
 from support.disks.strict_files import UNSAFE_NAME, StrictFiles
 
 from walrusmq.broker.partitions.inspection import logs_in
-from walrusmq.cli.blocked_loop import what_blocks
-from walrusmq.cli.client_properties import read_client_properties
+from walrusmq.cli.connecting.client_properties import read_client_properties
+from walrusmq.cli.serve.blocked_loop import what_blocks
 from walrusmq.consensus.transport.generated_secret import GeneratedSecret
 from walrusmq.kafka_images.settings.given import KafkaSetup
 from walrusmq.runtime.disk_health import DiskHealth
@@ -24,7 +24,7 @@ from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.system import system
 from walrusmq.segments.log.partition_folder import folder_name
 from walrusmq.segments.stamps import Stamp, read_stamp, stamp
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 ROOT = Path(__file__).parents[2]
 FOLDERS = ("walrusmq", "broker", "consensus", "segments", "metrics", "protocol")

@@ -17,8 +17,8 @@ from support.nodes.embedded import batch_of, produce
 from support.waiting import until
 from support.wire.reading import only_partition
 
-from walrusmq.cli.deliveries import sending
-from walrusmq.cli.record_dumps import InputRecord
+from walrusmq.cli.produce.deliveries import sending
+from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.client import Admin, ConnectError, Consumer, Producer, ShareConsumer
 
 pytestmark = pytest.mark.slow
@@ -83,7 +83,7 @@ async def test_a_share_consumer_checks_all_its_sessions_after_one_has_timed_out(
 
     await world.grow_to_three_nodes()
     address = await create_topic(world)
-    with patch("walrusmq.client.share_fetcher.perf_counter", world.clients.monotonic):
+    with patch("walrusmq.client.share.fetcher.perf_counter", world.clients.monotonic):
         async with ShareConsumer(address, "t", group="workers") as worker:
             await work_on_each_partition(b"before")
             world.network.forget(world.clients.host)

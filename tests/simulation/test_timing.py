@@ -22,7 +22,7 @@ from support.wire.reading import found_in, only_partition
 
 from walrusmq.client import Admin, ClientError, Consumer
 from walrusmq.client.access import DEFAULT
-from walrusmq.client.connection import Connection
+from walrusmq.client.network.connection import Connection
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition
 from walrusmq.runtime.waits import DEADLINE_GRAIN_S

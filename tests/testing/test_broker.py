@@ -29,8 +29,8 @@ from walrusmq.broker.assembly.startup import Startup
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.client import BrokerError
 from walrusmq.testing import Broker, Record
-from walrusmq.testing.host import Host
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.nodes.host import Host
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 
 async def produce_and_consume(broker: Broker) -> None:

@@ -28,8 +28,9 @@ from support.waiting import PROCESS_PATIENCE_S, eventually
 from walrusmq.broker.settings import SettingError
 from walrusmq.certificates import make_certificates
 from walrusmq.client import BrokerError
-from walrusmq.testing import Broker, Cluster, Group, Member, child
+from walrusmq.testing import Broker, Cluster, Group, Member
 from walrusmq.testing.errors import Forked, ProcessDied
+from walrusmq.testing.process import child
 
 PARENT = """
 import os, signal, sys

@@ -14,8 +14,8 @@ from support.waiting import PATIENCE_S
 
 from walrusmq import client
 from walrusmq.testing import Broker
-from walrusmq.testing.commit_check import CommitCheck
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.at_least_once.commit_check import CommitCheck
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:the group .* starts at the end")]
 
@@ -182,7 +182,7 @@ def writes_and_exits(service, record):
 )
 def test_it_never_passes_in_vain(monkeypatch, handle, arguments, message):
     for name in ("DEAD_S", "LATE_OUTPUT_S", "PROMPT_S") if handle is waits else ("DEAD_S", "LATE_OUTPUT_S"):
-        monkeypatch.setattr(f"walrusmq.testing.commit_check.{name}", SHORT_S)
+        monkeypatch.setattr(f"walrusmq.testing.at_least_once.commit_check.{name}", SHORT_S)
     with LocalBroker() as broker, running_service(with_topics(broker), handle):
         topics = arguments["topics"].split() if "topics" in arguments else None
         with pytest.raises(AssertionError, match=f"nothing was checked: .*({message})"):
@@ -269,7 +269,7 @@ def forgets_the_second(service, record):
 
 @pytest.mark.parametrize("handle", [forgets_the_first, forgets_the_second])
 def test_a_service_with_several_outputs_does_not_pass_for_waiting_for_one(monkeypatch, handle):
-    monkeypatch.setattr("walrusmq.testing.commit_check.NEXT_OUTPUT_S", PATIENCE_S)
+    monkeypatch.setattr("walrusmq.testing.at_least_once.commit_check.NEXT_OUTPUT_S", PATIENCE_S)
     failing = pytest.raises(AssertionError, match=r"writes to 'audit' and 'invoices'.*topics='audit'")
     with LocalBroker() as broker, running_service(with_topics(broker), handle), failing:
         check_in_process(broker)

@@ -2,8 +2,8 @@
 
 import logging
 
-from walrusmq.testing.disk import KILLED
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.nodes.disk import KILLED
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 
 def test_no_part_of_a_killed_node_complains_about_its_disk(caplog):

@@ -21,7 +21,7 @@ from kafka import KafkaConsumer, KafkaProducer
 from support.nodes.leftovers import Belongings
 from support.waiting import PATIENCE_S
 
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 pytestmark = pytest.mark.posix("it uses uvloop, and counts descriptors")
 

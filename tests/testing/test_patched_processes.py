@@ -18,8 +18,9 @@ from freezegun import freeze_time
 from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.client import BrokerError
-from walrusmq.testing import Broker, Cluster, broker_thread
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing import Broker, Cluster
+from walrusmq.testing.nodes import broker_thread
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 PAST, FUTURE = datetime(2020, 1, 1, tzinfo=UTC), datetime(2090, 1, 1, tzinfo=UTC)
 CLOCKS = {

@@ -36,9 +36,9 @@ from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequestTopic,
 )
 from walrusmq.protocol.schema import is_declared, schema_of
-from walrusmq.testing.faults import api_named
-from walrusmq.testing.planned_fault import Request
-from walrusmq.testing.refusals import refuse
+from walrusmq.testing.faults.injection import api_named
+from walrusmq.testing.faults.planned_fault import Request
+from walrusmq.testing.faults.refusals import refuse
 
 ERROR = ErrorCode.COORDINATOR_NOT_AVAILABLE
 IDS = {"group_id": "g", "member_id": "m", "group_instance_id": "i", "transactional_id": "t", "producer_id": 7}

@@ -14,7 +14,8 @@ from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq import Acl, Admin, Consumer, ShareConsumer, ShareRecord, blocking
-from walrusmq.client import BrokerError, ConnectError, NotAcknowledged, share_session
+from walrusmq.client import BrokerError, ConnectError, NotAcknowledged
+from walrusmq.client.share import session
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.testing import Broker, Cluster
 
@@ -152,8 +153,8 @@ async def test_process_renews_the_lock_of_slow_work(
         async with Admin(walrus.bootstrap_servers) as admin:
             await admin.alter_group_configs("g", {"share.record.lock.duration.ms": "3000"})
     else:
-        monkeypatch.setattr(share_session, "RENEW_AT", 0)
-        monkeypatch.setattr(share_session, "RETRY_RENEWAL_AT", 0.005)
+        monkeypatch.setattr(session, "RENEW_AT", 0)
+        monkeypatch.setattr(session, "RETRY_RENEWAL_AT", 0.005)
     outlasted = asyncio.Event()
 
     async def slow(job: ShareRecord) -> None:
@@ -199,12 +200,12 @@ def test_a_worker_does_not_hang_while_the_clock_is_frozen(walrus: Broker) -> Non
 
 async def test_a_renewal_that_fails_is_tried_again(walrus: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     send_each(walrus, "jobs", 0)
-    monkeypatch.setattr(share_session, "RENEW_AT", 0)
-    monkeypatch.setattr(share_session, "RETRY_RENEWAL_AT", 0)
+    monkeypatch.setattr(session, "RENEW_AT", 0)
+    monkeypatch.setattr(session, "RETRY_RENEWAL_AT", 0)
 
     async def slow(job: ShareRecord) -> None:
         with monkeypatch.context() as patch:
-            patch.setattr(share_session, "_outcome", lambda _: (ErrorCode.NOT_LEADER_OR_FOLLOWER, "no lease"))
+            patch.setattr(session, "_outcome", lambda _: (ErrorCode.NOT_LEADER_OR_FOLLOWER, "no lease"))
             await until(lambda: not job.is_held)
         await until(lambda: job.is_held)
         deliveries.append(job.delivery_count)
@@ -219,8 +220,8 @@ async def test_a_handler_that_hangs_or_awaits_something_cancelled_is_logged(
     walrus: Broker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     send_each(walrus, "jobs", 0)
-    monkeypatch.setattr(share_session, "RENEW_AT", 0)
-    monkeypatch.setattr(share_session, "LONG_HOLD_S", 0)
+    monkeypatch.setattr(session, "RENEW_AT", 0)
+    monkeypatch.setattr(session, "LONG_HOLD_S", 0)
 
     async def handle(job: ShareRecord) -> None:
         if job.delivery_count == 1:

@@ -9,14 +9,8 @@ import pytest
 from support.timing.long_leases import LONG_LEASES
 
 from walrusmq.blocking import Admin, Consumer, Producer
-from walrusmq.client import (
-    BrokerError,
-    Fenced,
-    OutcomeUnknown,
-    TransactionAborted,
-    TransactionTimedOut,
-    transaction_requests,
-)
+from walrusmq.client import BrokerError, Fenced, OutcomeUnknown, TransactionAborted, TransactionTimedOut
+from walrusmq.client.producer import transaction_requests
 from walrusmq.testing import Broker, Cluster
 from walrusmq.testing.existing import ExistingBroker
 

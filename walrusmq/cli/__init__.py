@@ -14,8 +14,8 @@ import click
 from click.exceptions import Exit
 
 from walrusmq import __version__
-from walrusmq.cli.commands import HELP_COLUMNS, Group, colors_wanted, report
-from walrusmq.cli.terminal import Interrupted, drop_output
+from walrusmq.cli.output.terminal import Interrupted, drop_output
+from walrusmq.cli.parsing.commands import HELP_COLUMNS, Group, colors_wanted, report
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -52,18 +52,18 @@ class Entry(NamedTuple):
 
 SECTIONS = {
     "Run": {
-        "serve": Entry("walrusmq.cli.serve", "Run a broker."),
-        "dev": Entry("walrusmq.cli.dev", "Run a cluster of several nodes on this machine."),
+        "serve": Entry("walrusmq.cli.serve.command", "Run a broker."),
+        "dev": Entry("walrusmq.cli.dev.command", "Run a cluster of several nodes on this machine."),
         "run": Entry("walrusmq.cli.run", "Run a command, such as your tests, with a throwaway broker."),
     },
     "Use it": {
-        "produce": Entry("walrusmq.cli.produce", "Send records to a topic."),
-        "consume": Entry("walrusmq.cli.consume", "Print the records of topics."),
-        "topics": Entry("walrusmq.cli.topics", "List, create, describe, change and delete topics."),
-        "groups": Entry("walrusmq.cli.groups", "List, describe, reset and delete consumer and share groups."),
-        "schemas": Entry("walrusmq.cli.schemas", "List, show, register, check and delete schemas."),
-        "copy": Entry("walrusmq.cli.transfer.command", "Copy topics and their groups from one cluster to another."),
-        "redrive": Entry("walrusmq.cli.redrive", "Send dead letters back to the topics that they came from."),
+        "produce": Entry("walrusmq.cli.produce.command", "Send records to a topic."),
+        "consume": Entry("walrusmq.cli.consume.command", "Print the records of topics."),
+        "topics": Entry("walrusmq.cli.topics.command", "List, create, describe, change and delete topics."),
+        "groups": Entry("walrusmq.cli.groups.command", "List, describe, reset and delete consumer and share groups."),
+        "schemas": Entry("walrusmq.cli.schemas.command", "List, show, register, check and delete schemas."),
+        "copy": Entry("walrusmq.cli.copy.command", "Copy topics and their groups from one cluster to another."),
+        "redrive": Entry("walrusmq.cli.redrive.command", "Send dead letters back to the topics that they came from."),
         "transactions": Entry("walrusmq.cli.transactions", "List, describe and abort transactions."),
     },
     "Use it as a queue": {
@@ -72,22 +72,26 @@ SECTIONS = {
         "get": Entry("walrusmq.cli.queue", "Print the next entry of a topic."),
     },
     "Manage a cluster": {
-        "nodes": Entry("walrusmq.cli.nodes", "Show the nodes of a cluster, and what they hold."),
-        "clients": Entry("walrusmq.cli.clients", "List the connections of all nodes, and what each writes and reads."),
-        "node": Entry("walrusmq.cli.node", "Change the settings of nodes, or drain, remove or recover one."),
-        "users": Entry("walrusmq.cli.users", "List, add and delete users, and change their passwords."),
-        "state": Entry("walrusmq.cli.state", "Show the segments of a partition, with leaders and replicas."),
-        "rollover": Entry("walrusmq.cli.rollover", "Start a topic's next segments on other nodes."),
-        "balance": Entry("walrusmq.cli.balance", "Let the cluster choose the nodes of topics."),
-        "acls": Entry("walrusmq.cli.acls", "List, add and remove the rules that say who may do what."),
-        "store": Entry("walrusmq.cli.store", "Verify an object store, and show what a restore would give."),
-        "dump": Entry("walrusmq.cli.dump", "Show and check the files of segments."),
+        "nodes": Entry("walrusmq.cli.nodes.listing", "Show the nodes of a cluster, and what they hold."),
+        "clients": Entry(
+            "walrusmq.cli.nodes.clients", "List the connections of all nodes, and what each writes and reads."
+        ),
+        "node": Entry("walrusmq.cli.nodes.command", "Change the settings of nodes, or drain, remove or recover one."),
+        "users": Entry("walrusmq.cli.security.users", "List, add and delete users, and change their passwords."),
+        "state": Entry("walrusmq.cli.topics.state", "Show the segments of a partition, with leaders and replicas."),
+        "rollover": Entry("walrusmq.cli.topics.rollover", "Start a topic's next segments on other nodes."),
+        "balance": Entry("walrusmq.cli.topics.balance", "Let the cluster choose the nodes of topics."),
+        "acls": Entry("walrusmq.cli.security.acls", "List, add and remove the rules that say who may do what."),
+        "store": Entry("walrusmq.cli.storage.store", "Verify an object store, and show what a restore would give."),
+        "dump": Entry("walrusmq.cli.storage.dump", "Show and check the files of segments."),
     },
     "Set up": {
-        "doctor": Entry("walrusmq.cli.doctor", "Check this machine and a cluster, and say what to fix."),
-        "certificates": Entry("walrusmq.cli.certificates", "Make a CA, and certificates for nodes and clients."),
+        "doctor": Entry("walrusmq.cli.doctor.command", "Check this machine and a cluster, and say what to fix."),
+        "certificates": Entry(
+            "walrusmq.cli.security.certificates", "Make a CA, and certificates for nodes and clients."
+        ),
         "bench": Entry("walrusmq.cli.bench", "Measure a broker's throughput and latency."),
-        "config": Entry("walrusmq.cli.config", "Show each setting, its value, and where the value came from."),
+        "config": Entry("walrusmq.cli.serve.config", "Show each setting, its value, and where the value came from."),
         "completion": Entry("walrusmq.cli.completion", "Print a shell completion script."),
     },
 }

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import command, json_option
-from walrusmq.cli.topics import delete_scratch
+from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.parsing.commands import command, json_option
+from walrusmq.cli.topics.command import delete_scratch
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, Producer

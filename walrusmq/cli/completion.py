@@ -6,7 +6,7 @@ import click
 from click.shell_completion import get_completion_class
 
 from walrusmq.cli import COMPLETION_VARIABLE, PROGRAM, commands
-from walrusmq.cli.commands import command
+from walrusmq.cli.parsing.commands import command
 
 EXAMPLES = """
     eval "$(walrusmq completion bash)"        # in ~/.bashrc

@@ -9,14 +9,14 @@ from collections.abc import Collection
 import click
 
 from walrusmq.cli import FAILED
-from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, command, json_option, show_result
-from walrusmq.cli.consume import UNREACHABLE_TIMEOUT_MS
-from walrusmq.cli.deliveries import sending
-from walrusmq.cli.record_dumps import InputRecord
-from walrusmq.cli.record_lines import json_line
-from walrusmq.cli.record_output import Printer, usual_line
-from walrusmq.cli.topics import existing
+from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.consume.command import UNREACHABLE_TIMEOUT_MS
+from walrusmq.cli.consume.record_lines import json_line
+from walrusmq.cli.consume.record_output import Printer, usual_line
+from walrusmq.cli.parsing.commands import Failed, command, json_option, show_result
+from walrusmq.cli.produce.deliveries import sending
+from walrusmq.cli.produce.record_dumps import InputRecord
+from walrusmq.cli.topics.command import existing
 from walrusmq.client import TopicPartition
 from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR
 

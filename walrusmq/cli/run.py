@@ -14,11 +14,11 @@ import click
 
 from walrusmq.broker.settings import SETTINGS, SettingError
 from walrusmq.broker.settings.sources import named
-from walrusmq.cli.commands import Failed, command, report
-from walrusmq.cli.dev import MAX_NODES
-from walrusmq.cli.dev_addresses import LOOPBACK, MAX_PORT, STEP
-from walrusmq.cli.registries import URL_VARIABLE
-from walrusmq.cli.terminal import SIGNALLED
+from walrusmq.cli.connecting.registries import URL_VARIABLE
+from walrusmq.cli.dev.command import MAX_NODES
+from walrusmq.cli.dev.stored_addresses import LOOPBACK, MAX_PORT, STEP
+from walrusmq.cli.output.terminal import SIGNALLED
+from walrusmq.cli.parsing.commands import Failed, command, report
 from walrusmq.runtime.address import BOOTSTRAP_VARIABLES, REGISTRY_PORT
 from walrusmq.runtime.guarded_command import run_guarded
 

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from walrusmq.cli.bootstrap import bootstrap_option, destructive_bootstrap_option
-from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
-from walrusmq.cli.explanations import explained
-from walrusmq.cli.tables import show_table
+from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
+from walrusmq.cli.output.explanations import explained
+from walrusmq.cli.output.tables import show_table
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.client.errors import BrokerError
 from walrusmq.protocol.error_codes import ErrorCode
 
 if TYPE_CHECKING:
-    from walrusmq.client.admin import Admin, TransactionDescription
+    from walrusmq.client.admin.admin import Admin, TransactionDescription
     from walrusmq.client.metadata import TopicPartition
 
 DESCRIBED_AT_ONCE = 100
@@ -37,7 +37,7 @@ def transactions() -> None:
 @bootstrap_option
 async def list_transactions(shows_all: bool, as_json: bool, bootstrap: str) -> None:
     """List the open transactions, oldest first."""
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
         states = await admin.list_transactions()
@@ -72,7 +72,7 @@ async def list_transactions(shows_all: bool, as_json: bool, bootstrap: str) -> N
 @bootstrap_option
 async def describe(name: str, as_json: bool, bootstrap: str) -> None:
     """Show a transaction, and how far it holds readers back."""
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
         found = await admin.describe_transaction(name)
@@ -100,7 +100,7 @@ async def abort(name: str, yes: bool, as_json: bool, bootstrap: str) -> None:
 
     Its producer is fenced, and has to be started again.
     """
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
         if (await admin.describe_transaction(name)).state == "Ongoing":
@@ -117,7 +117,7 @@ async def oldest_first(
     admin: Admin, states: dict[str, str], *, shows_all: bool = False
 ) -> list[TransactionDescription]:
     """Describe the transactions in ``states``, oldest first. Without ``shows_all``, only open ones are included."""
-    from walrusmq.client.descriptions import OPEN_STATES
+    from walrusmq.client.admin.descriptions import OPEN_STATES
 
     found: list[TransactionDescription] = []
     names = [name for name, state in states.items() if shows_all or state in OPEN_STATES]

@@ -3,10 +3,8 @@
 They work with any broker since Kafka 3.0. Share groups need Kafka 4.2.
 `SchemaSerializer` and `SchemaDeserializer` connect them to a schema registry.
 
-A produced record goes from ``producer`` into the ``accumulator``, from which the ``sender`` sends it in a ``batch``. A
-consumed record goes from the ``fetcher`` into ``positions``, from which the ``reader`` hands it to the ``consumer``.
-``group`` keeps a consumer in its group, and the ``share_*`` modules make up the share consumer. Every client reaches
-the brokers through its ``cluster``, which owns each ``connection``.
+Each client has a package: ``producer``, ``consumer``, ``share``, ``admin`` and ``registry``. They reach the brokers
+through ``network``. The modules beside those packages are shared by several clients.
 """
 
 from __future__ import annotations
@@ -14,13 +12,13 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from walrusmq import _moved as _moved
+
 if TYPE_CHECKING:
     from walrusmq.client.access import Acl as Acl
     from walrusmq.client.access import AclFilter as AclFilter
-    from walrusmq.client.admin import Admin as Admin
-    from walrusmq.client.batch import Delivery as Delivery
-    from walrusmq.client.batch import RecordMetadata as RecordMetadata
-    from walrusmq.client.consumer import Consumer as Consumer
+    from walrusmq.client.admin.admin import Admin as Admin
+    from walrusmq.client.consumer.consumer import Consumer as Consumer
     from walrusmq.client.errors import BrokerError as BrokerError
     from walrusmq.client.errors import BufferFull as BufferFull
     from walrusmq.client.errors import ClientError as ClientError
@@ -36,39 +34,41 @@ if TYPE_CHECKING:
     from walrusmq.client.errors import Unreadable as Unreadable
     from walrusmq.client.errors import WrongHandler as WrongHandler
     from walrusmq.client.metadata import TopicPartition as TopicPartition
-    from walrusmq.client.producer import Producer as Producer
+    from walrusmq.client.producer.batch import Delivery as Delivery
+    from walrusmq.client.producer.batch import RecordMetadata as RecordMetadata
+    from walrusmq.client.producer.producer import Producer as Producer
     from walrusmq.client.records import Record as Record
-    from walrusmq.client.registry import RegistryError as RegistryError
-    from walrusmq.client.registry import SchemaRegistry as SchemaRegistry
-    from walrusmq.client.registry_values import SchemaDeserializer as SchemaDeserializer
-    from walrusmq.client.registry_values import SchemaSerializer as SchemaSerializer
-    from walrusmq.client.share_consumer import ShareConsumer as ShareConsumer
-    from walrusmq.client.share_records import ShareRecord as ShareRecord
+    from walrusmq.client.registry.registry import RegistryError as RegistryError
+    from walrusmq.client.registry.registry import SchemaRegistry as SchemaRegistry
+    from walrusmq.client.registry.serializers import SchemaDeserializer as SchemaDeserializer
+    from walrusmq.client.registry.serializers import SchemaSerializer as SchemaSerializer
+    from walrusmq.client.share.consumer import ShareConsumer as ShareConsumer
+    from walrusmq.client.share.records import ShareRecord as ShareRecord
 
 MODULES = {
     "Acl": "access",
     "AclFilter": "access",
-    "Admin": "admin",
+    "Admin": "admin.admin",
     "BrokerError": "errors",
     "BufferFull": "errors",
     "ClientError": "errors",
     "Closed": "errors",
     "ConnectError": "errors",
-    "Consumer": "consumer",
-    "Delivery": "batch",
+    "Consumer": "consumer.consumer",
+    "Delivery": "producer.batch",
     "Fenced": "errors",
     "NotAcknowledged": "errors",
     "OutcomeUnknown": "errors",
-    "Producer": "producer",
+    "Producer": "producer.producer",
     "Record": "records",
-    "RecordMetadata": "batch",
-    "RegistryError": "registry",
-    "SchemaDeserializer": "registry_values",
-    "SchemaRegistry": "registry",
-    "SchemaSerializer": "registry_values",
+    "RecordMetadata": "producer.batch",
+    "RegistryError": "registry.registry",
+    "SchemaDeserializer": "registry.serializers",
+    "SchemaRegistry": "registry.registry",
+    "SchemaSerializer": "registry.serializers",
     "SchemaUnavailable": "errors",
-    "ShareConsumer": "share_consumer",
-    "ShareRecord": "share_records",
+    "ShareConsumer": "share.consumer",
+    "ShareRecord": "share.records",
     "Timeout": "errors",
     "TopicPartition": "metadata",
     "TransactionAborted": "errors",

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from walrusmq.client.backoff import RequestBackoff
-from walrusmq.client.cluster import Cluster
-from walrusmq.client.descriptions import Config
+from walrusmq.client.admin.descriptions import Config
 from walrusmq.client.errors import BrokerError, ConnectError, check, the_one
+from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.incremental_alter_configs import (

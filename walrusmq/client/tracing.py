@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from walrusmq.client.batch import Delivery
+from walrusmq.client.producer.batch import Delivery
 from walrusmq.client.records import Record
 from walrusmq.protocol.records.batch import Headers
 

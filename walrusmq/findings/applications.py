@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.client.gaps import BEHIND_S
+from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.findings.finding import Finding, warning
 from walrusmq.findings.load import overloaded_nodes
 from walrusmq.findings.wording import command, count, duration_text, roughly, some_of

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.testing.arguments import checked_acls, checked_users
 from walrusmq.testing.controls import Controls, warn_of_data_dir
 from walrusmq.testing.errors import NOT_RUNNING
-from walrusmq.testing.handles import Handle, RemoteClock
+from walrusmq.testing.process.handles import Handle, RemoteClock
 
 if TYPE_CHECKING:
     from walrusmq.protocol.acls import Acl

@@ -12,8 +12,8 @@ from typing import Any
 from walrusmq.testing.arguments import Unusable, checked_acls
 from walrusmq.testing.broker import Broker
 from walrusmq.testing.controls import Controls, warn_of_data_dir
-from walrusmq.testing.handles import Handle, RemoteClock, RemoteUndo
-from walrusmq.testing.unpatched import InThread
+from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteUndo
+from walrusmq.testing.process.unpatched import InThread
 
 __tracebackhide__ = True
 

@@ -14,22 +14,22 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
 from walrusmq.client.records import HeadersLike, Record, encode_headers
-from walrusmq.testing.at_least_once import AtLeastOnce
-from walrusmq.testing.child import LOG
+from walrusmq.testing.at_least_once.block import AtLeastOnce
 from walrusmq.testing.crashes.crash_test import CrashTest
 from walrusmq.testing.crashes.options import Options, checked_command
 from walrusmq.testing.errors import ProcessDied
-from walrusmq.testing.handles import Handle, RemoteClock, RemoteFault, RemoteUndo
+from walrusmq.testing.faults.planned_fault import Fault, Request
 from walrusmq.testing.hints import hint
-from walrusmq.testing.planned_fault import Fault, Request
+from walrusmq.testing.process.child import LOG
+from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteFault, RemoteUndo
+from walrusmq.testing.process.unpatched import InThread
 from walrusmq.testing.results import Group, Member, with_ssl_context
-from walrusmq.testing.unpatched import InThread
 from walrusmq.testing.waits import HOLD_S, Waits, advising
 
 if TYPE_CHECKING:
     from walrusmq.certificates import Certificates
     from walrusmq.client import RecordMetadata
-    from walrusmq.client.isolation import IsolationLevel
+    from walrusmq.client.consumer.isolation import IsolationLevel
 
 __tracebackhide__ = True
 

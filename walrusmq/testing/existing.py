@@ -7,11 +7,11 @@ from functools import partial
 from typing import Any
 
 from walrusmq.client import Admin, BrokerError
-from walrusmq.client.addresses import plain_addresses
+from walrusmq.client.network.addresses import plain_addresses
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from walrusmq.testing.broker import Broker
-from walrusmq.testing.broker_thread import BrokerThread
+from walrusmq.testing.nodes.broker_thread import BrokerThread
 from walrusmq.testing.wire import OverTheWire
 
 __tracebackhide__ = True

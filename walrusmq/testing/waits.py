@@ -12,7 +12,7 @@ from typing import Any, TypeVar, overload
 from walrusmq.client.records import Record
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.testing.errors import Unreachable
-from walrusmq.testing.unpatched import InThread, running_library, sleep
+from walrusmq.testing.process.unpatched import InThread, running_library, sleep
 
 __tracebackhide__ = True
 

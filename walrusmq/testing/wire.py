@@ -7,14 +7,14 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from walrusmq.client import Admin, ConnectError, Consumer
-from walrusmq.client.admin_offsets import find_gaps
-from walrusmq.client.isolation import IsolationLevel
+from walrusmq.client.admin.offset_queries import find_gaps
+from walrusmq.client.consumer.isolation import IsolationLevel
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
-from walrusmq.testing.broker_thread import BrokerThread
-from walrusmq.testing.contents import OWN_CLIENT_ID, Contents, Span, View
+from walrusmq.testing.nodes.broker_thread import BrokerThread
 from walrusmq.testing.results import Group, Member
-from walrusmq.testing.topics import plain_configs
+from walrusmq.testing.state.contents import OWN_CLIENT_ID, Contents, Span, View
+from walrusmq.testing.state.topics import plain_configs
 from walrusmq.testing.waits import POLL_S
 
 __tracebackhide__ = True

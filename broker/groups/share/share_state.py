@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.groups.assigned.assignors import PartitionId
 from walrusmq.broker.groups.members import GroupsMemory
-from walrusmq.client.gaps import Gaps, count_between
+from walrusmq.client.offsets.gaps import Gaps, count_between
 from walrusmq.protocol.errors import FencedLeaderEpoch, FencedStateEpoch, InvalidRequest
 
 #: The start offset until the leader has applied ``share.auto.offset.reset``.

@@ -17,8 +17,8 @@ from walrusmq.broker.cluster import abstention, cluster
 from walrusmq.broker.cluster.errors import OutdatedMetadata
 from walrusmq.broker.cluster.lost_majority import StoppedMember
 from walrusmq.broker.node import Node
-from walrusmq.cli.nodes import described
-from walrusmq.client.admin import Admin
+from walrusmq.cli.nodes.listing import described
+from walrusmq.client.admin.admin import Admin
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.findings.cluster import majority, states
 

@@ -12,8 +12,8 @@ from click.testing import CliRunner
 from support.nodes.embedded_clusters import again, put, three_nodes
 
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
-from walrusmq.cli.dump import dump
-from walrusmq.cli.record_dumps import DumpReader
+from walrusmq.cli.produce.record_dumps import DumpReader
+from walrusmq.cli.storage.dump import dump
 from walrusmq.consensus.errors import Outvoted
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.restarts.folder_use import FolderStamps

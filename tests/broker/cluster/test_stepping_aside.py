@@ -17,7 +17,7 @@ from support.nodes.replicated_topic import Nodes, replicated_topic
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
-from walrusmq.cli.doctor import diagnose
+from walrusmq.cli.doctor.command import diagnose
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 
 pytestmark = pytest.mark.slow

@@ -26,7 +26,7 @@ from walrusmq import Acl
 from walrusmq.broker.groups import reset_fences
 from walrusmq.broker.handlers import offset_commit
 from walrusmq.client import Admin
-from walrusmq.client.committed import decode_assignment
+from walrusmq.client.offsets.committed import decode_assignment
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity

@@ -19,10 +19,10 @@ from walrusmq import Acl
 from walrusmq.broker.handlers import produce as produce_handler
 from walrusmq.broker.monitoring import clients
 from walrusmq.broker.server import client_activity
-from walrusmq.cli.client_checks import check_applications
-from walrusmq.cli.doctor import diagnose
+from walrusmq.cli.doctor.client_checks import check_applications
+from walrusmq.cli.doctor.command import diagnose
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, ShareConsumer
-from walrusmq.client.admin import Writing
+from walrusmq.client.admin.admin import Writing
 from walrusmq.protocol.records.batch import Record, encode_batch
 
 

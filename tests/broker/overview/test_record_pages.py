@@ -25,7 +25,7 @@ from walrusmq.broker.overview import record_pages, record_walk
 from walrusmq.broker.overview.record_forms import IN_LIST
 from walrusmq.broker.overview.record_query import MAX_PARTITIONS
 from walrusmq.broker.overview.record_search import OVERLAP_BYTES, PIECE_BYTES, Search
-from walrusmq.client import positions
+from walrusmq.client.consumer import positions
 from walrusmq.client.records import Record as ReadRecord
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.record_bytes import unpack

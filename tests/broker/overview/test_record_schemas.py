@@ -18,7 +18,7 @@ from walrusmq import Acl, Admin, Producer
 from walrusmq.broker.overview import record_pages, record_schemas, viewers_registry
 from walrusmq.broker.overview.record_forms import IN_LIST
 from walrusmq.broker.security.acl_changes import add_acls
-from walrusmq.client.registry import SchemaRegistry, SchemaText
+from walrusmq.client.registry.registry import SchemaRegistry, SchemaText
 from walrusmq.schemas.framing import frame
 
 FIELDS = [{"name": "item", "type": "string"}, {"name": "count", "type": "int"}]

@@ -20,7 +20,7 @@ from walrusmq.broker.partitions import retention
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, encode_batch
 from walrusmq.segments.leader.partition_lookups import is_open_past
 from walrusmq.segments.rollover_reason import RolloverReason
-from walrusmq.testing.maintenance import roll_over, seal_expired
+from walrusmq.testing.state.maintenance import roll_over, seal_expired
 
 DAY_MS = 86_400_000
 

@@ -22,7 +22,7 @@ from walrusmq.cli import main
 from walrusmq.client import Acl
 from walrusmq.schemas import formats
 from walrusmq.testing import Broker
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 
 def test_it_has_the_nodes_tls_logins_and_acls():
@@ -110,7 +110,7 @@ def test_it_is_off_unless_asked_for():
 
 def test_a_node_without_it_imports_none_of_it():
     program = (
-        "import sys; from walrusmq.testing.local_broker import LocalBroker\n"
+        "import sys; from walrusmq.testing.nodes.local_broker import LocalBroker\n"
         "with LocalBroker() as broker: broker.reset()\n"
         "print([name for name in sys.modules if name.startswith('walrusmq.broker.registry')])"
     )

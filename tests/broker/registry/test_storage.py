@@ -16,7 +16,7 @@ from walrusmq.broker.registry.shard import RegistryShard
 from walrusmq.client import Admin, Producer
 from walrusmq.client.errors import BrokerError
 from walrusmq.testing import Broker, Cluster
-from walrusmq.testing.local_cluster import LocalCluster
+from walrusmq.testing.nodes.local_cluster import LocalCluster
 
 
 def test_records_have_confluents_format(walrus):

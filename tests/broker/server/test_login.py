@@ -20,7 +20,7 @@ from walrusmq.broker.server import logins
 from walrusmq.broker.server.login import BEFORE_LOGIN, MAX_REQUESTS_BEFORE_LOGIN
 from walrusmq.broker.settings import SettingError
 from walrusmq.client import Admin
-from walrusmq.client.login import Login
+from walrusmq.client.network.login import Login
 from walrusmq.protocol.errors import ErrorCode, SaslAuthenticationFailed
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest

@@ -13,7 +13,7 @@ from walrusmq.broker.settings.value_types import AddressText, Boolean, Choice, I
 from walrusmq.cli import main
 from walrusmq.client import BrokerError
 from walrusmq.protocol.errors import InvalidConfig
-from walrusmq.testing.local_broker import LocalBroker
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 
 def variable(name):

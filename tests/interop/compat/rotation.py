@@ -25,7 +25,7 @@ from support.processes.clusters import ClusterOfProcesses
 from support.processes.patient_nodes import patient_cluster
 from support.timing.long_leases import LONG_LEASES
 
-from walrusmq.cli.rollover import TIMEOUT_MS, refused_rollovers
+from walrusmq.cli.topics.rollover import TIMEOUT_MS, refused_rollovers
 from walrusmq.client import Admin
 from walrusmq.metrics.kafka_names import GROUP_GENERATION
 

@@ -74,8 +74,8 @@ class TimedWorld(BrokerWorld):
 
     def turmoil(self) -> None:
         with (
-            patch("walrusmq.client.reader.monotonic", self.clients.monotonic),
-            patch("walrusmq.client.producer.time", lambda: self.clients.now_ms() / 1000),
+            patch("walrusmq.client.consumer.reader.monotonic", self.clients.monotonic),
+            patch("walrusmq.client.producer.producer.time", lambda: self.clients.now_ms() / 1000),
         ):
             test = self.spawn(self._test(self))
             self.run_until(lambda: not test.done(), "the test ends")

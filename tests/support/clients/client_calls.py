@@ -8,7 +8,7 @@ from typing import Any
 
 from walrusmq import Acl, AclFilter
 from walrusmq.client import Admin, Consumer, Producer, TopicPartition
-from walrusmq.client.share_consumer import ShareConsumer
+from walrusmq.client.share.consumer import ShareConsumer
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
 TIMEOUT_MS = 6000

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from textwrap import indent
 from typing import Any, NamedTuple
 
-from walrusmq.client.loop_exits import WatchedLoop
+from walrusmq.client.consumer.loop_exits import WatchedLoop
 
 # A line BODY stands for the next piece. For a blocking program, ``async`` and ``await`` are removed.
 BREAKS = (

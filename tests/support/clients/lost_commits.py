@@ -11,7 +11,7 @@ import pytest
 from walrusmq.client import (
     ConnectError,
 )
-from walrusmq.client.connection import Connection
+from walrusmq.client.network.connection import Connection
 from walrusmq.protocol.messages.end_txn import EndTxnRequest
 
 

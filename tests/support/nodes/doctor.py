@@ -9,7 +9,7 @@ from support.nodes.live_events import watching
 from support.waiting import PATIENCE_S
 
 from walrusmq.broker.node import Node
-from walrusmq.cli.doctor import diagnose
+from walrusmq.cli.doctor.command import diagnose
 from walrusmq.findings.finding import Finding, Verdict
 
 

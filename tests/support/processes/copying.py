@@ -11,7 +11,7 @@ import pytest
 
 from walrusmq import client
 from walrusmq.blocking import Admin
-from walrusmq.cli.transfer.sides import Side
+from walrusmq.cli.copy.sides import Side
 from walrusmq.client import TopicPartition
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 

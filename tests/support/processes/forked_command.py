@@ -20,17 +20,18 @@ from pathlib import Path
 from support.waiting import PATIENCE_S
 
 from walrusmq.broker import node
-from walrusmq.cli import main, serve
+from walrusmq.cli import main
+from walrusmq.cli.serve import command as serve
 
 #: Windows can't fork. There the process starts afresh, and ignores the list below.
 _CONTEXT = multiprocessing.get_context("forkserver" if hasattr(os, "fork") else "spawn")
 _CONTEXT.set_forkserver_preload(
     [
-        "walrusmq.cli.serve",
+        "walrusmq.cli.serve.command",
         "walrusmq.broker.node",
         "walrusmq.broker.cluster.multi_node",
         "walrusmq.broker.groups.coordinator",
-        "walrusmq.client.share_consumer",
+        "walrusmq.client.share.consumer",
         "prometheus_client",
     ]
 )

@@ -9,7 +9,7 @@ import psutil
 import pytest
 
 from walrusmq.testing import Broker
-from walrusmq.testing.child import _children
+from walrusmq.testing.process.child import _children
 
 
 def kit_process() -> psutil.Process:
@@ -28,6 +28,6 @@ def keep_data_in(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def _is_the_kits(process: psutil.Process) -> bool:
     try:
-        return "walrusmq.testing.child_main" in " ".join(process.cmdline())
+        return "walrusmq.testing.process.child_main" in " ".join(process.cmdline())
     except psutil.NoSuchProcess:
         return False

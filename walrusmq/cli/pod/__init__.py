@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import click
 
-from walrusmq.cli.commands import Group
+from walrusmq.cli.parsing.commands import Group
 from walrusmq.cli.pod import jobs, node
 
 

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Command, Failed, tell
-from walrusmq.cli.topics import delete_scratch
+from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.parsing.commands import Command, Failed, tell
+from walrusmq.cli.topics.command import delete_scratch
 
 if TYPE_CHECKING:
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin.admin import Admin
 
 RETRY_S = 1.0
 """The pause between retries. Their number has no limit here, because the chart sets a deadline for each job."""
@@ -30,9 +30,9 @@ async def scale_down(stateful_set: str, wanted: int, pods: int, bootstrap: str) 
     """Remove the nodes of all but the first WANTED pods, once they have moved their records away."""
     if pods <= wanted:  # don't connect, since this upgrade may be the cure for a cluster that is down
         return
-    from walrusmq.cli.node import RESPONSE_TIMEOUT_MS, remove_node
-    from walrusmq.cli.nodes import walrusmq_nodes
-    from walrusmq.client.admin import Admin
+    from walrusmq.cli.nodes.command import RESPONSE_TIMEOUT_MS, remove_node
+    from walrusmq.cli.nodes.listing import walrusmq_nodes
+    from walrusmq.client.admin.admin import Admin
     from walrusmq.findings.cluster import UP
     from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
@@ -72,7 +72,7 @@ def _ordinal(stateful_set: str, host: str) -> int:
 @bootstrap_option
 async def provision(topics: list[dict[str, Any]], pods: int, bootstrap: str) -> None:
     """Create or update TOPICS, the chart's provisioning.topics as JSON."""
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin.admin import Admin
 
     await _wait_for_nodes(bootstrap, pods)
     async with Admin(bootstrap) as admin:
@@ -81,8 +81,8 @@ async def provision(topics: list[dict[str, Any]], pods: int, bootstrap: str) -> 
 
 
 async def _provision(topic: dict[str, Any], admin: Admin) -> None:
-    from walrusmq.cli.topics import plain_value
-    from walrusmq.client.admin import CLUSTER_DEFAULT
+    from walrusmq.cli.topics.command import plain_value
+    from walrusmq.client.admin.admin import CLUSTER_DEFAULT
 
     name = topic["name"]
     partitions = topic.get("partitions", CLUSTER_DEFAULT)
@@ -106,8 +106,8 @@ async def _provision(topic: dict[str, Any], admin: Admin) -> None:
 
 
 async def _wait_for_nodes(bootstrap: str, count: int) -> None:
-    from walrusmq.cli.nodes import walrusmq_nodes
-    from walrusmq.client.admin import Admin
+    from walrusmq.cli.nodes.listing import walrusmq_nodes
+    from walrusmq.client.admin.admin import Admin
     from walrusmq.client.errors import ConnectError
 
     while True:
@@ -126,9 +126,9 @@ async def _wait_for_nodes(bootstrap: str, count: int) -> None:
 @bootstrap_option
 async def round_trip(bootstrap: str) -> None:
     """Send a record to a temporary topic, and read it back."""
-    from walrusmq.client.admin import Admin
-    from walrusmq.client.consumer import Consumer
-    from walrusmq.client.producer import Producer
+    from walrusmq.client.admin.admin import Admin
+    from walrusmq.client.consumer.consumer import Consumer
+    from walrusmq.client.producer.producer import Producer
 
     topic = f"helm-test-{secrets.token_hex(4)}"
     value = secrets.token_bytes(16)

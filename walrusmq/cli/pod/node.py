@@ -14,7 +14,7 @@ from typing import NoReturn
 import click
 
 from walrusmq.cli import REMOVED
-from walrusmq.cli.commands import Command, Failed, tell
+from walrusmq.cli.parsing.commands import Command, Failed, tell
 from walrusmq.runtime import shared_files
 from walrusmq.runtime.signals import capture_stop_signals
 from walrusmq.runtime.tls.certificate import host_names
@@ -70,7 +70,7 @@ def serve(name: str, namespace: str, pods: int, zone: str | None, machine: str |
     Kubernetes restarts a container whatever its exit code. So if the node is removed, the pod idles. If a pod starts
     with the volume of a removed node, it sets the files aside, and joins as a new node.
     """
-    from walrusmq.cli import serve as plain
+    from walrusmq.cli.serve import command as plain
 
     if not re.fullmatch(r".+-[0-9]+", name):
         raise Failed(f"{name} isn't the name of a StatefulSet's pod: it must end with a number")

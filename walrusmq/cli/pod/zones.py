@@ -12,7 +12,7 @@ from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from urllib.parse import quote
 
-from walrusmq.cli.commands import tell
+from walrusmq.cli.parsing.commands import tell
 from walrusmq.runtime.backoff import doubling_pauses_s
 
 ACCOUNT_FOLDER = Path("/var/run/secrets/kubernetes.io/serviceaccount")

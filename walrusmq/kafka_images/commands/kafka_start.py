@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from walrusmq.cli.commands import Failed, Group, command, tell
+from walrusmq.cli.parsing.commands import Failed, Group, command, tell
 from walrusmq.kafka_images.service_command import BITNAMI_FILE, BITNAMI_VARIABLES, COMMAND_VARIABLE, STAND_IN
 
 if TYPE_CHECKING:

@@ -15,9 +15,9 @@ from typing import Any
 import click
 from click.exceptions import Exit
 
-from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, Group, command, report, tell
-from walrusmq.cli.topics import config_option, existing
+from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.parsing.commands import Failed, Group, command, report, tell
+from walrusmq.cli.topics.command import config_option, existing
 from walrusmq.kafka_images.commands.kafka_start import kafka_server_start, kafka_storage
 from walrusmq.runtime.dialing import dial_blocking
 
@@ -54,7 +54,7 @@ async def kafka_topics(
     lists: bool, creates: bool, describes: bool, topic: str | None, bootstrap: str, **new: Any
 ) -> None:
     """List, create or describe topics. This is WalrusMQ: `walrusmq topics` does more."""
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin.admin import Admin
 
     if [lists, creates, describes].count(True) != 1 or (topic is None and creates):
         raise click.UsageError("give one of --list, --describe and --create --topic NAME")
@@ -71,7 +71,7 @@ async def kafka_topics(
 
 
 async def _describe(bootstrap: str, name: str | None) -> None:
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
         topics = await admin.describe_topics() if name is None else [await existing(admin, name)]
@@ -98,7 +98,7 @@ async def _create(
     if_not_exists: bool,
     config: dict[str, str],
 ) -> None:
-    from walrusmq.client.admin import CLUSTER_DEFAULT, Admin
+    from walrusmq.client.admin.admin import CLUSTER_DEFAULT, Admin
     from walrusmq.client.errors import BrokerError
     from walrusmq.protocol.error_codes import ErrorCode
 
@@ -121,7 +121,7 @@ async def _create(
 @_server_option
 async def kafka_broker_api_versions(bootstrap: str) -> None:
     """Print the brokers. This is WalrusMQ's stand-in for health checks: it leaves the versions out."""
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
         for node in (await admin.describe_cluster()).nodes:
@@ -137,7 +137,7 @@ def kafka_cluster() -> None:
 @_server_option
 async def cluster_id(bootstrap: str) -> None:
     """Print the cluster's id."""
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
         tell(f"Cluster ID: {(await admin.describe_cluster()).cluster_id}")
@@ -149,7 +149,7 @@ async def cluster_id(bootstrap: str) -> None:
 @_server_option
 async def kafka_metadata_quorum(action: str, status: bool, bootstrap: str) -> None:
     """Print the state of the metadata log. This is WalrusMQ's stand-in for health checks."""
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin.admin import Admin
     from walrusmq.client.errors import check
     from walrusmq.protocol.messages.describe_quorum import DescribeQuorumRequest, RequestedPartition, RequestedTopic
 
@@ -185,7 +185,7 @@ def cub() -> None:
 @_server_option
 async def kafka_ready(brokers: int, timeout_s: int, bootstrap: str) -> None:
     """Wait until the cluster has that many brokers."""
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin.admin import Admin
     from walrusmq.client.errors import ClientError
 
     why = "no broker has answered"

@@ -18,8 +18,8 @@ from walrusmq.testing.crashes.inputs import BATCH_RECORDS, Inputs, whole_batches
 from walrusmq.testing.crashes.options import Options, input_number
 from walrusmq.testing.crashes.status import Moment, Status
 from walrusmq.testing.errors import Unreachable
-from walrusmq.testing.handles import Handle
-from walrusmq.testing.unpatched import running_library, sleep
+from walrusmq.testing.process.handles import Handle
+from walrusmq.testing.process.unpatched import running_library, sleep
 
 __tracebackhide__ = True
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
+from walrusmq.testing.at_least_once.fixes import PAGE, START_AT_EARLIEST, Fix, early_commit_fix
 from walrusmq.testing.crashes.status import Moment, Position, Status
-from walrusmq.testing.fixes import PAGE, START_AT_EARLIEST, Fix, early_commit_fix
 
 SHOWN_INPUTS = 10
 SHOWN_LINES = 20

@@ -10,12 +10,12 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.runtime.system.process_tree import ProcessTree
-from walrusmq.testing.aims import api_name, fetch_offsets, groups_of, partitions_of
-from walrusmq.testing.commits import Commits
+from walrusmq.testing.at_least_once.commits import Commits
+from walrusmq.testing.at_least_once.fixes import library_of
+from walrusmq.testing.at_least_once.held_output import HeldOutput
 from walrusmq.testing.crashes.status import Behaviour, Moment
-from walrusmq.testing.faults import Handler
-from walrusmq.testing.fixes import library_of
-from walrusmq.testing.held_output import HeldOutput
+from walrusmq.testing.faults.aims import api_name, fetch_offsets, groups_of, partitions_of
+from walrusmq.testing.faults.injection import Handler
 
 
 class ServiceRun:

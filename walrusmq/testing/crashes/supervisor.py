@@ -16,13 +16,13 @@ from walrusmq.broker.server.connection import Connection
 from walrusmq.runtime.guarded_command import guarding
 from walrusmq.runtime.system import system
 from walrusmq.runtime.system.process_tree import ProcessTree
-from walrusmq.testing.contents import OWN_CLIENT_ID
+from walrusmq.testing.at_least_once.held_output import HeldOutput
 from walrusmq.testing.crashes.service_run import ServiceRun
 from walrusmq.testing.crashes.status import Behaviour, Command, Moment, Position, Status
-from walrusmq.testing.faults import Handler
-from walrusmq.testing.held_output import HeldOutput
-from walrusmq.testing.readers import Watchable
+from walrusmq.testing.faults.injection import Handler
 from walrusmq.testing.results import Member
+from walrusmq.testing.state.contents import OWN_CLIENT_ID
+from walrusmq.testing.state.readers import Watchable
 
 if TYPE_CHECKING:
     from walrusmq.client import Producer

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from walrusmq.testing.reserved_ports import ReservedPorts
+from walrusmq.testing.nodes.reserved_ports import ReservedPorts
 from walrusmq.testing.without_docker import needs_docker
 
 #: The host that Docker reports for a local engine. Tests' certificates are made for this name.

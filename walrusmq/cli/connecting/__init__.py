@@ -1,0 +1,1 @@
+"""How a command finds a cluster and its schema registry, and logs in. Begin with ``bootstrap``."""

@@ -1,0 +1,199 @@
+"""Chooses the schema registry for a command: the registry in ``--schema-registry``, or the cluster's own."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from walrusmq.cli.parsing.commands import Failed, Option
+from walrusmq.runtime.saved_text import unquoted
+
+if TYPE_CHECKING:
+    from walrusmq.client.registry.registry import SchemaRegistry
+
+URL_VARIABLE = "SCHEMA_REGISTRY_URL"
+PASSWORD_VARIABLE = "SCHEMA_REGISTRY_PASSWORD"
+URL_CONFIG = "schema.registry.listener"
+"""A node has this config while its registry listens."""
+FINDING_TIMEOUT_MS = 3_000
+_GIVEN = "walrusmq.registry"
+_OPTIONS = {
+    "--registry-user": ("NAME", "Log in to the registry as this user."),
+    "--registry-password-file": ("FILE", f"A file with the password. Default: {PASSWORD_VARIABLE}, or ask for it."),
+    "--registry-token-file": ("FILE", "Log in with the bearer token in this file."),
+    "--registry-tls-ca": ("FILE", "Trust this CA."),
+    "--registry-tls-certificate": ("FILE", "Present this certificate."),
+    "--registry-tls-key": ("FILE", "The certificate's private key, if it is in a separate file."),
+}
+
+
+def registry_options(default: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Add ``--schema-registry``, and the options for its login and TLS. `named_registry` reads them."""
+    options = {"--schema-registry": ("URL,...", f"The registry's URL. Default: {default}."), **_OPTIONS}
+
+    def add(function: Callable[..., Any]) -> Callable[..., Any]:
+        for flag, (metavar, meaning) in reversed(options.items()):
+            shared: dict[str, Any] = {"cls": Option, "expose_value": False, "callback": _store_in_context}
+            function = click.option(flag, section="Schema registry", metavar=metavar, help=meaning, **shared)(function)
+        return function
+
+    return add
+
+
+def _store_in_context(ctx: click.Context, option: click.Parameter, value: str | None) -> None:
+    if value is not None:
+        ctx.meta.setdefault(_GIVEN, {})[str(option.name).removeprefix("registry_")] = unquoted(value)
+
+
+def _given() -> dict[str, str]:
+    given: dict[str, str] = click.get_current_context().meta.get(_GIVEN, {})
+    return given
+
+
+def has_registry_options() -> bool:
+    """Whether the command line has any of `registry_options`."""
+    return bool(_given())
+
+
+def named_url() -> str | None:
+    """The URL from ``--schema-registry``, or else from SCHEMA_REGISTRY_URL."""
+    return _given().get("schema_registry", unquoted(os.environ.get(URL_VARIABLE, "")) or None)
+
+
+def named_registry(urls: str) -> SchemaRegistry:
+    """The client for these URLs.
+
+    The brokers' credentials are never sent to these URLs, which may belong to a third party.
+    """
+    return _client(urls, _security(urls))
+
+
+def _client(urls: str, arguments: dict[str, Any]) -> SchemaRegistry:
+    from walrusmq.client.registry.registry import SchemaRegistry
+
+    try:
+        return SchemaRegistry(urls, **arguments)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+
+
+def _security(urls: str) -> dict[str, Any]:
+    """Convert the registry's login and TLS options into arguments for `SchemaRegistry`."""
+    from walrusmq.cli.connecting.credentials import login_of, secret_in, tls_context_of
+
+    given = _given()
+    found: dict[str, Any] = {}
+    if files := {f"ssl.{name[4:]}.location": path for name, path in given.items() if name.startswith("tls_")}:
+        if "http://" in urls.lower():
+            raise click.UsageError("the options for the registry's TLS need a URL that begins with https://")
+        found["ssl_context"] = tls_context_of(files)
+    if "token_file" in given:
+        found["token"] = secret_in(given["token_file"], "--registry-token-file")
+    if "password_file" in given:
+        found["password"] = secret_in(given["password_file"], "--registry-password-file")
+    if "user" in given:
+        found["username"] = given["user"]
+        if "password" not in found:
+            try:
+                found["password"] = login_of({"sasl.username": given["user"]}, None, None, PASSWORD_VARIABLE).password
+            except Failed as error:
+                raise Failed(error.message.replace("--password-file", "--registry-password-file")) from None
+    return found
+
+
+async def own_registry(bootstrap: str) -> SchemaRegistry | None:
+    """Find the cluster's own registry, and connect with the brokers' credentials and TLS.
+
+    Returns None if there is no registry, or if the user may not read the nodes' configs. Raises RegistryError if the
+    announced port doesn't answer, or belongs to another cluster.
+    """
+    from walrusmq.client.registry.registry import RegistryUnavailable
+
+    cluster_id, urls = await _announced(bootstrap)
+    given = _security(",".join(urls)) if urls else {}
+    for url in urls:
+        try:
+            return await _checked(url, cluster_id, bootstrap, given)
+        except RegistryUnavailable:
+            if url == urls[-1]:
+                raise
+    return None
+
+
+async def _checked(url: str, cluster_id: str | None, bootstrap: str, given: dict[str, Any]) -> SchemaRegistry:
+    """Connect to a registry, and check that it belongs to this cluster.
+
+    With a container's mapped ports, the URL may lead to another registry, whose ids mean other schemas.
+    """
+    from walrusmq.client.network.login import SecuredServers
+    from walrusmq.client.registry.http import UNAUTHORIZED
+    from walrusmq.client.registry.registry import RegistryError
+
+    context, login = (bootstrap.ssl_context, bootstrap.login) if isinstance(bootstrap, SecuredServers) else (None, None)
+    arguments = {"ssl_context": context, **given}
+    try:
+        found = await _client(url, {**arguments, "request_timeout_ms": FINDING_TIMEOUT_MS}).cluster_id()
+    except RegistryError as error:
+        if error.status != UNAUTHORIZED or login is None or given.keys() & {"username", "token"}:
+            raise
+        if login.mechanism.startswith("SCRAM") and not url.startswith("https:"):
+            raise RegistryError(f"{url} has no TLS, so it gets a password only with --registry-user") from None
+        user = {"username": login.username, "password": login.password}
+        arguments |= user if login.tokens is None else {"token": login.tokens}
+        found = await _client(url, arguments).cluster_id()
+    if found != cluster_id:
+        raise RegistryError(f"the schema registry at {url} belongs to another cluster")
+    return _client(url, arguments)
+
+
+async def _announced(bootstrap: str) -> tuple[str | None, list[str]]:
+    """The cluster's id, and the URLs of its nodes' registries, at the hosts where we reach these nodes."""
+    import asyncio
+    from urllib.parse import urlsplit
+
+    from walrusmq.client import BrokerError, ConnectError, Timeout
+    from walrusmq.client.configs import BROKER, configs_in, describe_request
+    from walrusmq.client.metadata import Node
+    from walrusmq.client.network.cluster import Cluster
+    from walrusmq.runtime.address import address_text
+
+    async def url_of(node: Node) -> str | None:
+        request = describe_request(BROKER, str(node.node_id), [URL_CONFIG])
+        try:
+            config = configs_in(await cluster.ask_node(node.node_id, request), "finding the registry").get(URL_CONFIG)
+        except (BrokerError, ConnectError, Timeout):  # the node is down, or we may not read its configs
+            return None
+        url = urlsplit(config.value if config and config.value else "")
+        return f"{url.scheme}://{address_text(node.host, url.port)}" if url.port else None
+
+    cluster = Cluster(bootstrap, request_timeout_ms=FINDING_TIMEOUT_MS, client_id="walrusmq", ssl_context=None)
+    await cluster.start()
+    try:
+        urls = await asyncio.gather(*map(url_of, list(cluster.metadata.nodes.values())))
+        return cluster.metadata.cluster_id, [url for url in urls if url]
+    finally:
+        await cluster.close()
+
+
+async def needed_registry(bootstrap: str) -> SchemaRegistry:
+    """The registry that is named, or else the cluster's own. Raises Failed and RegistryError."""
+    registry = await own_registry(bootstrap) if (url := named_url()) is None else named_registry(url)
+    if registry is None:
+        raise Failed("the brokers name no schema registry: add --schema-registry URL, or serve with --schema-registry")
+    return registry
+
+
+@contextmanager
+def schema_errors() -> Iterator[None]:
+    """Report an invalid schema, or a library that is missing, without a traceback."""
+    from walrusmq.schemas.formats import MissingExtra
+    from walrusmq.schemas.schema import InvalidSchema
+
+    try:
+        yield
+    except (InvalidSchema, MissingExtra) as error:
+        raise Failed(str(error)) from None

@@ -1,0 +1,1 @@
+"""``walrusmq consume``: filters records, prints them, and commits what was printed."""

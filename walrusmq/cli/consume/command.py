@@ -1,0 +1,632 @@
+"""``walrusmq consume``: print the records of topics."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import AsyncIterator, Coroutine, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import click
+
+from walrusmq.cli import FAILED
+from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.connecting.registries import has_registry_options, needed_registry, registry_options
+from walrusmq.cli.consume.record_filter import RecordFilter
+from walrusmq.cli.consume.record_lines import FIELDS, Line, formatted, json_line, visible
+from walrusmq.cli.consume.record_output import LEAVING_READER_S, Printer, is_terminal, usual_line
+from walrusmq.cli.consume.share_worker import consume_shared
+from walrusmq.cli.parsing.commands import Failed, Option, command, count, report, tell
+from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, parse_moment
+from walrusmq.cli.parsing.moments import EXAMPLES as MOMENTS
+from walrusmq.cli.records.record_schemas import DecodingLine
+from walrusmq.cli.topics.command import existing
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from walrusmq.client import Admin, Consumer, Record, TopicPartition
+    from walrusmq.client.admin.admin import Segment
+    from walrusmq.client.consumer.isolation import IsolationLevel
+
+CHECK_INTERVAL_S = 0.5
+"""How often to check for changed leaders, a closed output pipe, and offsets that are due to be committed."""
+COMMIT_INTERVAL_S = 5.0
+STUCK_AFTER_S = 2.0
+"""If a partition makes no progress for this long, check whether the nodes that hold its next record are up."""
+STORE_WAIT_S = 25.0
+"""Records in the object store are skipped only after this long without progress. It is below the consumer's timeout."""
+STORE_IS_LATE = "the object store is slow, or can't be read (see `walrusmq doctor`)"
+NEW_PARTITIONS_S = 5.0
+"""With --follow: how often to look for partitions that were added."""
+UNREACHABLE_TIMEOUT_MS = 30_000
+"""Without --follow: how long the command waits for unreachable brokers."""
+MAX_EXAMPLE_BYTES = 40
+"""How much of a key a message shows."""
+MAX_OFFSET = 2**63 - 1
+BEGIN = "Where to begin"
+OUTPUT = "What to print"
+EXAMPLES = """
+    walrusmq consume orders                          # all records, then stop
+    walrusmq consume orders --follow --since 10m     # the last ten minutes, then new records
+    walrusmq consume orders --since 9:00 --until 9:05 --key ada
+    walrusmq consume orders --group billing -f       # resume from the group's committed offsets
+    walrusmq consume jobs --share-group workers -f   # take records as from a queue
+    walrusmq consume orders --json | jq .value
+    walrusmq consume orders --format '{offset} {key}={value}'
+"""
+
+
+class Start(NamedTuple):
+    """Where to begin in each partition: not before an offset, and at most this many records before the end."""
+
+    offset: int | None = None
+    last: int | None = None
+
+
+def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> tuple[tuple[str, bytes | None], ...]:
+    parts = [text.partition("=") for text in texts]
+    if not all(name for name, _, _ in parts):
+        raise click.BadParameter("a header needs a name, as in source=web")
+    return tuple((name, os.fsencode(value) if has_value else None) for name, has_value, value in parts)
+
+
+def _since(_: click.Context, __: click.Parameter, text: str | None) -> datetime | None:
+    try:
+        return None if text is None else parse_moment(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+def _start(_: click.Context, __: click.Parameter, text: str | None) -> Start | None:
+    if text is None:
+        return None
+    if (word := text.strip().lower()) in FIRST_WORDS + END_WORDS:
+        return Start() if word in FIRST_WORDS else Start(last=0)
+    with contextlib.suppress(ValueError):
+        if abs(number := int(text)) <= MAX_OFFSET:
+            return Start(offset=number) if number >= 0 else Start(last=-number)
+    raise click.BadParameter(f"{text!r} isn't an offset, beginning or end: for a time, use --since")
+
+
+def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line | None:
+    try:
+        return None if template is None else formatted(template, is_for_terminal=is_terminal())
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+@command("consume", examples=EXAMPLES)
+@click.argument("topics", metavar="TOPIC...", nargs=-1, required=True)
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new records until Ctrl-C.")
+@click.option("-n", "--max", "most", type=click.IntRange(1), metavar="N", help="Stop after N records.")
+@click.option("-g", "--group", help="Read as a member of this consumer group, and commit what was printed.")
+@click.option(
+    "--share-group", metavar="GROUP", help="Read as a member of this share group, and acknowledge the printed records."
+)
+@click.option(
+    "--from-beginning",
+    cls=Option,
+    section=BEGIN,
+    is_flag=True,
+    help="Start at the oldest record. This is the default, except for a new share group.",
+)
+@click.option("--since", cls=Option, section=BEGIN, callback=_since, metavar="TIME", help=f"Such as {MOMENTS}.")
+@click.option(
+    "--last",
+    cls=Option,
+    section=BEGIN,
+    type=click.IntRange(0),
+    metavar="N",
+    help="Start N records before the end of each partition.",
+)
+@click.option(
+    "-o",
+    "--offset",
+    "start",
+    cls=Option,
+    section=BEGIN,
+    callback=_start,
+    metavar="N",
+    help="Start at this offset in each partition, or at `beginning` or `end`.",
+)
+@click.option("-p", "--partition", cls=Option, section=BEGIN, type=int, metavar="N", help="Read only this partition.")
+@click.option(
+    "--until", cls=Option, section=OUTPUT, callback=_since, metavar="TIME", help="Stop each partition at this time."
+)
+@click.option("-k", "--key", cls=Option, section=OUTPUT, help="Print only the records with this key, as it is printed.")
+@click.option(
+    "-H",
+    "--header",
+    "headers",
+    cls=Option,
+    section=OUTPUT,
+    multiple=True,
+    callback=_headers,
+    metavar="NAME[=VALUE]",
+    help="Print only the records with this header. If repeated, all must match.",
+)
+@click.option(
+    "--uncommitted",
+    cls=Option,
+    section=OUTPUT,
+    is_flag=True,
+    help="Also print the records of open and aborted transactions.",
+)
+@click.option("--json", "line", cls=Option, section=OUTPUT, flag_value=json_line, help="One JSON object per line.")
+@click.option(
+    "--format",
+    "template",
+    cls=Option,
+    section=OUTPUT,
+    callback=_line,
+    help=f"A template. Put fields in braces: {', '.join(FIELDS)}. kcat's %k and %s work too.",
+)
+@click.option(
+    "--decode/--raw",
+    cls=Option,
+    section=OUTPUT,
+    default=None,
+    help="Decode records that name a schema. This is the default if the cluster has a registry and --json is off.",
+)
+@registry_options("the cluster's own, but --decode prefers SCHEMA_REGISTRY_URL")
+@bootstrap_option
+async def consume(
+    topics: tuple[str, ...],
+    follow: bool,
+    most: int | None,
+    group: str | None,
+    share_group: str | None,
+    from_beginning: bool,
+    since: datetime | None,
+    last: int | None,
+    start: Start | None,
+    partition: int | None,
+    until: datetime | None,
+    key: str | None,
+    headers: tuple[tuple[str, bytes | None], ...],
+    uncommitted: bool,
+    line: Line | None,
+    template: Line | None,
+    decode: bool | None,
+    bootstrap: str,
+) -> int:
+    """Print the records of topics.
+
+    On a terminal, it prints each record's partition, offset, key, value and headers. In a pipe, it prints only values.
+    """
+    from walrusmq.client import Admin
+    from walrusmq.client.consumer.group.assignors import ASSIGNORS
+
+    if formats := [topic for topic in topics if "%" in topic or "{" in topic]:
+        raise click.UsageError(f"{formats[0]!r} isn't a topic: -f means --follow here, and a format needs --format")
+
+    is_filtered = key is not None or bool(headers)
+    if (is_filtered or until is not None) and (group is not None or share_group is not None):
+        raise click.UsageError("a group reads every record: --until, --key and --header work only without one")
+    if until is not None and follow:
+        raise click.UsageError("choose one: --until or --follow")
+    if until is not None and since is not None and until <= since:
+        raise click.UsageError("--until must be later than --since")
+
+    line = template or line or usual_line()
+    if decode is not False and (decode or has_registry_options()):
+        line = DecodingLine(line, bootstrap, await needed_registry(bootstrap))
+    elif decode is None and line is not json_line:
+        line = DecodingLine(line, bootstrap, None)
+
+    if share_group is not None:
+        if uncommitted or any(option is not None for option in (group, partition, last, start, since)):
+            raise click.UsageError(
+                "--share-group goes only with --from-beginning, --follow, --max, --json and --format"
+            )
+        if not share_group.strip():
+            raise click.UsageError("--share-group needs a name")
+        return await consume_shared(
+            bootstrap,
+            topics,
+            share_group,
+            line,
+            most=most,
+            follows=follow,
+            from_beginning=from_beginning,
+            unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS,
+        )
+
+    if group is not None and (partition is not None or last is not None or start is not None or since is not None):
+        raise click.UsageError("a group resumes from its committed offsets: `walrusmq groups reset` moves them")
+    starts = [name for name, given in (("--since", since), ("--last", last), ("--offset", start)) if given is not None]
+    if from_beginning and starts:
+        raise click.UsageError(f"choose one: --from-beginning or {starts[0]}")
+    if len(starts) > 1:
+        click.echo(f"With {' and '.join(starts)}, each partition begins at whichever comes last.", err=True)
+
+    start = start or Start()
+    if last is not None and (start.last is None or last < start.last):
+        start = start._replace(last=last)
+
+    wanted = None
+    if is_filtered:
+        decoder = line if isinstance(line, DecodingLine) else DecodingLine(line, bootstrap, None)
+        wanted = RecordFilter(key, headers, decoder=None if decode is False else decoder)
+
+    printer = Printer(line, group)
+    isolation: IsolationLevel = "read_uncommitted" if uncommitted else "read_committed"
+    settings: dict[str, Any] = {"auto_offset_reset": since or "earliest", "isolation_level": isolation}
+    if group is not None:  # a member offers every assignor, so that one matches those of the other members
+        settings["assignors"] = tuple(ASSIGNORS)
+    if not follow:
+        settings["unreachable_timeout_ms"] = UNREACHABLE_TIMEOUT_MS
+    async with Admin(bootstrap) as admin:
+        partitions = Partitions(admin, topics, partition, start, isolation, until)
+        await partitions.refresh()
+        if group is not None and partitions.offline and not follow:
+            raise Failed("a group can't skip partitions: read the others without --group, or wait with --follow")
+        try:
+            async with printer.consuming(bootstrap, *(() if group is None else topics), **settings) as consumer:
+                reading = ConsumeRun(consumer, printer, partitions, follows=follow, is_in_group=group is not None)
+                await reading.run(most, wanted)
+                ends = reading.ends
+        except BrokenPipeError:
+            if group is not None and printer.output.written_bytes:
+                report(Failed(f"the pipe closed early, so group {group} gets records again: --max N takes only some"))
+            raise
+        if not (follow or uncommitted or partitions.is_incomplete) and most is None and until is None:
+            await partitions.report_held_back(ends)
+
+    if wanted is not None and not follow:
+        _explain_matches(wanted, start.last)
+    return FAILED if partitions.is_incomplete and not follow else 0
+
+
+def _explain_matches(wanted: RecordFilter, last: int | None) -> None:
+    """Say why a filter may have found less than the user expects."""
+    if last and wanted.matched < last:
+        searched = f"the last {count(last, 'record')} of each partition"
+        tell(f"The search covered only {searched}. To search all, leave out --last.", err=True)
+
+    if not wanted.matched and wanted.binary_key is not None:
+        example = visible(wanted.binary_key[:MAX_EXAMPLE_BYTES])
+        advice = "Give such a key in that form, or add --schema-registry if it has a schema"
+        tell(f"No key matches. Some aren't text, such as {example}. {advice}.", err=True)
+
+
+class Partitions:
+    """The partitions to read. An unavailable partition is reported, and doesn't block the rest."""
+
+    def __init__(
+        self,
+        admin: Admin,
+        topics: Sequence[str],
+        number: int | None,
+        start: Start,
+        isolation: IsolationLevel,
+        until: datetime | None = None,
+    ) -> None:
+        self._isolation = isolation
+        self._until = until
+        self._admin = admin
+        self._topics = topics
+        self._number = number
+        self._start = start
+        self._ids: dict[str, bytes] = {}
+        self._online: set[TopicPartition] = set()
+        self._original: set[TopicPartition] = set()
+        """The partitions at the command's start. Those that are added later are read from their first record."""
+        self.offline: set[TopicPartition] = set()
+        self._reported: set[tuple[TopicPartition, int]] = set()
+        """The unreadable segments that have been reported, as pairs of partition and segment number."""
+        self.counted_from: dict[TopicPartition, int] = {}
+        """The end offsets from which --last counted back, and those that --until has set."""
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether any records were reported as unreadable."""
+        return bool(self.offline or self._reported)
+
+    async def refresh(self) -> None:
+        """Look up the leaders, and report the partitions whose leader is down.
+
+        Raises Failed for an unknown topic or partition.
+        """
+        from walrusmq.client import TopicPartition
+
+        topics = [await existing(self._admin, name) for name in self._topics]
+        self._ids = {topic.name: topic.topic_id for topic in topics}
+        leaders = {
+            TopicPartition(topic.name, partition.partition): partition.leader
+            for topic in topics
+            for partition in topic.partitions
+            if self._number in (None, partition.partition)
+        }
+        if not leaders:
+            raise Failed(f"there is no partition {self._number}: `walrusmq topics describe` shows them")
+        offline = {where for where, leader in leaders.items() if leader < 0}
+        if names := ", ".join(map(str, sorted(offline - self.offline))):
+            report(Failed(f"can't read {names}: the leader is down (see `walrusmq nodes`)"))
+        self._online = leaders.keys() - offline
+        self.offline = offline
+        self._original = self._original or set(leaders)
+
+    async def assign_added(self, consumer: Consumer) -> None:
+        """Start reading the partitions that the topics have gained."""
+        from walrusmq.client import ClientError
+
+        # The consumer reports outages itself, and waits for a deleted topic to come back.
+        with contextlib.suppress(ClientError, Failed):
+            await self.refresh()
+            await self.assign(consumer)
+
+    async def check_not_deleted(self) -> None:
+        """Raise Failed if a topic has been deleted since `refresh`, even if it was created again."""
+        for name, topic_id in self._ids.items():
+            if (await existing(self._admin, name)).topic_id != topic_id:
+                raise Failed(f"topic {name} was deleted before all of its records were read")
+
+    async def assign(self, consumer: Consumer) -> None:
+        """Start reading the online partitions. A leader that has just died is still listed, so keep checking."""
+        while new := self._online - consumer.assignment():
+            async with _running(self._add(consumer, new)) as adding:
+                while new <= self._online and await _still_runs(adding):
+                    await self.refresh()
+                if adding.done():
+                    adding.result()
+
+    async def _add(self, consumer: Consumer, new: set[TopicPartition]) -> None:
+        offset, last = self._start
+        ends = await consumer.end_offsets(new)  # this also waits for a leader that has just died
+        old = consumer.assignment()
+        if offset is not None and not old and offset > (end := max(ends.values())):
+            raise Failed(f"there is no offset {offset}: the end is at offset {end}")
+
+        if self._until is not None:
+            for topic in {where.topic for where in new}:
+                numbers = [where.partition for where in new if where.topic == topic]
+                found = await self._admin.find_offsets(topic, self._until or "latest", partitions=numbers)
+                self.counted_from |= {where: min(at, ends[where]) for where, at in found.items()}
+                ends |= {where: self.counted_from[where] for where in found}
+
+        await consumer.assign(old | new)
+        if self._start == Start():
+            return
+
+        spans = {where: (consumer.position(where) or 0, end) for where, end in ends.items() if where in self._original}
+        latest = {} if last is None else await self._admin.find_last(spans, last, isolation_level=self._isolation)
+        if last is not None:
+            self.counted_from |= ends
+
+        for where, (first, end) in spans.items():
+            if offset is not None and offset < first:
+                click.echo(f"{where} begins at offset {first}, not {offset}.", err=True)
+            consumer.seek(where, max(first, min(offset or 0, end), latest.get(where, 0)))
+
+    async def report_held_back(self, ends: dict[TopicPartition, int]) -> None:
+        """Report the partitions whose last records weren't printed because a transaction is still open."""
+        from walrusmq.client import ClientError
+
+        held: list[TopicPartition] = []
+        # All records are printed by now, so a leader that has died since mustn't delay the command or fail it.
+        with contextlib.suppress(ClientError, TimeoutError):
+            async with asyncio.timeout(STUCK_AFTER_S):
+                for topic in {where.topic for where in ends}:
+                    numbers = [where.partition for where in ends if where.topic == topic]
+                    found = await self._admin.find_offsets(topic, partitions=numbers)
+                    if later := [where.partition for where, end in found.items() if end > ends[where]]:
+                        stable = await self._admin.find_offsets(
+                            topic, partitions=later, isolation_level="read_committed"
+                        )
+                        held += [where for where, end in stable.items() if end == ends[where]]
+        if names := ", ".join(map(str, sorted(held))):
+            click.echo(
+                f"An open transaction holds back records of {names}: see `walrusmq transactions list`.", err=True
+            )
+
+    async def unreadable(
+        self, positions: dict[TopicPartition, int], *, is_store_late: bool
+    ) -> dict[TopicPartition, int]:
+        """Report the partitions whose next record no live node has. Returns where those records end.
+
+        Records in the object store count only if ``is_store_late``.
+        """
+        from walrusmq.client import TopicPartition
+        from walrusmq.client.admin.offset_queries import find_storage
+
+        alive = {node.node_id for node in (await self._admin.describe_cluster()).nodes}
+        ends = {}
+        for topic in {where.topic for where in positions}:
+            for segment, is_stored in await find_storage(self._admin, topic):
+                where = TopicPartition(topic, segment.partition)
+                end = segment.end_offset
+                if end is None or not segment.first_offset <= positions.get(where, -1) < end:
+                    continue
+
+                may_be_downloading = is_stored or not segment.nodes
+                if alive.isdisjoint(segment.nodes) and (is_store_late or not may_be_downloading):
+                    why = STORE_IS_LATE if may_be_downloading else _nodes_are_down(segment)
+                    self._report(where, positions[where], end, segment, why)
+                    ends[where] = end
+
+        return ends
+
+    def _report(self, where: TopicPartition, first: int, end: int, segment: Segment, why: str) -> None:
+        if (where, segment.number) not in self._reported:
+            self._reported.add((where, segment.number))
+            offsets = f"offset {first}" if end == first + 1 else f"offsets {first} to {end - 1}"
+            report(Failed(f"can't read {offsets} of {where}: {why}"))
+
+
+def _nodes_are_down(segment: Segment) -> str:
+    nodes = " and ".join(f"node {node}" for node in segment.nodes)
+    verb = "is" if len(segment.nodes) == 1 else "are"
+    return f"{nodes} {verb} down (see `walrusmq nodes`)"
+
+
+class ConsumeRun:
+    """One run of the command. One task prints records, and a second task watches the leaders and commits offsets."""
+
+    def __init__(
+        self, consumer: Consumer, printer: Printer, partitions: Partitions, *, follows: bool, is_in_group: bool
+    ) -> None:
+        self._consumer = consumer
+        self._printer = printer
+        self._partitions = partitions
+        self._follows = follows
+        self._is_in_group = is_in_group
+        self._ends: dict[TopicPartition, int] = {}
+        """Without --follow: the offset at which reading stops in each partition."""
+        self._positions: dict[TopicPartition, int] = {}
+        """The positions at the last check for partitions that are stuck."""
+        self._advanced_s = time.monotonic()
+        """When a check last found that any partition had moved, or that the output was busy."""
+
+    @property
+    def ends(self) -> dict[TopicPartition, int]:
+        """Without --follow: where the reading of each partition stops."""
+        return self._ends
+
+    async def run(self, maximum: int | None, wanted: RecordFilter | None = None) -> None:
+        """Print up to this many records, of those that are ``wanted``."""
+        try:
+            if not self._is_in_group:
+                await self._partitions.assign(self._consumer)
+            if not self._follows:
+                ends = await self._consumer.end_offsets(self._consumer.assignment())
+                self._ends = ends | self._partitions.counted_from
+
+            async with _running(self._print(maximum, wanted)) as printing, _running(self._monitor()) as monitoring:
+                done, _ = await asyncio.wait([printing, monitoring], return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    task.result()
+        except asyncio.CancelledError:
+            if not self._follows:
+                raise
+            if (current := asyncio.current_task()) is not None:  # a signal is the normal way to stop following
+                current.uncancel()
+            return
+
+        if self._is_in_group and maximum is None and self._printer.output.written_bytes:
+            await self._printer.output.wait_for_reader()
+            self._printer.output.check_reader(LEAVING_READER_S)
+
+    async def _print(self, left: int | None, wanted: RecordFilter | None) -> None:
+        most = left if wanted is None else None
+        batches = self._consumer.batches(None if most is None else 1) if self._follows else self._until_end(most)
+        async for found in batches:
+            records = found if wanted is None else (await wanted.pick(found))[:left]
+            await self._printer.print(records)
+
+            if left is not None:
+                left -= len(records)
+                if left <= 0:
+                    return
+
+    async def _until_end(self, left: int | None) -> AsyncIterator[list[Record]]:
+        """Yield the records up to the end offsets.
+
+        This uses the faster ``getmany`` while records keep arriving, and then ``read``, which handles rebalances and
+        deleted records.
+        """
+        from walrusmq.client import TopicPartition
+
+        consumer = self._consumer
+        while self._has_more():
+            found = await consumer.getmany(timeout_ms=CHECK_INTERVAL_S * 1000, max_records=left)
+            if not found:
+                break
+            ((where, records),) = found.items()
+            if records[-1].offset >= (end := self._ends.get(where, 0)):
+                requested = [record for record in records if record.offset < end]
+                consumer.seek(where, records[len(requested)].offset)
+                consumer.pause(where)
+                records = requested
+            yield records
+            left = None if left is None else left - len(records)
+        if self._has_more():
+            async for record in consumer.read(until="end"):
+                where = TopicPartition(record.topic, record.partition)
+                if record.offset < self._partitions.counted_from.get(where, MAX_OFFSET):
+                    yield [record]
+            await self._partitions.check_not_deleted()
+
+    def _has_more(self) -> bool:
+        """Whether a partition may have records left.
+
+        An unassigned partition counts, since a rebalance may give it back to this consumer.
+        """
+        assigned = self._consumer.assignment()
+        return any(
+            where not in assigned or (position := self._consumer.position(where)) is None or position < end
+            for where, end in self._ends.items()
+        )
+
+    async def _monitor(self) -> None:
+        from walrusmq.client import ClientError
+
+        loop = asyncio.get_running_loop()
+        committed_at = checked_at = listed_at = loop.time()
+        can_check = True
+        while True:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            self._printer.output.check_reader()
+            if loop.time() - committed_at >= COMMIT_INTERVAL_S:
+                await self._printer.commit()
+                committed_at = loop.time()
+            if self._follows and not self._is_in_group and self._partitions.offline:
+                await self._partitions.refresh()
+                await self._partitions.assign(self._consumer)
+            if self._follows and not self._is_in_group and loop.time() - listed_at >= NEW_PARTITIONS_S:
+                await self._partitions.assign_added(self._consumer)
+                listed_at = loop.time()
+            if can_check and loop.time() - checked_at >= STUCK_AFTER_S:
+                try:
+                    await self._check_stuck()
+                except ClientError as error:
+                    # Stop checking if the broker doesn't support the request. The consumer reports outages itself.
+                    can_check = error.is_retriable
+                checked_at = loop.time()
+
+    async def _check_stuck(self) -> None:
+        """Report unreadable records. Without --follow they are skipped, but never in a consumer group."""
+        consumer = self._consumer
+        before = self._positions
+        self._positions = {where: at for where in consumer.assignment() if (at := consumer.position(where)) is not None}
+        if self._positions != before or self._printer.output.is_writing:
+            self._advanced_s = time.monotonic()
+
+        stuck = {where: at for where, at in self._positions.items() if before.get(where, at) == at}
+        if not self._follows:
+            stuck = {where: at for where, at in stuck.items() if at < self._ends.get(where, 0)}
+        if not stuck or self._printer.output.is_writing:
+            return
+
+        is_store_late = self._follows or time.monotonic() - self._advanced_s >= STORE_WAIT_S
+        unreadable = await self._partitions.unreadable(stuck, is_store_late=is_store_late)
+        for where, end in unreadable.items():
+            if self._follows or where not in consumer.assignment() or consumer.position(where) != stuck[where]:
+                continue
+            if self._is_in_group:
+                self._ends.pop(where, None)
+                consumer.pause(where)
+            else:
+                consumer.seek(where, end)
+                self._positions[where] = end
+
+
+@contextlib.asynccontextmanager
+async def _running(work: Coroutine[Any, Any, None]) -> AsyncIterator[asyncio.Task[None]]:
+    """Run a task that ends with the block."""
+    task = asyncio.create_task(work)
+    try:
+        yield task
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
+        if not task.cancelled():
+            task.exception()  # retrieve the exception, or asyncio would log it
+
+
+async def _still_runs(task: asyncio.Task[None]) -> bool:
+    await asyncio.wait([task], timeout=CHECK_INTERVAL_S)
+    return not task.done()

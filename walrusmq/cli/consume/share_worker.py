@@ -1,0 +1,165 @@
+"""``walrusmq consume --share-group``: print records as a worker of a share group, and accept them."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+from collections import deque
+from collections.abc import Sequence
+from itertools import chain
+from typing import TYPE_CHECKING
+
+from walrusmq.cli import FAILED
+from walrusmq.cli.consume.record_lines import Line
+from walrusmq.cli.consume.record_output import LEAVING_READER_S, Output
+from walrusmq.cli.parsing.commands import Failed, count, report, tell
+from walrusmq.cli.records.record_schemas import DecodingLine
+from walrusmq.cli.topics.command import existing
+
+if TYPE_CHECKING:
+    from walrusmq.client import ShareConsumer, ShareRecord
+
+MAX_RECORDS = 100
+"""How many records are locked at a time. The other workers can't have them meanwhile."""
+IDLE_TIMEOUT_MS = 500
+"""Without --follow, the command ends once the brokers have had nothing for this long."""
+BEGINS_AT_THE_END = "A new share group begins at the end, unless it starts with --from-beginning"
+HAS_BEGUN = "--from-beginning only applies to a new share group"
+
+
+async def consume_shared(
+    bootstrap: str,
+    topics: Sequence[str],
+    group: str,
+    line: Line,
+    *,
+    most: int | None,
+    follows: bool,
+    from_beginning: bool,
+    unreachable_timeout_ms: int,
+) -> int:
+    """Consume as a member of a share group, and return the exit code. Unprinted records are always released."""
+    from walrusmq.client import Admin, ShareConsumer
+
+    async with Admin(bootstrap) as admin:
+        for name in topics:
+            await existing(admin, name)
+        is_new = not await admin.share_group_offsets(group)
+    consumer = ShareConsumer(
+        bootstrap,
+        *topics,
+        group=group,
+        auto_offset_reset="earliest" if from_beginning else None,
+        unreachable_timeout_ms=None if follows else unreachable_timeout_ms,
+    )
+    worker = Worker(consumer, line)
+    async with consumer:
+        try:
+            await worker.run(most, None if follows else IDLE_TIMEOUT_MS)
+        except BrokenPipeError:
+            if worker.output.written_bytes:
+                report(Failed(f"the pipe closed early, so group {group} gets records again: --max N takes only some"))
+            raise
+        except asyncio.CancelledError:
+            if not follows:
+                raise
+            if (current := asyncio.current_task()) is not None:  # a signal is the normal way to stop following
+                current.uncancel()
+    if is_new != from_beginning and not worker.output.written_bytes:
+        why = BEGINS_AT_THE_END if is_new else HAS_BEGUN
+        reset = f"walrusmq groups reset {shlex.quote(group)} --to earliest"
+        tell(f"Group {group} got no records. {why}. `{reset}` moves it back.", err=True)
+    if worker.has_timed_out:
+        await _report_backlog(bootstrap, topics, group)
+
+    return FAILED if worker.has_failed else 0
+
+
+async def _report_backlog(bootstrap: str, topics: Sequence[str], group: str) -> None:
+    """A fetch is also empty while its records are being downloaded, so the queue may only have seemed empty."""
+    from walrusmq.client import Admin
+
+    async with Admin(bootstrap) as admin:
+        positions = await admin.share_group_offsets(group)
+
+    unlocked = 0
+    for partition, position in positions.items():
+        if partition.topic in topics and position.backlog and position.in_flight is not None:
+            unlocked += max(0, position.backlog - position.in_flight)
+
+    if unlocked:
+        records = count(unlocked, "unfinished record")
+        advice = "A slow object store, an open transaction or other workers' locks can delay them: --follow waits"
+        tell(f"No more records arrived in time, but group {group} has {records}. {advice}.", err=True)
+
+
+class Worker:
+    """Prints records, and acknowledges each record once the output's reader has had time to read its line."""
+
+    def __init__(self, consumer: ShareConsumer, line: Line) -> None:
+        self.output = Output()
+        self.has_failed = False
+        self.has_timed_out = False
+        """Whether it has stopped because no more records arrived."""
+        self._consumer = consumer
+        self._format_line = line
+        self._accepting: deque[asyncio.Task[None]] = deque()
+        """One task for each printed batch. The group's limit on record locks bounds their number."""
+        self._unanswered: dict[int, list[ShareRecord]] = {}
+
+    async def run(self, most: int | None, idle_timeout_ms: int | None) -> None:
+        """Print up to ``most`` records, and don't acquire more than that."""
+        left = most
+        try:
+            while left != 0:
+                size = min(left or MAX_RECORDS, MAX_RECORDS)
+                records = await anext(self._consumer.batches(size, idle_timeout_ms=idle_timeout_ms), None)
+                if records is None:
+                    self.has_timed_out = True
+                    return
+
+                self._unanswered[id(records)] = records
+                await self._print(records)
+
+                self._accepting.append(asyncio.create_task(self._accept(records, needs_reader=most is None)))
+                while self._accepting and self._accepting[0].done():
+                    self._accepting.popleft().result()
+                left = None if left is None else left - len(records)
+        finally:
+            outcomes = await asyncio.gather(*self._accepting, return_exceptions=True)
+            for record in chain.from_iterable(self._unanswered.values()):
+                if record.is_held:
+                    self._consumer.put_back(record)
+
+            for outcome in outcomes:
+                if outcome is not None:
+                    raise outcome
+
+    async def _print(self, records: list[ShareRecord]) -> None:
+        if isinstance(self._format_line, DecodingLine):
+            await self._format_line.prepare(records)
+        try:
+            lines = b"".join(self._format_line(record) + b"\n" for record in records)
+        except ValueError as error:
+            raise Failed(str(error)) from None
+        await self.output.write(lines)
+        await self.output.wait_for_reader()
+
+    async def _accept(self, records: list[ShareRecord], *, needs_reader: bool) -> None:
+        """Acknowledge printed records.
+
+        Raises BrokenPipeError if the reader exits first, because programs such as ``head`` discard some of what they
+        read.
+        """
+        from walrusmq.client import NotAcknowledged
+
+        if needs_reader and self.output.is_pipe:
+            await asyncio.sleep(LEAVING_READER_S)
+            self.output.check_reader()
+        for record in self._unanswered.pop(id(records)):
+            self._consumer.accept(record)
+        try:
+            await self._consumer.commit()
+        except NotAcknowledged as error:
+            self.has_failed = True
+            report(Failed(str(error)))

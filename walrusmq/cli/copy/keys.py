@@ -1,0 +1,86 @@
+"""Finds the keys that live on in a compacted partition of the target, although the source has deleted them.
+
+The source keeps a tombstone only for ``delete.retention.ms``. A copy that comes later finds just a gap in the offsets.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator
+
+from walrusmq.cli.copy.sides import Side, SideFailed
+from walrusmq.cli.copy.topics import TopicPair
+from walrusmq.client.consumer.isolation import READ_COMMITTED
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.offsets.lookups import EARLIEST, LATEST
+from walrusmq.protocol.error_codes import ErrorCode
+
+MAX_KEYS_BYTES = 256 << 20
+"""The memory limit for keys.
+
+If a partition has more keys, they are split by hash, and each part is compared in turn.
+"""
+KEY_OVERHEAD_BYTES = 100
+MAX_CATCH_UPS = 3
+"""How many times reading continues to a partition's new end.
+
+Compaction may remove a key's record before we read it, in favour of a record beyond the old end.
+"""
+
+
+async def deleted_keys(source: Side, target: Side, topic: TopicPair, number: int) -> AsyncIterator[list[bytes]]:
+    """Yield the keys that have a value on the target but no record on the source, in lists that fit in memory."""
+    where = TopicPartition(topic.name, number)
+    pending = [(1, 0)]
+
+    while pending:
+        parts, part = pending.pop()
+        live: set[bytes] = set()
+        size_bytes = 0
+        async for key, has_value in _keys(target, where, topic.target_id):
+            if not has_value:
+                live.discard(key)
+            elif key not in live and _hash_part(key, parts) == part:
+                live.add(key)
+                size_bytes += len(key) + KEY_OVERHEAD_BYTES
+
+            if size_bytes > MAX_KEYS_BYTES and len(live) > 1:
+                pending.append((2 * parts, part + parts))
+                parts *= 2
+                live = {kept for kept in live if _hash_part(kept, parts) == part}
+                size_bytes = sum(len(kept) + KEY_OVERHEAD_BYTES for kept in live)
+
+        if live:
+            async for key, _ in _keys(source, where, topic.source_id):
+                live.discard(key)
+            yield sorted(live)
+
+
+def _hash_part(key: bytes, parts: int) -> int:
+    return int.from_bytes(hashlib.blake2b(key, digest_size=8).digest()) % parts if parts > 1 else 0
+
+
+async def _keys(side: Side, where: TopicPartition, topic_id: bytes) -> AsyncIterator[tuple[bytes, bool]]:
+    """Each record's key, and whether it has a value."""
+    position = 0
+    catch_ups = 0
+    while catch_ups <= MAX_CATCH_UPS:
+        start = max(position, (await side.offsets([where], EARLIEST, READ_COMMITTED))[where])
+        end = (await side.offsets([where], LATEST, READ_COMMITTED))[where]
+        if start >= end:
+            return
+
+        try:
+            async for header, batch in side.batches(where, topic_id, start, end, READ_COMMITTED):
+                if batch is not None:
+                    for record in side.records_in(where, batch):
+                        if record.key is not None and record.offset >= start:
+                            yield record.key, record.value is not None
+                position = header.last_offset + 1
+            position = max(position, end)
+            catch_ups = catch_ups + 1
+        except SideFailed as failure:  # retention may have overtaken the reader
+            if failure.code != ErrorCode.OFFSET_OUT_OF_RANGE:
+                raise
+            if (await side.offsets([where], EARLIEST, READ_COMMITTED))[where] <= max(start, position):
+                raise

@@ -1,0 +1,373 @@
+"""Copies the records of one partition exactly once, for ``walrusmq copy``.
+
+Before it writes, a run (one execution of the command) stores a *mark* in the journal: a plan of the next records. All
+runs use the producer id in the partition's marks, and continue its sequence numbers. The batch headers on the target
+therefore show how far the copy has got, and which batches another producer wrote. The broker also rejects a duplicate
+of a killed run's last batch.
+
+Brokers eventually forget producers, so sequence numbers alone can't fence concurrent runs. A run therefore only writes
+under its own mark, and while it holds the journal's lease.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from walrusmq.cli.copy.journal import Journal
+from walrusmq.cli.copy.keys import deleted_keys
+from walrusmq.cli.copy.marks import Key, Mark
+from walrusmq.cli.copy.progress import CopyProgress
+from walrusmq.cli.copy.sides import Side, SideFailed
+from walrusmq.cli.parsing.commands import Failed, count
+from walrusmq.client.admin.offset_queries import find_gaps
+from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
+from walrusmq.client.encoding import FIELDS, NO_HEADERS, RECORD_OVERHEAD_BYTES, Unsent, encode_batch, pack_headers
+from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.offsets.lookups import EARLIEST, LATEST
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.records.compression import Codec
+from walrusmq.protocol.records.header import MAX_SEQUENCE, BatchHeader
+
+if TYPE_CHECKING:
+    from walrusmq.cli.copy.topics import TopicPair
+
+MAX_BATCH_BYTES = 512 << 10
+"""The size limit of a batch before compression. A batch that the target rejects as too large is split in half."""
+MAX_BATCH_RECORDS = 5_000
+"""This also limits the size of a mark."""
+MAX_BYTES_PER_MARK = 64 << 20
+"""A run that resumes reads up to this much of each partition."""
+TOO_LARGE = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE})
+IN_THE_WAY = {
+    ErrorCode.MESSAGE_TOO_LARGE: "raise max.message.bytes",
+    ErrorCode.RECORD_LIST_TOO_LARGE: "raise segment.bytes",
+    ErrorCode.INVALID_TIMESTAMP: "raise message.timestamp.after.max.ms",
+    ErrorCode.INVALID_RECORD: "set cleanup.policy=delete",
+}
+"""Advice for when the target rejects a record.
+
+The source may hold old records that break its topic's current settings, which the target has copied.
+"""
+START_AGAIN = "delete the topic on the target to copy it again"
+SPOILT = "spoilt"
+"""Stored as `Mark.origin` when a target partition has wrong records, and must be deleted and copied again."""
+
+
+def spoilt_in_words(where: TopicPartition) -> str:
+    """Why a partition is `SPOILT`."""
+    return f"{where} on the target has a late batch of an earlier run in place of other records: {START_AGAIN}"
+
+
+class PartitionCopy:
+    """Copies one partition. No batch is sent before the journal has a mark that plans its records."""
+
+    def __init__(
+        self, topic: TopicPair, number: int, source: Side, target: Side, journal: Journal, progress: CopyProgress
+    ) -> None:
+        self.where = TopicPartition(topic.name, number)
+        self.key: Key = topic.key(number)
+        self._topic = topic
+        self._source = source
+        self._target = target
+        self._journal = journal
+        self._progress = progress
+        self._reached = 0
+        self._read_to = 0
+        self._bytes_since_mark = 0
+        self._batch_bytes = MAX_BATCH_BYTES
+        self._has_missed_offsets = False
+        self._is_repairing = False
+        self._may_get_late_batch = False
+
+    @property
+    def _mark(self) -> Mark:
+        return self._journal.chains[self.key].last
+
+    @property
+    def target_end(self) -> int:
+        """The offset after the last record that is known to have arrived."""
+        return max(self._reached, self._mark.target_offset)
+
+    @property
+    def _written(self) -> int:
+        return self.target_end - self._mark.target_offset
+
+    @property
+    def position(self) -> int:
+        """All records before this source offset have been copied."""
+        return max(self._read_to, self._mark.source_after(self._written))
+
+    @property
+    def hole(self) -> tuple[int, ...]:
+        """See `Mark.hole`."""
+        return self._mark.hole
+
+    @property
+    def has_unchecked_keys(self) -> bool:
+        """Whether a tombstone may have been missed."""
+        return self._has_missed_offsets or self._mark.has_unchecked_keys
+
+    async def take_over(self) -> bool:
+        """Fence an unfinished earlier run, and return whether there was one.
+
+        The caller must then wait for the earlier run's lease to expire.
+
+        The new mark repeats that run's plan, so a batch that is still in flight remains valid.
+        """
+        if not self._mark.room or self._mark.run == self._journal.run:
+            return False
+        await self._journal.add(replace(self._mark, number=self._mark.number + 1))
+        self._may_get_late_batch = True
+        return True
+
+    async def _add_mark(self, offsets: list[int], **changes: Any) -> None:
+        """Store a mark that plans these source offsets.
+
+        The journal ignores it if a delayed mark with the same number arrives first, so callers must recheck `_mark`.
+        """
+        mark = replace(self._mark.after(self._written, offsets), has_unchecked_keys=self.has_unchecked_keys)
+        await self._journal.add(replace(mark, **changes))
+
+    async def _skip_to(self, source_start: int) -> None:
+        """Skip records that the source has deleted. The gap is stored in a mark, so later runs report it too."""
+        first = self.position
+        self._has_missed_offsets = True
+        self._progress.fail(self.hole_in_words(first, source_start))
+        while self._mark.source_offset < source_start:
+            await self._add_mark([], source_offset=source_start, hole=(first, source_start, self.target_end))
+
+    def hole_in_words(self, first: int, end: int) -> str:
+        """A message that names the missing offsets, and says what to do."""
+        return (
+            f"the source has deleted offsets {first} to {end - 1} of {self.where} before they could be copied: raise "
+            f"its retention, and {START_AGAIN}"
+        )
+
+    async def copy_to(self, end: int) -> None:
+        """Copy the committed records before a source offset."""
+        while (position := self.position) < end:
+            try:
+                await self._copy(position, end)
+            except SideFailed as failure:
+                if failure.code != ErrorCode.OFFSET_OUT_OF_RANGE:
+                    raise
+                start = (await self._source.offsets([self.where], EARLIEST, READ_COMMITTED))[self.where]
+                if start <= self.position:
+                    raise
+                await self._skip_to(start)
+
+    async def _copy(self, start: int, end: int) -> None:
+        offsets: list[int] = []
+        records: Unsent = []
+        size_bytes = 0
+        codec = Codec.NONE
+        expected = start
+
+        async for header, batch in self._source.batches(self.where, self._topic.source_id, start, end, READ_COMMITTED):
+            self._has_missed_offsets |= header.base_offset > expected or (
+                batch is not None and header.record_count <= header.last_offset - header.base_offset
+            )
+            expected = header.last_offset + 1
+            if batch is None:
+                continue
+
+            for _, _, offset, timestamp, key, value, headers in self._source.records_in(self.where, batch):
+                if not start <= offset < end:
+                    continue
+
+                packed = pack_headers(headers) if headers else NO_HEADERS
+                record_bytes = RECORD_OVERHEAD_BYTES + len(key or b"") + len(value or b"") + len(packed)
+                if size_bytes + record_bytes > self._batch_bytes or len(offsets) == MAX_BATCH_RECORDS:
+                    await self._write(offsets, records, codec)
+                    offsets = []
+                    records = []
+                    size_bytes = 0
+                    codec = Codec.NONE
+
+                offsets.append(offset)
+                records += (timestamp, key, value, packed)
+                size_bytes += record_bytes
+                codec = codec or Codec(header.codec)
+
+        await self._write(offsets, records, codec)
+        self._has_missed_offsets |= expected < end
+        self._read_to = end
+
+    async def check_keys(self, *, is_compacted: bool) -> None:
+        """Write a tombstone for each key that the source has deleted, but that still has a value on the target."""
+        deleted = 0
+        if is_compacted:
+            async for keys in deleted_keys(self._source, self._target, self._topic, self.where.partition):
+                await self._delete(keys)
+                deleted += len(keys)
+        if deleted:
+            self._progress.notify(
+                f"{self.where}: deleted {count(deleted, 'key')} whose tombstones the source has removed"
+            )
+        while self._mark.has_unchecked_keys or self._mark.is_repair:
+            await self._add_mark([], source_offset=self.position, has_unchecked_keys=False)
+        self._has_missed_offsets = False
+
+    async def _delete(self, keys: list[bytes]) -> None:
+        """Write tombstones.
+
+        If a batch's outcome is unknown, the whole batch is sent again, since a duplicate tombstone does no harm.
+        """
+        largest_bytes = RECORD_OVERHEAD_BYTES + max(map(len, keys), default=0)
+        per_batch = max(1, min(MAX_BATCH_RECORDS, MAX_BATCH_BYTES // largest_bytes))
+        self._is_repairing = True
+        try:
+            for some in (keys[at : at + per_batch] for at in range(0, len(keys), per_batch)):
+                records: Unsent = []
+                for key in some:
+                    records += (time.time_ns() // 1_000_000, key, None, NO_HEADERS)
+                await self._write([self.position] * len(some), records, Codec.NONE)
+        finally:
+            self._is_repairing = False
+
+    async def _write(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
+        """Store records. After an error, the target is asked what it has, and only the rest is sent."""
+        must_compare = self._may_get_late_batch and bool(offsets)
+        first = self.target_end
+        await self._write_rest(offsets, records, codec)
+        if must_compare:
+            self._may_get_late_batch = False
+            await self._compare(first, records)
+
+    async def _compare(self, first: int, records: Unsent) -> None:
+        """Raise Failed unless the target has these very records starting at offset ``first``.
+
+        A delayed batch of the previous run may have been stored instead. Its records differ if the source has been
+        compacted after that run.
+        """
+        start = max(first, (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where])
+        end = min(first + len(records) // FIELDS, self.target_end)
+
+        async for _, batch in self._target.batches(self.where, self._topic.target_id, start, end, READ_UNCOMMITTED):
+            if batch is None:
+                continue
+
+            for record in self._target.records_in(self.where, batch):
+                at = (record.offset - first) * FIELDS
+                if start <= record.offset < end and records[at + 1 : at + 3] != [record.key, record.value]:
+                    await self._add_mark([], origin=SPOILT)
+                    raise Failed(spoilt_in_words(self.where))
+
+    async def _write_rest(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
+        backoff = self._target.backoff()
+        while offsets:
+            try:
+                if await self._send(offsets, records, codec):
+                    return
+                problem = None
+            except ClientError as error:
+                code = error.code if isinstance(error, BrokerError) else None
+                if code in TOO_LARGE and len(offsets) > 1:
+                    await self._write_halves(offsets, records, codec)
+                    return
+                if not (error.is_retriable or code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER):
+                    raise self._refused(error, offsets[0]) from error
+                problem = error
+
+            await self._target.call(backoff.wait(f"writing to {self.where}", problem))
+            await self.check_target()
+
+            position = self.position
+            done = sum(offset < position for offset in offsets)
+            offsets = offsets[done:]
+            records = records[done * FIELDS :]
+            self._progress.add(self.where, done, position)
+
+    def _refused(self, error: ClientError, offset: int) -> Failed:
+        failure = SideFailed(self._target, error)
+        message = f"{failure.message}. The copy has stopped at the source's offset {offset}"
+        if failure.code in IN_THE_WAY:
+            message += f": {IN_THE_WAY[failure.code]} for {self.where.topic} on the target, and run it again"
+        return Failed(message)
+
+    async def _write_halves(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
+        half = len(offsets) // 2
+        self._batch_bytes = max(self._batch_bytes // 2, MAX_BATCH_BYTES // 64)
+        await self._write_rest(offsets[:half], records[: half * FIELDS], codec)
+        await self._write_rest(offsets[half:], records[half * FIELDS :], codec)
+
+    async def _send(self, offsets: list[int], records: Unsent, codec: Codec) -> bool:
+        """Send a batch once. Returns whether the batch is where its mark expects it."""
+        while self._is_repairing and not (self._mark.is_repair and self._written + len(offsets) <= self._mark.room):
+            await self._add_mark([], source_offset=self.position, is_repair=True, room=len(offsets))
+        while not self._is_repairing and (
+            self._bytes_since_mark > MAX_BYTES_PER_MARK or not self._mark.covers(self._written, offsets)
+        ):
+            await self._add_mark(offsets)
+            self._bytes_since_mark = 0
+
+        batch = encode_batch(records, codec, self._mark.producer_id, 0, self._mark.sequence_after(self._written))
+        self._bytes_since_mark += len(batch)
+
+        await self._target.connect(self.where)
+        await self._journal.hold_lease()
+        if await self._target.produce(self.where, batch) != self.target_end:
+            return False
+
+        self._reached = self.target_end + len(offsets)
+        if not self._is_repairing:
+            self._progress.add(self.where, len(offsets), offsets[-1] + 1)
+        return True
+
+    async def finish(self) -> None:
+        """Store a final mark that plans no records, so that the next run has nothing to check."""
+        if self._mark.room or self._read_to > self._mark.source_offset:
+            await self._add_mark([], source_offset=self.position)
+
+    async def check_target(self) -> None:
+        """Find out how many records have arrived. Raises Failed if the target has foreign records, or has lost some."""
+        start = (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where]
+        end = (await self._target.offsets([self.where], LATEST, READ_UNCOMMITTED))[self.where]
+
+        # Read the marks after the offsets: a mark is written before its batches, so none is missed.
+        await self._journal.catch_up()
+        if end < self.target_end:
+            raise self._lost()
+
+        unseen = max(start, self.target_end)
+        async for header, _ in self._target.batches(self.where, self._topic.target_id, unseen, end, READ_UNCOMMITTED):
+            if header.producer_id == self._mark.producer_id:
+                await self._count(header)
+            elif header.record_count:
+                raise Failed(
+                    f"{self.where} on the target has records that this copy didn't write, from offset "
+                    f"{header.base_offset} on: stop its producers, and {START_AGAIN}"
+                )
+
+        if end - self._mark.target_offset <= self._mark.room:  # retention or compaction has removed the last batches
+            self._reached = end
+        else:
+            await self._jump_to(end, None)
+
+    async def _count(self, header: BatchHeader) -> None:
+        index = (header.base_sequence - self._mark.sequence) & MAX_SEQUENCE
+        if header.base_offset != self._mark.target_offset + index:
+            await self._jump_to(header.base_offset, index)
+        self._reached = header.last_offset + 1
+
+    async def _jump_to(self, offset: int, index: int | None) -> None:
+        """Go on after a gap in the target's offsets, such as after a restore.
+
+        ``index`` is the next record's position in the current mark's plan, or None if that is unknown.
+        """
+        gaps = (await self._target.call(find_gaps(self._target, [self.where.topic]))).get(self.where)
+        gap_start = next((first for first, after in gaps or () if first < offset <= after), None)
+        if gap_start is None or gap_start - self._mark.target_offset > self._mark.room:
+            raise Failed(f"{self.where} on the target has had records that this copy didn't write: {START_AGAIN}")
+        if gap_start < self.target_end or index not in (None, gap_start - self._mark.target_offset):
+            raise self._lost()
+        self._reached = gap_start
+        while self._mark.target_offset != offset:
+            planned = self._mark.source_offsets(self._written, min(MAX_BATCH_RECORDS, self._mark.room - self._written))
+            await self._add_mark(planned, target_offset=offset)
+
+    def _lost(self) -> Failed:
+        return Failed(f"{self.where} on the target has lost records that were copied: {START_AGAIN}")

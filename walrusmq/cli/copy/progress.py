@@ -1,0 +1,105 @@
+"""Shows the copy's progress. A terminal gets a bar, and any other output gets an occasional line."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import time
+from collections import Counter
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from walrusmq.cli.output.terminal import printable
+from walrusmq.cli.parsing.commands import count, tell
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.offsets.gaps import Gaps, count_between
+
+if TYPE_CHECKING:
+    from rich.progress import Progress as Bar
+
+BAR_AFTER_S = 1.0
+LINE_EVERY_S = 5.0
+MAX_NOTES = 10_000
+"""How many distinct messages are remembered in order to suppress repeats. Further messages are still printed."""
+
+
+class CopyProgress:
+    """Counts the copied records, and tells the user about them and about each difference, on standard error."""
+
+    def __init__(self) -> None:
+        self.records: Counter[str] = Counter()
+        """How many records this run has copied, by topic."""
+        self.notes: dict[str, None] = {}
+        self.has_failed = False
+        """Whether a difference between the target and the source has been reported."""
+        self._left: dict[TopicPartition, tuple[int, int, Gaps]] = {}
+        self._total = self._done = 0
+        self._began_s = self._told_s = time.monotonic()
+        self._bar: Bar | None = None
+        self._status = ""
+
+    def begin(self, ranges: Mapping[TopicPartition, tuple[int, int, Gaps]]) -> None:
+        """Begin a pass. ``ranges`` has each partition's first source offset, its end, and the gaps in between."""
+        self._left = dict(ranges)
+        self._total = sum(count_between(*span) for span in ranges.values())
+        self._done = 0
+        self._began_s = time.monotonic()
+
+    def add(self, where: TopicPartition, records: int, position: int) -> None:
+        """Count records that have arrived, up to a source offset."""
+        self.records[where.topic] += records
+        first, end, gaps = self._left[where]
+        self._left[where] = position, end, gaps
+        self._done += count_between(first, position, gaps)
+        now_s = time.monotonic()
+        copied = count(self.records.total(), "record")
+        if sys.stderr.isatty():
+            if now_s - self._began_s > BAR_AFTER_S:
+                self._bar = self._bar or _open_bar()
+                self._bar.update(self._bar.task_ids[0], completed=self._done, total=self._total, description=copied)
+        elif now_s - max(self._told_s, self._began_s) > LINE_EVERY_S:
+            self._told_s = now_s
+            self.say(f"{self._done / max(self._total, 1):.0%}: {copied} copied")
+
+    def end(self) -> None:
+        """Remove the bar."""
+        if self._bar is not None:
+            self._bar.stop()
+            self._bar = None
+
+    def status(self, line: str) -> None:
+        """Print the status of --follow if it has changed, at most once every `LINE_EVERY_S`."""
+        if line != self._status and (not self._status or time.monotonic() - self._told_s > LINE_EVERY_S):
+            self._status = line
+            self._told_s = time.monotonic()
+            self.say(line)
+
+    def notify(self, line: str) -> None:
+        """Print a message about something that isn't copied, unless it has been printed before."""
+        if line not in self.notes:
+            self.say(line)
+            if len(self.notes) < MAX_NOTES:
+                self.notes[line] = None
+
+    def fail(self, line: str) -> None:
+        """Report a difference that this run can't fix. The copy continues, but exits with an error."""
+        self.has_failed = True
+        self.notify(line)
+
+    def say(self, line: str) -> None:
+        """Print a line. The copy continues if nobody reads it."""
+        with contextlib.suppress(OSError):
+            if self._bar is None:
+                tell(line, err=True)
+            else:
+                self._bar.console.out(printable(line), highlight=False)
+
+
+def _open_bar() -> Bar:
+    from rich.console import Console
+    from rich.progress import Progress as Bar
+
+    bar = Bar(console=Console(stderr=True), transient=True)
+    bar.add_task("")
+    bar.start()
+    return bar

@@ -1,0 +1,207 @@
+"""The client for one *side* of ``walrusmq copy``: the source or the target cluster. Its errors name the side."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
+from typing import Any, TypeVar
+
+from walrusmq.cli.connecting.bootstrap import SECURITY_OPTIONS
+from walrusmq.cli.output.explanations import explained
+from walrusmq.cli.parsing.commands import Failed
+from walrusmq.client.admin.admin import Admin
+from walrusmq.client.consumer.fetch_session import LAST_VERSION_WITH_NAMES
+from walrusmq.client.consumer.fetcher import FETCH
+from walrusmq.client.consumer.isolation import Aborts
+from walrusmq.client.consumer.positions import MAX_UNPACKED_BYTES, PARTITION_BYTES, whole_batches
+from walrusmq.client.decoding import decode_records
+from walrusmq.client.errors import BrokerError, ClientError, Unreadable, check, the_one
+from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
+from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.offsets.lookups import find_offsets
+from walrusmq.client.records import Record
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
+from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from walrusmq.protocol.records.header import BatchHeader, parse_header
+from walrusmq.protocol.records.record_bytes import unpack
+
+MAX_AT_ONCE = 8
+"""How many partitions, topics or groups are handled at a time. A partition holds a response and a batch in memory."""
+TIMEOUT_MS = 30_000
+"""How long a request is retried. That outlasts a failover."""
+FETCH_WAIT_MS = 500
+"""The wait of a fetch. The records exist already, but may have to come from another node or an object store."""
+
+_FLAGS = re.compile("--(?=" + "|".join(flag.removeprefix("--") for flag in SECURITY_OPTIONS) + ")")
+_LISTING = re.compile(r"`walrusmq (?:topics|groups) list")
+"""Matches the commands that error messages suggest. They need ``--bootstrap`` added, to reach the right cluster."""
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+class SideFailed(Failed):
+    """A client's error, with the name of the cluster. ``code`` is the broker's error code, if there is one."""
+
+    def __init__(self, side: Side, error: ClientError) -> None:
+        message = with_flags_of(side.option, explained(error))
+        message = _LISTING.sub(lambda command: f"{command[0]} --bootstrap {side.servers}", message)
+        super().__init__(f"the {side.name}: {message}")
+        self.error = error
+        self.code = error.code if isinstance(error, BrokerError) else None
+
+
+def with_flags_of(option: str, message: str) -> str:
+    """Turn advice about ``--user`` into advice about ``--from-user``."""
+    return _FLAGS.sub(f"--{option}-", message)
+
+
+class Side(Admin):
+    """The source or the target.
+
+    The methods defined here raise SideFailed, except for `connect` and `produce`. Wrap a method of `Admin` in `call` to
+    make it raise SideFailed too.
+    """
+
+    def __init__(self, name: str, option: str, servers: str) -> None:
+        super().__init__(servers, request_timeout_ms=TIMEOUT_MS, client_id="walrusmq-copy")
+        self.name = name
+        self.option = option
+        self.servers = servers
+
+    @contextlib.contextmanager
+    def blamed(self) -> Iterator[None]:
+        """Turn a client's errors into SideFailed."""
+        try:
+            yield
+        except ClientError as error:
+            raise SideFailed(self, error) from error
+
+    async def call(self, request: Awaitable[R]) -> R:
+        """Wait for one of the admin client's methods."""
+        with self.blamed():
+            return await request
+
+    def backoff(self) -> RequestBackoff:
+        """The pauses between the attempts at one request."""
+        return RequestBackoff(self._cluster.request_timeout_s)
+
+    async def offsets(self, partitions: Iterable[TopicPartition], at: int, isolation: int) -> dict[TopicPartition, int]:
+        """Where partitions begin or end."""
+        return await self.call(find_offsets(self._cluster, dict.fromkeys(partitions, at), isolation))
+
+    async def new_producer_id(self) -> int:
+        """An id for idempotent batches."""
+
+        async def attempt() -> int:
+            response = await self._cluster.ask(InitProducerIdRequest(transactional_id=None))
+            check(response.error_code, "asking for a producer id")
+            return int(response.producer_id)
+
+        return await self.retried("asking for a producer id", attempt)
+
+    async def retried(self, what: str, attempt: Callable[[], Awaitable[R]]) -> R:
+        """Call ``attempt``, and retry it after retriable errors until the timeout."""
+        return await self.call(self._cluster.retry(what, attempt, [code for code in ErrorCode if code.is_retriable]))
+
+    async def connect(self, where: TopicPartition) -> None:
+        """Connect to a partition's leader, so that `produce` sends at once. Raises a ClientError."""
+        async with self._leader(where) as leader:
+            await self._cluster.connection(leader)
+
+    async def produce(self, where: TopicPartition, batch: bytearray) -> int:
+        """Try once to store a batch. Returns its offset, or -1 for a duplicate. Raises a ClientError."""
+        data = TopicProduceData(
+            name=where.topic, partition_data=[PartitionProduceData(index=where.partition, records=batch)]
+        )
+        request = ProduceRequest(acks=-1, timeout_ms=TIMEOUT_MS // 3, topic_data=[data])
+        what = f"writing to {where}"
+        async with self._leader(where) as leader:
+            response = await self._cluster.ask_node(leader, request)
+            result = the_one(the_one(response.responses, what).partition_responses, what)
+            if result.error_code == ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
+                return -1
+            check(result.error_code, what, result.error_message)
+        return int(result.base_offset)
+
+    @contextlib.asynccontextmanager
+    async def _leader(self, where: TopicPartition) -> AsyncIterator[int]:
+        try:
+            yield await self._cluster.leader(*where)
+        except ClientError:
+            self._cluster.metadata.lose_leader(*where)
+            raise
+
+    async def batches(
+        self, where: TopicPartition, topic_id: bytes, start: int, end: int, isolation: int
+    ) -> AsyncIterator[tuple[BatchHeader, memoryview | None]]:
+        """Yield (header, batch) for each batch in a range of offsets.
+
+        The batch is None for transaction markers and aborted batches.
+        """
+        while start < end:
+            batches, aborts = await self._fetch(where, topic_id, start, isolation)
+            for batch in batches:
+                header = parse_header(batch)
+                if header.base_offset >= end:
+                    return
+                yield header, None if aborts.hides(batch) else batch
+                start = header.last_offset + 1
+
+    async def _fetch(
+        self, where: TopicPartition, topic_id: bytes, offset: int, isolation: int
+    ) -> tuple[list[memoryview], Aborts]:
+        """At least one batch. An empty response is retried: it doesn't prove that there are no records."""
+        wanted = FetchPartition(partition=where.partition, fetch_offset=offset, partition_max_bytes=PARTITION_BYTES)
+        request = FetchRequest(
+            max_wait_ms=FETCH_WAIT_MS,
+            min_bytes=1,
+            isolation_level=isolation,
+            topics=[FetchTopic(topic=where.topic, topic_id=topic_id, partitions=[wanted])],
+        )
+        what = f"reading {where} at offset {offset}"
+
+        async def attempt() -> tuple[list[memoryview], Aborts]:
+            async with self._leader(where) as leader:
+                latest = (await self._cluster.connection(leader)).version(FETCH)
+                version = min(latest, LAST_VERSION_WITH_NAMES) if topic_id == NO_TOPIC_ID else latest
+                response = await self._cluster.ask_node(leader, request, version=version)
+                check(response.error_code, what)
+                for data in (data for topic in response.responses for data in topic.partitions):
+                    check(data.error_code, what)
+                    batches = list(whole_batches(memoryview(data.records or b""), where, offset))
+                    if batches and parse_header(batches[-1]).last_offset >= offset:
+                        return batches, Aborts(data.aborted_transactions or ())
+                raise BrokerError(ErrorCode.REQUEST_TIMED_OUT, what, "the broker sends no records")
+
+        return await self.retried(what, attempt)
+
+    def records_in(self, where: TopicPartition, batch: memoryview) -> Iterator[Record]:
+        """Decode a batch, a part at a time."""
+        try:
+            for records in decode_records(*where, *unpack(batch, MAX_UNPACKED_BYTES)):
+                yield from records
+        except KafkaError as error:
+            raise SideFailed(self, Unreadable(*where, parse_header(batch).base_offset, str(error))) from error
+
+
+async def for_each(items: Iterable[T], work: Callable[[T], Coroutine[Any, Any, object]]) -> None:
+    """Work on `MAX_AT_ONCE` items at a time. The first error stops all."""
+    left = iter(items)
+
+    async def worker() -> None:
+        for item in left:
+            await work(item)
+
+    workers = [asyncio.create_task(worker()) for _ in range(MAX_AT_ONCE)]
+    try:
+        await asyncio.gather(*workers)
+    finally:
+        for running in workers:
+            running.cancel()
+        await asyncio.gather(*workers, return_exceptions=True)

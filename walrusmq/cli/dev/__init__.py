@@ -1,0 +1,1 @@
+"""``walrusmq dev``: a cluster of processes on this machine, and its demo."""

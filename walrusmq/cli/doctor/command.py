@@ -1,0 +1,296 @@
+"""``walrusmq doctor``: check for common problems, and say what to do. The rules are in ``walrusmq/findings/``."""
+
+from __future__ import annotations
+
+import json
+import platform
+import sys
+import time
+from collections.abc import AsyncIterator
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+import click
+from click.core import ParameterSource
+
+from walrusmq import __version__
+from walrusmq._extras import the_extra
+from walrusmq.cli import FAILED
+from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.doctor.client_checks import check_applications
+from walrusmq.cli.doctor.login_checks import advice_for, described_login, is_exposed, login_in
+from walrusmq.cli.doctor.tls_checks import HandshakeResult, served_by, tls_advice
+from walrusmq.cli.nodes.listing import described
+from walrusmq.cli.output.explanations import explained
+from walrusmq.cli.output.terminal import printable
+from walrusmq.cli.parsing.commands import Failed, command, json_option, tell
+from walrusmq.cli.transactions import oldest_first
+from walrusmq.client.errors import ClientError, ConnectError
+from walrusmq.findings.applications import OpenTransaction, long_transactions
+from walrusmq.findings.cluster import about_cluster, states
+from walrusmq.findings.finding import Finding, Verdict, from_wire, ok, problem, warning, worst_first
+from walrusmq.findings.nodes import NodeFacts, about_nodes, clock_ahead_ms
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.describe_acls import DescribeAclsRequest
+from walrusmq.protocol.messages.describe_cluster import (
+    UNKNOWN,
+    DescribeClusterRequest,
+    DescribeClusterResponse,
+)
+from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
+from walrusmq.runtime.address import address_text
+from walrusmq.runtime.disk_space import DiskSpace
+from walrusmq.runtime.system import system
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin
+    from walrusmq.client.metadata import Node
+
+ENOUGH_FILES = 4096
+"""Each connection and each segment needs at least one open file."""
+EXPIRES_SOON_S = 14 * 86_400
+TRANSACTIONS_LEVEL = 4
+ANY = 1
+"""Kafka's code for "match anything" in an ACL filter."""
+COLORS = {Verdict.GOOD: "green", Verdict.WARNING: "yellow", Verdict.BAD: "red"}
+
+
+@command("doctor")
+@json_option
+@bootstrap_option
+async def doctor(as_json: bool, bootstrap: str) -> int:
+    """Check this machine and a cluster, and say what to fix.
+
+    It checks each node's address, version, clock, disk, rack, ports and certificates, and whether it enforces ACLs.
+    It also checks replicas, the object store, open transactions, and this machine's limit on open files.
+    It warns of overloaded nodes, broken links, producers that connect for each record, and groups that are behind,
+    stuck or always rebalancing. Problems come first, and the exit code is 1 if there is one.
+    """
+    findings = await diagnose(bootstrap)
+
+    if as_json:
+        click.echo(json.dumps([asdict(finding) for finding in findings], indent=2))
+    else:
+        for finding in findings:
+            _show(finding)
+        _remind_of_address(findings)
+
+    return FAILED if _has_problem(findings) else 0
+
+
+def _show(finding: Finding) -> None:
+    mark = click.style(f"{finding.verdict:<8}", fg=COLORS[finding.verdict], bold=True)
+    click.echo(f"{mark} {printable(finding.what)}")
+    if finding.advice:
+        tell(f"         {finding.advice}")
+
+
+def _remind_of_address(findings: list[Finding]) -> None:
+    """Pasted as it is, a command would go to the default cluster."""
+    is_given = click.get_current_context().get_parameter_source("bootstrap") is ParameterSource.COMMANDLINE
+    if is_given and sys.stdout.isatty() and any("`walrusmq " in finding.advice for finding in findings):
+        tell("Give the commands above the same --bootstrap and login as this one.", err=True)
+
+
+def _has_problem(findings: list[Finding]) -> bool:
+    return any(finding.verdict is Verdict.BAD for finding in findings)
+
+
+async def diagnose(bootstrap: str) -> list[Finding]:
+    """All findings about this machine and a cluster, the worst first."""
+    from walrusmq.client.admin.admin import Admin
+
+    findings = [ok(f"walrusmq {__version__} on Python {platform.python_version()}")]
+    if (maximum := system.highest_file_limit()) is not None:
+        findings.append(file_limit(maximum))
+    findings.append(codecs())
+
+    try:
+        async with Admin(bootstrap) as admin:
+            findings += _login(bootstrap)
+            async for found in _check_cluster(admin, bootstrap):
+                findings += found
+    except ClientError as error:
+        findings.append(problem(explained(error), await _connection_advice(error, bootstrap)))
+
+    return worst_first(findings)
+
+
+def _login(bootstrap: str) -> list[Finding]:
+    login = login_in(bootstrap)
+    if login is None:
+        return []
+
+    findings = [ok(described_login(login))]
+    if is_exposed(bootstrap):
+        findings.append(warning("the login crosses the network without TLS", "use a SASL_SSL listener"))
+    return findings
+
+
+async def _connection_advice(error: ClientError, bootstrap: str) -> str:
+    if isinstance(error, ConnectError) and error.reason == ConnectError.LOGIN:
+        return await advice_for(error, bootstrap)
+
+    if isinstance(error, ConnectError) and error.reason == ConnectError.TLS:
+        return await tls_advice(error.address, bootstrap)
+
+    return (
+        "start a broker with `walrusmq serve`, or pass another address with --bootstrap. If one runs there, its "
+        "log says why it doesn't serve: it may lack a majority, or have a failing disk"
+    )
+
+
+async def _check_cluster(admin: Admin, bootstrap: str) -> AsyncIterator[list[Finding]]:
+    """Yield the findings of each step, so that they are kept if a later step raises a ClientError."""
+    try:
+        cluster = await described(admin)
+    except Failed as refusal:  # a user without admin permissions still wants to know whether the nodes are reachable
+        cluster = DescribeClusterResponse()
+        yield [warning(f"the cluster's health wasn't checked: {refusal.message}", "")]
+    else:
+        yield about_cluster(cluster)
+
+    findings, examined = await _check_nodes(admin, cluster, bootstrap)
+    yield findings
+
+    # Listing transactions and clients from here needs an answer from every node.
+    level = cluster.copies.feature_level
+    is_whole = level >= TRANSACTIONS_LEVEL and not states(cluster) and not _has_problem(findings)
+    if is_whole:
+        yield await _transactions(admin)
+
+    from_inside = None if level == UNKNOWN else await _ask_for_warnings(admin, examined)
+    if from_inside is not None:
+        yield from_inside
+    elif is_whole:
+        yield await check_applications(admin)
+
+
+async def _ask_for_warnings(admin: Admin, examined: list[int]) -> list[Finding] | None:
+    """The findings that only nodes can make, or None if the node that answers is too old to make any."""
+    request = DescribeClusterRequest(diagnoses=True, examined_nodes=examined)
+    try:
+        response = await admin.ask(request, node=examined[0] if examined else None)
+    except ClientError as error:
+        return [warning("load, producers and groups weren't checked", explained(error))]
+
+    return from_wire(response.warnings) if response.is_diagnosed else None
+
+
+def file_limit(maximum: int) -> Finding:
+    """Check the hard limit, because a broker raises its soft limit to that."""
+    if maximum < 0 or maximum >= ENOUGH_FILES:
+        return ok(f"a broker may open {'any number of' if maximum < 0 else f'{maximum:,}'} files here")
+    advice = f"raise it to {ENOUGH_FILES} or more: `ulimit -Hn`, or LimitNOFILE= in a systemd unit"
+    return warning(f"a broker may open only {maximum:,} files here", advice)
+
+
+def codecs() -> Finding:
+    """Check that this installation can unpack every batch."""
+    from walrusmq.protocol.records.compression import Codec, CodecMissing, compress
+
+    try:
+        compress(Codec.ZSTD, b"")
+    except CodecMissing:
+        advice = f"if producers use them, this machine and the brokers need {the_extra('codecs')}"
+        return warning("this installation can't unpack snappy and zstd", advice)
+    return ok("this installation can unpack gzip, lz4, snappy and zstd")
+
+
+async def _check_nodes(
+    admin: Admin, cluster: DescribeClusterResponse, bootstrap: str
+) -> tuple[list[Finding], list[int]]:
+    """Check each node at its advertised address. Also returns the ids of those that have answered."""
+    findings = []
+    examined = []
+
+    for node in (await admin.describe_cluster()).nodes:
+        try:
+            facts = await _examine(admin, node)
+            if cluster.copies.feature_level >= TRANSACTIONS_LEVEL:
+                facts.enforces_acls = await _enforces_acls(admin, node)
+        except ClientError as error:
+            findings.append(problem(f"node {node.node_id} can't be reached", explained(error)))
+        else:
+            findings.append(ok(f"node {node.node_id} answers at {address_text(node.host, node.port)}"))
+            examined.append(facts)
+
+        if (served := await served_by(node.host, node.port, bootstrap)) is not None:
+            findings.append(expiry(node.node_id, served, time.time()))
+
+    return findings + about_nodes(examined), [facts.node_id for facts in examined]
+
+
+async def _examine(admin: Admin, node: Node) -> NodeFacts:
+    """Ask a node about itself. Raises a ClientError."""
+    facts = NodeFacts(node_id=node.node_id)
+
+    began_ms = time.time() * 1000
+    details = await _ask_if_offered(admin, node, DescribeClusterRequest(include_details=True))
+    if details is not None:
+        facts.port_security = details.port_security
+        facts.store_problems = details.store_problems
+        facts.unstored_age_ms = details.unstored_age_ms
+        if details.clock_ms != UNKNOWN:
+            facts.clock_ahead_ms = clock_ahead_ms(details.clock_ms, began_ms=began_ms, ended_ms=time.time() * 1000)
+
+    # Probing the disk may take long, which would hide a wrong clock. So it has its own request.
+    probed = await _ask_if_offered(admin, node, DescribeClusterRequest(include_details=True, examines_node=True))
+    if probed is not None:
+        facts.problems = probed.node_problems
+        facts.set_aside_count = probed.set_aside_count
+
+    disks = await _ask_if_offered(admin, node, DescribeLogDirsRequest(topics=[]))
+    if disks is not None:
+        facts.disks = {disk.log_dir: DiskSpace(disk.usable_bytes, disk.total_bytes) for disk in disks.results}
+
+    return facts
+
+
+async def _enforces_acls(admin: Admin, node: Node) -> bool:
+    no_rules = DescribeAclsRequest(
+        resource_type_filter=ANY,
+        resource_name_filter=None,
+        pattern_type_filter=ANY,
+        principal_filter="",
+        host_filter=None,
+        operation=ANY,
+        permission_type=ANY,
+    )
+    response = await admin.ask(no_rules, node=node.node_id)
+    return bool(response.error_code != ErrorCode.SECURITY_DISABLED)
+
+
+async def _transactions(admin: Admin) -> list[Finding]:
+    try:
+        transactions = await oldest_first(admin, await admin.list_transactions())
+    except ClientError as error:
+        return [warning("open transactions weren't checked", explained(error))]
+
+    return long_transactions(
+        OpenTransaction(
+            transactional_id=transaction.transactional_id,
+            open_ms=time.time() * 1000 - transaction.started_ms,
+            topics=list({where.topic for where in transaction.partitions} - {"__consumer_offsets"}),
+        )
+        for transaction in transactions
+        if transaction.started_ms is not None
+    )
+
+
+async def _ask_if_offered(admin: Admin, node: Node, request: Any) -> Any:
+    """A node's response, or None if the node is another kind of broker that doesn't support the request."""
+    try:
+        return await admin.ask(request, node=node.node_id)
+    except ConnectError as error:
+        if error.reason != ConnectError.VERSION:
+            raise
+        return None
+
+
+def expiry(node_id: int, served: HandshakeResult, now_s: float) -> Finding:
+    """Check how long a node's certificate is still valid."""
+    what = f"node {node_id} speaks {served.version}, and its certificate is valid until {served.until}"
+    if served.certificate.not_after_s - now_s >= EXPIRES_SOON_S:
+        return ok(what)
+    return warning(what, "replace the file, for example with `walrusmq certificates --renew`")

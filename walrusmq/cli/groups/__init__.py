@@ -1,0 +1,1 @@
+"""``walrusmq groups``: lag, resets, and skipping a bad record."""

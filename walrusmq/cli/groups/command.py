@@ -1,0 +1,265 @@
+"""``walrusmq groups``: consumer groups and share groups, their lag, and their offsets."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
+from walrusmq.cli.groups.history import (
+    behind_text,
+    lag_seconds,
+    oldest,
+    rebalances_as_json,
+    show_rebalances,
+    show_with_ages,
+)
+from walrusmq.cli.groups.lags import (
+    GroupLag,
+    ages_of_groups,
+    explain_lag,
+    lags_of_groups,
+    offsets_of_groups,
+    topics_of,
+)
+from walrusmq.cli.groups.reset import offsets_of, reset
+from walrusmq.cli.groups.share_groups import SHARE, describe_share_group
+from walrusmq.cli.groups.skip import skip
+from walrusmq.cli.groups.stuck_partitions import long_stuck, show_long_stuck
+from walrusmq.cli.output.explanations import explained
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
+from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.protocol.error_codes import ErrorCode
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin, GroupDescription
+
+
+@click.group("groups", cls=Group)
+def groups() -> None:
+    """List, describe, reset and delete consumer and share groups."""
+
+
+@groups.command("list")
+@json_option
+@bootstrap_option
+async def list_groups(as_json: bool, bootstrap: str) -> None:
+    """List all groups with their lag. For a share group, the lag is its backlog.
+
+    BEHIND is the age of the oldest unread record. Finding it needs permission to read the topic.
+    """
+    from walrusmq.client.admin.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        states = await admin.list_groups()
+        protocols = await admin.list_group_protocols()
+        shared = [name for name in states if protocols.get(name) == SHARE]
+        positions = await offsets_of_groups(admin.share_group_offsets, shared)
+        offsets = await offsets_of_groups(admin.group_offsets, [name for name in states if name not in positions])
+
+        running = {name: protocols.get(name) for name, state in states.items() if state not in ("Empty", "Dead")}
+        try:
+            lags, _ = await lags_of_groups(admin, offsets, running)
+        except ClientError as error:
+            tell(f"The lag of the consumer groups is unknown: {explained(error)}", err=True)
+            lags = {}
+
+        for name, own in positions.items():
+            if own is not None:
+                lags[name] = GroupLag(
+                    lags={where: position.backlog for where, position in own.items()},
+                    next_offsets={where: position.start_offset for where, position in own.items()},
+                )
+
+        try:
+            ages = await ages_of_groups(admin, sorted(lags, key=lambda name: name not in running), lags)
+        except ClientError as error:
+            tell(f"BEHIND is unknown: {explained(error)}", err=True)
+            ages = {}
+
+    rows: list[dict[str, Any]] = [
+        {
+            "group": name,
+            "state": states[name],
+            "protocol": protocols.get(name),
+            "lag": lags[name].total if name in lags else None,
+            "lag_seconds": ages.get(name),
+            "topics": topics_of([*(offsets.get(name) or ()), *(lags[name].lags if name in lags else ())]),
+            "unknown_partitions": lags[name].unknown_partitions if name in lags else None,
+        }
+        for name in sorted(states)
+    ]
+    if as_json:
+        click.echo(json.dumps(rows, indent=2))
+    elif rows:
+        shown = [
+            (
+                row["group"],
+                row["state"],
+                "-" if row["lag"] is None else f"{row['lag']:,}",
+                ", ".join(row["topics"]),
+            )
+            for row in rows
+        ]
+        show_with_ages(("GROUP", "STATE", "LAG", "TOPICS"), shown, [ages.get(name) for name in sorted(states)])
+        if partial := [row for row in rows if row["lag"] and row["unknown_partitions"]]:
+            tell(f"The lag of {count(len(partial), 'group')} may be higher: `groups describe` says why.", err=True)
+    else:
+        click.echo("There are no consumer groups.", err=True)
+
+
+@groups.command("describe")
+@click.argument("name", metavar="GROUP")
+@json_option
+@bootstrap_option
+async def describe(name: str, as_json: bool, bootstrap: str) -> None:
+    """Show the members of a group, its lag in each partition, and why it has rebalanced.
+
+    BEHIND is the age of the first unread record. Finding it needs permission to read the topic.
+    """
+    from walrusmq.client.admin.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        state, group = await _group(admin, name)
+        if group is not None and group.protocol == SHARE:
+            await describe_share_group(admin, group, as_json)
+            return
+
+        offsets = await admin.group_offsets(name)
+        group_members = group.members if group else ()
+        readers = {where: member for member in group_members for where in member.partitions}
+
+        running = {name: group.protocol} if group and group.members else {}
+        lags, extents = await lags_of_groups(admin, {name: offsets}, running)
+        lag = lags[name]
+        ages = await lag_seconds(admin, lag.next_offsets, lag.lags, len(lag.lags))
+
+        rebalances = await admin.list_rebalances(name)
+        stuck = await long_stuck(admin, group, ages)
+
+    listed = sorted({*offsets, *readers, *lag.lags})
+    partitions = [
+        {
+            "topic": where.topic,
+            "partition": where.partition,
+            "committed": offsets.get(where),
+            "end": extents.ends.get(where),
+            "lag": lag.lags.get(where),
+            "lag_seconds": ages.get(where),
+            "member": readers[where].member_id if where in readers else None,
+            "host": readers[where].host if where in readers else None,
+            "stuck": where in stuck,
+        }
+        for where in listed
+    ]
+
+    details: dict[str, Any] = {
+        "group": name,
+        "state": state,
+        "protocol": group.protocol if group else None,
+        "coordinator": group.coordinator if group else None,
+        "members": len(group.members) if group else None,
+        "lag": lag.total,
+        "lag_seconds": None if lag.total is None else oldest(ages, lag.counted),
+        "unknown_partitions": lag.unknown_partitions,
+        "dropped_topics": lag.dropped_topics,
+        "partitions": partitions,
+        "rebalances": rebalances_as_json(rebalances),
+    }
+
+    if as_json:
+        click.echo(json.dumps(details, indent=2))
+        return
+
+    members = count(len(group.members), "member") if group else "members unknown"
+    tell(f"{name}: {state}, {members}, lag {lag.describe()}{behind_text(details['lag_seconds'])}")
+    if group:
+        tell(f"protocol: {group.protocol}" + (f", assignor: {group.assignor}" if group.assignor else ""))
+
+    if partitions:
+        columns = ("topic", "partition", "committed", "end", "lag", "member", "host")
+        rows = [[_cell(column, partition[column]) for column in columns] for partition in partitions]
+        show_with_ages([column.upper() for column in columns], rows, list(map(ages.get, listed)), key_columns=2)
+
+    explain_lag(name, lag, offsets)
+    show_long_stuck(name, stuck)
+    show_rebalances(rebalances)
+
+
+def _cell(column: str, value: object) -> str:
+    """Brokers put a slash before a host, as Java prints it."""
+    if value is None:
+        return "-"
+    return str(value).removeprefix("/") if column == "host" else str(value)
+
+
+groups.add_command(reset)
+groups.add_command(skip)
+
+
+@groups.command("delete")
+@click.argument("names", metavar="GROUP...", nargs=-1, required=True)
+@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
+@json_option
+@destructive_bootstrap_option
+async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: str) -> None:
+    """Delete groups with their committed offsets."""
+    from walrusmq.client.admin.admin import Admin
+
+    names = tuple(dict.fromkeys(names))
+    async with Admin(bootstrap) as admin:
+        for name in names:
+            await _group(admin, name)
+        if not yes:
+            confirm(f"Delete {', '.join(names)}?")
+        for name in names:
+            await admin.delete_group(name)
+            show_result(as_json, {"group": name, "deleted": True}, f"deleted {name}")
+
+
+@groups.command("delete-offsets")
+@click.argument("name", metavar="GROUP")
+@click.option("-t", "--topic", "topics", multiple=True, required=True, metavar="TOPIC", help="May be repeated.")
+@click.option("-y", "--yes", is_flag=True, expose_value=False, help="Has no effect: this command doesn't ask.")
+@json_option
+@destructive_bootstrap_option
+async def delete_offsets(name: str, topics: tuple[str, ...], as_json: bool, bootstrap: str) -> None:
+    """Delete a group's offsets of a topic that it no longer reads.
+
+    A consumer group may keep running, unless a member subscribes to the topic. A share group must be stopped first.
+    """
+    from walrusmq.client.admin.admin import Admin
+
+    topics = tuple(dict.fromkeys(topics))
+    async with Admin(bootstrap) as admin:
+        _, group = await _group(admin, name)
+        is_shared = group is not None and group.protocol == SHARE
+        offsets = await offsets_of(admin, name, is_shared=is_shared)
+        if missing := [topic for topic in topics if topic not in topics_of(offsets)]:
+            raise Failed(f"group {name} has no offsets in {', '.join(missing)}. Nothing was deleted")
+
+        remove = admin.delete_share_group_offsets if is_shared else admin.delete_group_offsets
+        for topic in topics:
+            await remove(name, topic)
+
+            deleted = {where: offset for where, offset in sorted(offsets.items()) if where.topic == topic}
+            partitions = [{"partition": where.partition, "offset": offset} for where, offset in deleted.items()]
+            places = ", ".join(f"{where} at {offset}" for where, offset in deleted.items())
+            result = {"group": name, "topic": topic, "deleted": True, "partitions": partitions}
+            show_result(as_json, result, f"deleted the offsets of {name}: {places}")
+
+
+async def _group(admin: Admin, name: str) -> tuple[str, GroupDescription | None]:
+    """A group's state and description.
+
+    The description is None for a group that is listed but can't be described, such as Kafka's streams groups.
+    """
+    try:
+        group = await admin.describe_group(name)
+    except BrokerError as error:
+        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND or name not in (states := await admin.list_groups()):
+            raise
+        return states[name], None
+    return group.state, group

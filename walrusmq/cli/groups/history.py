@@ -1,0 +1,88 @@
+"""The times in the output of ``walrusmq groups``: how long a group is behind, and its last rebalances."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import redirect_stdout
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from walrusmq.cli.output.tables import show_table
+from walrusmq.cli.parsing.commands import tell
+from walrusmq.cli.parsing.moments import duration_text
+from walrusmq.client.offsets.gaps import BEHIND_S
+from walrusmq.client.offsets.lag import total_lag
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin, Rebalance
+    from walrusmq.client.metadata import TopicPartition
+
+NO_END = 2**63 - 1
+
+
+async def lag_seconds(
+    admin: Admin, offsets: Mapping[TopicPartition, int | None], lags: Mapping[TopicPartition, int | None], most: int
+) -> dict[TopicPartition, int]:
+    """The age of each partition's first unread record, or 0 without lag.
+
+    Each costs a read, so only the ``most`` partitions with the largest lag are read. The others are left out.
+    """
+    behind = sorted((where for where, lag in lags.items() if lag), key=lambda where: -(lags[where] or 0))
+    spans = {where: (offset, NO_END) for where in behind[:most] if (offset := offsets.get(where)) is not None}
+
+    times = await admin.find_times(spans) if spans else {}
+    ages = {where: max(0, int(time.time() - timestamp / 1000)) for where, timestamp in times.items()}
+    return {where: 0 for where, lag in lags.items() if lag == 0} | ages
+
+
+def oldest(ages: Mapping[TopicPartition, int], lags: Mapping[TopicPartition, int | None]) -> int | None:
+    """A group's lag in seconds. None if it may have lag, but the age of no unread record is known."""
+    known: Iterable[int] = (ages[where] for where, lag in lags.items() if lag and where in ages)
+    return max(known, default=0 if total_lag(lags.values()) == 0 else None)
+
+
+def _is_shown(seconds: int | None) -> bool:
+    """A terminal shows any lag in seconds. Scripts get the usual columns, unless a group is really behind."""
+    return sys.stdout.isatty() or (seconds or 0) >= BEHIND_S
+
+
+def show_with_ages(
+    columns: Sequence[str], rows: Sequence[Sequence[str]], ages: Sequence[int | None], key_columns: int = 1
+) -> None:
+    """Print a table with each row's lag in seconds. That column is the last, so that the others keep their places."""
+    if any(map(_is_shown, ages)):
+        columns = [*columns, "BEHIND"]
+        rows = [[*row, "-" if age is None else duration_text(age)] for row, age in zip(rows, ages, strict=True)]
+    show_table(columns, rows, key_columns=key_columns)
+
+
+def behind_text(seconds: int | None) -> str:
+    """A lag in seconds, to follow the lag in records."""
+    return f", {duration_text(seconds)} behind" if seconds and _is_shown(seconds) else ""
+
+
+def rebalances_as_json(rebalances: Sequence[Rebalance]) -> list[dict[str, Any]]:
+    """The rebalances, for --json."""
+    return [rebalance._asdict() for rebalance in rebalances]
+
+
+def show_rebalances(rebalances: Sequence[Rebalance]) -> None:
+    """Print a table of rebalances, if there are any. It goes to stderr, since scripts read the partitions' table."""
+    rows = [
+        (
+            time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(rebalance.time_ms / 1000)),
+            rebalance.client_id or "-",
+            rebalance.host or "-",
+            str(rebalance.members),
+            rebalance.reason,
+        )
+        for rebalance in rebalances
+    ]
+    if rows:
+        with redirect_stdout(sys.stderr):
+            click.echo()
+            tell("last rebalances:")
+            show_table(("TIME", "CLIENT ID", "HOST", "MEMBERS", "WHAT HAPPENED"), rows)

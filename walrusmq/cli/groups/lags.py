@@ -1,0 +1,229 @@
+"""Finds the offsets and lags that ``walrusmq groups`` shows."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, TypeVar
+
+from walrusmq.cli.groups.history import (
+    lag_seconds,
+    oldest,
+)
+from walrusmq.cli.output.explanations import explained
+from walrusmq.cli.parsing.commands import count, tell
+from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.offsets.lag import is_dropped, total_lag, unread_span
+from walrusmq.findings.wording import command
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin, TopicDescription
+    from walrusmq.client.metadata import TopicPartition
+
+OFFSET_FETCHES_AT_ONCE = 100
+"""A request's timeout runs while it waits behind others, so all groups at once would time out."""
+MAX_UNANSWERED_BATCHES = 3
+"""A batch with an unanswered request takes a whole timeout. After this many, the other groups aren't asked for."""
+GROUPS_AT_ONCE = 16
+"""How many groups' lags are computed at once.
+
+The number is limited because each lag may need a read of the log, to exclude transaction markers.
+"""
+MAX_TIMED_PARTITIONS = 32
+"""Each age costs a read. So `groups list` reads only this many partitions of a group: those with the most lag."""
+MAX_TIMED_GROUPS = 1000
+"""`groups list` finds the age of the lag for this many groups that have one. Those with members come first."""
+
+T = TypeVar("T")
+Lags = Mapping["TopicPartition", int | None]
+"""A lag or an offset for each partition. None if it is unknown."""
+
+
+@dataclass(slots=True)
+class GroupLag:
+    """A group's lag in each partition that it has an offset in, or subscribes to."""
+
+    lags: dict[TopicPartition, int | None]
+    next_offsets: dict[TopicPartition, int | None]
+    """Where its unread records begin."""
+    subscribed: set[str] | None = field(default_factory=set)
+    """The topics of its members. None if it has members whose topics are unknown."""
+
+    @property
+    def counted(self) -> Lags:
+        """The lags without those in dropped topics."""
+        return {where: lag for where, lag in self.lags.items() if not is_dropped(where.topic, self.subscribed or ())}
+
+    @property
+    def total(self) -> int | None:
+        """See `total_lag`."""
+        if self.subscribed is None and not self.lags:
+            return None
+        return total_lag(self.counted.values())
+
+    @property
+    def unknown_partitions(self) -> int:
+        """How many partitions the total lacks."""
+        return list(self.counted.values()).count(None)
+
+    @property
+    def dropped_topics(self) -> list[str]:
+        """The topics that its members no longer subscribe to."""
+        return topics_of(self.lags.keys() - self.counted.keys())
+
+    def describe(self) -> str:
+        """The total, to follow the word "lag"."""
+        if self.total is None:
+            return "unknown"
+        return f"{self.total:,} or more" if self.unknown_partitions else f"{self.total:,}"
+
+
+@dataclass(slots=True)
+class Extents:
+    """The partitions of the topics that exist, and the first offset and the end of those that have a leader."""
+
+    partitions: dict[str, list[TopicPartition]] = field(default_factory=dict)
+    starts: dict[TopicPartition, int] = field(default_factory=dict)
+    ends: dict[TopicPartition, int] = field(default_factory=dict)
+
+
+async def offsets_of_groups(offsets_of: Callable[[str], Awaitable[T]], names: Sequence[str]) -> dict[str, T | None]:
+    """Fetch each group's offsets. A group that fails gets a warning and None, so the rest can still be listed."""
+    unanswered: set[str] = set()
+
+    async def ask(name: str) -> T | None:
+        try:
+            return await offsets_of(name)
+        except ClientError as error:
+            if not isinstance(error, BrokerError):
+                unanswered.add(name)
+            tell(f"The lag of {name} is unknown: {explained(error)}", err=True)
+            return None
+
+    found: dict[str, T | None] = dict.fromkeys(names)
+    unanswered_batches = 0
+    for first in range(0, len(names), OFFSET_FETCHES_AT_ONCE):
+        if unanswered_batches == MAX_UNANSWERED_BATCHES:
+            rest = count(len(names) - first, "more group")
+            tell(f"The lag of {rest} is unknown, because too many requests got no answer.", err=True)
+            break
+
+        batch = names[first : first + OFFSET_FETCHES_AT_ONCE]
+        offsets = await asyncio.gather(*map(ask, batch))
+        found.update(zip(batch, offsets, strict=True))
+        if not unanswered.isdisjoint(batch):
+            unanswered_batches += 1
+
+    return found
+
+
+async def _subscriptions(admin: Admin, running: Mapping[str, str | None]) -> dict[str, set[str] | None]:
+    from walrusmq.client.admin.group_topics import subscribed_topics
+
+    async def ask(name: str) -> set[str] | None:
+        try:
+            return await subscribed_topics(admin, name, running[name])
+        except BrokerError as error:
+            tell(f"The lag of {name} covers only partitions with a commit: {explained(error)}", err=True)
+            return None
+
+    return await offsets_of_groups(ask, list(running))
+
+
+async def _extents(admin: Admin, topics: set[str]) -> Extents:
+    from walrusmq.client.metadata import TopicPartition
+
+    extents = Extents()
+
+    async def add(topic: TopicDescription) -> None:
+        led = [partition.partition for partition in topic.partitions if partition.leader >= 0]
+        extents.partitions[topic.name] = [TopicPartition(topic.name, found.partition) for found in topic.partitions]
+        extents.starts.update(await admin.find_offsets(topic.name, "earliest", partitions=led))
+        extents.ends.update(await admin.find_offsets(topic.name, partitions=led))
+
+    await asyncio.gather(*(add(topic) for topic in await admin.describe_topics() if topic.name in topics))
+
+    down = [str(where) for of_topic in extents.partitions.values() for where in of_topic if where not in extents.ends]
+    if down:
+        tell(f"The lag leaves out partitions whose leader is down: {', '.join(down)}", err=True)
+    return extents
+
+
+async def _group_lag(
+    admin: Admin, offsets: Mapping[TopicPartition, int], subscribed: set[str] | None, extents: Extents
+) -> GroupLag:
+    partitions = {where for where in offsets if where.topic in extents.partitions}
+    for topic in subscribed or ():
+        partitions.update(extents.partitions.get(topic, ()))
+
+    found = GroupLag(lags=dict.fromkeys(partitions), next_offsets={}, subscribed=subscribed)
+    unread = {}
+    for where in partitions:
+        if where not in extents.starts or where not in extents.ends:
+            continue
+
+        span = unread_span(offsets.get(where), start=extents.starts[where], end=extents.ends[where])
+        if span is None:
+            continue
+
+        first, end = span
+        found.next_offsets[where] = first
+        found.lags[where] = end - first
+        if first < end:
+            unread[where] = span
+
+    found.lags.update(await admin.count_records(unread))
+    return found
+
+
+async def lags_of_groups(
+    admin: Admin, offsets: Mapping[str, Mapping[TopicPartition, int] | None], running: Mapping[str, str | None]
+) -> tuple[dict[str, GroupLag], Extents]:
+    """The lags of the consumer groups whose offsets are known. ``running`` has the protocols of those with members."""
+    known = {name: own for name, own in offsets.items() if own is not None}
+    subscriptions = await _subscriptions(admin, {name: running[name] for name in known if name in running})
+
+    topics = {where.topic for own in known.values() for where in own}
+    topics.update(topic for subscribed in subscriptions.values() for topic in subscribed or ())
+    extents = await _extents(admin, topics)
+
+    room = asyncio.Semaphore(GROUPS_AT_ONCE)
+
+    async def counted(name: str) -> tuple[str, GroupLag]:
+        async with room:
+            return name, await _group_lag(admin, known[name], subscriptions.get(name, set()), extents)
+
+    return dict(await asyncio.gather(*map(counted, known))), extents
+
+
+async def ages_of_groups(admin: Admin, names: Sequence[str], lags: Mapping[str, GroupLag]) -> dict[str, int | None]:
+    """Each group's lag in seconds, if it is known. If too many have a lag, the last ``names`` are left out."""
+    room = asyncio.Semaphore(GROUPS_AT_ONCE)
+
+    async def timed(name: str) -> tuple[str, int | None]:
+        counted = lags[name].counted
+        async with room:
+            ages = await lag_seconds(admin, lags[name].next_offsets, counted, MAX_TIMED_PARTITIONS)
+        return name, oldest(ages, counted)
+
+    behind = [name for name in names if lags[name].total]
+    if left_out := behind[MAX_TIMED_GROUPS:]:
+        tell(f"BEHIND is missing for {count(len(left_out), 'group')}: `groups describe` shows it.", err=True)
+
+    caught_up = {name: 0 for name in names if lags[name].total == 0}
+    return caught_up | dict(await asyncio.gather(*map(timed, behind[:MAX_TIMED_GROUPS])))
+
+
+def explain_lag(name: str, lag: GroupLag, offsets: Mapping[TopicPartition, int]) -> None:
+    """Say on stderr what a group's total leaves out."""
+    if uncommitted := [where for where, records in lag.counted.items() if records is None and where not in offsets]:
+        tell(f"The lag is unknown in {count(len(uncommitted), 'partition')} without a committed offset.", err=True)
+
+    for topic in lag.dropped_topics:
+        delete = command("groups delete-offsets", name, "--topic", topic)
+        tell(f"The lag leaves out {topic}, which no member subscribes to. {delete} deletes its offsets.", err=True)
+
+
+def topics_of(offsets: Iterable[TopicPartition]) -> list[str]:
+    return sorted({where.topic for where in offsets})

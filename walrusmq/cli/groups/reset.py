@@ -1,0 +1,305 @@
+"""``walrusmq groups reset``: move a group's offsets."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+import click
+
+from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
+from walrusmq.cli.groups.lags import (
+    topics_of,
+)
+from walrusmq.cli.groups.share_groups import SHARE
+from walrusmq.cli.groups.watch import find_group, report_return, wait_option, warn_of_libraries, warn_of_missing_offsets
+from walrusmq.cli.output.explanations import explained
+from walrusmq.cli.output.tables import show_table
+from walrusmq.cli.parsing.commands import Failed, command, count, json_option, listed, tell
+from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, duration_text, parse_moment
+from walrusmq.client.errors import BrokerError, ConnectError
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin, GroupDescription
+    from walrusmq.client.metadata import TopicPartition
+    from walrusmq.client.offsets.lookups import Moment
+
+PLACES = dict.fromkeys(FIRST_WORDS, "earliest") | dict.fromkeys(END_WORDS, "latest")
+WAIT_S = 20
+"""A member needs up to two heartbeats to find out about a live reset, and then a rebalance."""
+FIRST_TIMESTAMP_S = 1_000_000_000
+"""September 2001. A smaller number is never interpreted as a timestamp."""
+YEAR_S = 365 * 86_400
+TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
+"""Timestamps come in seconds, milliseconds, microseconds and nanoseconds."""
+MAX_OFFSET_DIGITS = 19
+Chosen = Mapping[str, Sequence[int] | None]
+"""Partitions by topic. None stands for all of them."""
+Before = Mapping["TopicPartition", int | None]
+After = Mapping["TopicPartition", int]
+
+_WITH_PARTITIONS = re.compile(r"([^:]+):([0-9]{1,9}(?:, ?[0-9]{1,9})*)")
+
+
+def _moment(_: click.Context, __: click.Parameter, text: str | None) -> Moment | int | None:
+    """``"earliest"``, ``"latest"``, a time, or an offset as an int."""
+    if text is None:
+        return None
+    text = text.strip()
+    if text.lower() in PLACES:
+        return PLACES[text.lower()]
+    if text.isdecimal() and len(text) <= MAX_OFFSET_DIGITS:
+        return int(text)
+    try:
+        return parse_moment(text)
+    except ValueError:
+        raise click.BadParameter(f"{text!r} isn't earliest, latest, an offset or a time like 10m") from None
+
+
+@command("reset")
+@click.argument("name", metavar="GROUP")
+@click.option(
+    "-t",
+    "--topic",
+    "topics",
+    multiple=True,
+    metavar="TOPIC",
+    help="Such as orders, or orders:0,1 for two of its partitions. Default: all of the group's topics.",
+)
+@click.option(
+    "-p", "--partition", "partitions", type=click.IntRange(0), multiple=True, metavar="N", help="Default: all."
+)
+@click.option("--to", callback=_moment, help="earliest, latest, an offset, a timestamp, or a time such as 10m.")
+@click.option("--by", type=int, metavar="N", help="Move by N offsets in each partition: -10 repeats ten.")
+@click.option("--live", is_flag=True, help="Reset the group while its members run. They join it again.")
+@wait_option(WAIT_S, "With --live: how long to wait for the members to join again.")
+@click.option("--share", is_flag=True, help="If the group doesn't exist, make it a share group.")
+@click.option("--only-back", is_flag=True, help="Move no offset forward, so that the group skips no record.")
+@click.option("-n", "--dry-run", is_flag=True, help="Only show what would change.")
+@json_option
+@destructive_bootstrap_option
+async def reset(
+    name: str,
+    topics: tuple[str, ...],
+    partitions: tuple[int, ...],
+    to: Moment | None,
+    by: int | None,
+    live: bool,
+    wait_s: int,
+    share: bool,
+    only_back: bool,
+    dry_run: bool,
+    as_json: bool,
+    bootstrap: str,
+) -> None:
+    """Reset a group's offsets.
+
+    Stop the group's members first, or use --live. To get past one bad record, use `walrusmq groups skip`.
+    """
+    from walrusmq.client.admin.admin import Admin
+
+    if (to is None) == (by is None):
+        raise click.UsageError("give either --to or --by")
+
+    async with Admin(bootstrap) as admin:
+        group = await _described(admin, name)
+        members = group.members if group else ()
+        is_shared = group.protocol == SHARE if group else share
+        if share and not is_shared:
+            raise Failed(f"{name} is a consumer group: choose another name, or delete it")
+
+        before = await offsets_of(admin, name, is_shared=is_shared)
+        chosen = _chosen(name, topics, partitions, before)
+        after = await _targets(admin, chosen, before, to=to, by=by)
+        if only_back:
+            after = {where: min(old, new) for where, new in after.items() if (old := before.get(where)) is not None}
+
+        is_live = live and not is_shared
+        if is_live:
+            await admin.reset_group(name, {} if dry_run else after, live=True)
+        elif after and not dry_run:
+            await (admin.reset_share_group(name, after) if is_shared else _reset_empty(admin, name, after))
+
+        _show(name, before, after, dry_run=dry_run, as_json=as_json)
+        _warn_of_new_names(name, group, before, after)
+        _warn_of_skips(before, after)
+        if is_live and members:
+            warn_of_missing_offsets({where for member in members for where in member.partitions} - {*before, *after})
+            await warn_of_libraries(admin, members)
+
+        if dry_run and not as_json:
+            tell("Nothing was changed.", err=True)
+        if is_live and members and after and wait_s and not dry_run:
+            await report_return(admin, name, members=len(members), offsets=after, wait_s=wait_s)
+
+
+async def offsets_of(admin: Admin, name: str, *, is_shared: bool) -> Before:
+    """A consumer group's committed offsets, or a share group's start offsets."""
+    if not is_shared:
+        return await admin.group_offsets(name)
+
+    positions = await admin.share_group_offsets(name)
+    return {where: position.start_offset for where, position in positions.items()}
+
+
+def _chosen(name: str, topics: Sequence[str], partitions: Sequence[int], before: Before) -> Chosen:
+    requested = topics or topics_of(before)
+    if not requested:
+        raise Failed(f"group {name} has read nothing yet: name a topic with --topic")
+    if partitions and not topics and len(requested) > 1:
+        raise Failed(f"group {name} reads {', '.join(requested)}: name the partition's topic with --topic")
+
+    named: dict[str, list[int]] = {}
+    for text in requested:
+        if ":" not in text:
+            continue
+        found = _WITH_PARTITIONS.fullmatch(text)
+        if found is None or partitions:
+            raise click.UsageError("name partitions either as in --topic orders:0,1 or with --partition")
+        named.setdefault(found[1], []).extend(map(int, found[2].split(",")))
+
+    return {**named, **{text: partitions or None for text in requested if ":" not in text}}
+
+
+async def _targets(admin: Admin, chosen: Chosen, before: Before, *, to: Moment | None, by: int | None) -> After:
+    if to is None:
+        return await _shifted(admin, chosen, before, by or 0)
+    if isinstance(to, int):
+        return await _near(admin, chosen, to)
+
+    if isinstance(to, datetime):
+        _warn_if_future(to.timestamp())
+    return await _places(admin, chosen, to)
+
+
+def _show(name: str, before: Before, after: After, *, dry_run: bool, as_json: bool) -> None:
+    if as_json:
+        moves = [{**where._asdict(), "before": before.get(where), "after": after[where]} for where in sorted(after)]
+        click.echo(json.dumps({"group": name, "dry_run": dry_run, "partitions": moves}, indent=2))
+        return
+
+    rows = [
+        (where.topic, str(where.partition), "-" if before.get(where) is None else str(before[where]), str(offset))
+        for where, offset in sorted(after.items())
+    ]
+    show_table(("TOPIC", "PARTITION", "BEFORE", "AFTER"), rows, key_columns=2)
+
+
+def _warn_if_future(moment_s: float) -> None:
+    ahead_s = moment_s - time.time()
+    if ahead_s >= 1:
+        advice = "A time without a zone is local: add Z for UTC"
+        tell(f"That time is {duration_text(ahead_s)} in the future, so it means the end. {advice}.", err=True)
+
+
+def _warn_of_new_names(name: str, group: GroupDescription | None, before: Before, after: After) -> None:
+    """A misspelt group, or the wrong topic, gets offsets like any other."""
+    if group is None and not before and after:
+        tell(f"There was no group {name}, so the reset creates it. `walrusmq groups list` shows the others.", err=True)
+    elif before and (new := set(topics_of(after)) - set(topics_of(before))):
+        tell(f"Group {name} had no offsets in {listed(new)}, only in {listed(topics_of(before))}.", err=True)
+
+
+def _warn_of_skips(before: Before, after: After) -> None:
+    skipped = {where: new - old for where, new in after.items() if (old := before.get(where)) is not None and old < new}
+    if skipped:
+        records = count(sum(skipped.values()), "unread record")
+        advice = "`walrusmq groups skip` skips one bad record, and keeps it"
+        tell(f"This skips up to {records}, in {listed(skipped)}. {advice}.", err=True)
+
+
+async def _reset_empty(admin: Admin, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+    from walrusmq.client.admin.admin import HAS_MEMBERS
+
+    try:
+        await admin.reset_group(name, offsets)
+    except BrokerError as error:
+        if error.code not in HAS_MEMBERS:
+            raise
+        raise Failed(f"{explained(error)}, or add --live") from None
+
+
+async def _described(admin: Admin, name: str) -> GroupDescription | None:
+    """None if there is no such group, or if the broker is too old to describe it."""
+    try:
+        return await find_group(admin, name)
+    except ConnectError as error:
+        if error.reason != ConnectError.VERSION:
+            raise
+        return None
+
+
+async def _places(admin: Admin, topics: Chosen, at: Moment) -> dict[TopicPartition, int]:
+    found = [await admin.find_offsets(topic, at, partitions=numbers) for topic, numbers in topics.items()]
+    return {where: offset for offsets in found for where, offset in offsets.items()}
+
+
+async def _shifted(
+    admin: Admin, topics: Chosen, before: Mapping[TopicPartition, int | None], by: int
+) -> dict[TopicPartition, int]:
+    """Shift the committed offsets, within each partition's offsets. A partition that has none is left out."""
+    first = await _places(admin, topics, "earliest")
+    end = await _places(admin, topics, "latest")
+
+    starts = {where: old for where in end if (old := before.get(where)) is not None}
+    if by > 0:
+        starts |= await _next_records(admin, {where: (old, end[where]) for where, old in starts.items()}, by)
+    wanted = {where: start + by for where, start in starts.items()}
+
+    if unread := ", ".join(str(where) for where in sorted(end.keys() - wanted.keys())):
+        if not wanted or any(topics.values()):
+            raise Failed(f"the group has no offset in {unread} to move from: use --to")
+        tell(f"The group has no offset in {unread}, so nothing moves there.", err=True)
+
+    nearest = {where: min(max(offset, first.get(where, 0)), end[where]) for where, offset in wanted.items()}
+    if outside := [str(where) for where in sorted(nearest) if nearest[where] != wanted[where]]:
+        tell(f"A move by {by} is out of range in {', '.join(outside)}: the nearest offset is used.", err=True)
+    return nearest
+
+
+async def _next_records(
+    admin: Admin, spans: Mapping[TopicPartition, tuple[int, int]], by: int
+) -> dict[TopicPartition, int]:
+    """Where a move forward counts from: a committed offset may be that of a marker, or lie in a gap.
+
+    Aborted records count, because some groups read them.
+    """
+    from walrusmq.client.admin.offset_queries import find_next
+
+    stored = await find_next(admin, spans, "read_uncommitted")
+    for where, offset in sorted((await find_next(admin, spans, "read_committed")).items()):
+        if where in stored and stored[where] + by <= offset:
+            advice = f"If the group reads only committed records, its next is at {offset}: --to {offset + 1} skips it"
+            tell(f"Offset {stored[where]} of {where} is an aborted record. {advice}.", err=True)
+    return stored
+
+
+async def _near(admin: Admin, topics: Chosen, number: int) -> dict[TopicPartition, int]:
+    """Clamp ``number`` to each partition's offsets.
+
+    If the number exceeds every end offset and looks like a timestamp, return the offsets at that time instead.
+    """
+    first = await _places(admin, topics, "earliest")
+    end = await _places(admin, topics, "latest")
+
+    if number > max(end.values(), default=0) and (timestamp_ms := _as_timestamp_ms(number)) is not None:
+        moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(timestamp_ms / 1000))
+        tell(f"No partition has offset {number}, so it is taken as a timestamp: {moment}.", err=True)
+        _warn_if_future(timestamp_ms / 1000)
+        return await _places(admin, topics, timestamp_ms)
+
+    nearest = {where: min(max(number, first.get(where, 0)), last) for where, last in end.items()}
+    if outside := [str(where) for where in sorted(nearest) if nearest[where] != number]:
+        tell(f"Offset {number} is out of range in {', '.join(outside)}: the nearest offset is used.", err=True)
+    return nearest
+
+
+def _as_timestamp_ms(number: int) -> int | None:
+    for ticks in TICKS_PER_SECOND:
+        if FIRST_TIMESTAMP_S <= number // ticks <= time.time() + YEAR_S:
+            return number * 1000 // ticks
+    return None

@@ -1,0 +1,1 @@
+"""``walrusmq node``, ``walrusmq nodes`` (in ``listing``) and ``walrusmq clients``."""

@@ -1,0 +1,211 @@
+"""``walrusmq node``: drain a node, remove it from its cluster, or recover one after the majority was lost for good."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import click
+
+from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
+from walrusmq.cli.nodes.listing import walrusmq_nodes
+from walrusmq.cli.output.explanations import refusal
+from walrusmq.cli.parsing.commands import Failed, Group, json_option, show_result, tell
+from walrusmq.findings.cluster import UP
+from walrusmq.findings.placement import removal_warning
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin
+
+RESPONSE_TIMEOUT_MS = 45_000
+"""A node that is asked to remove another one may take 30 seconds."""
+RETRY_S = 1.0
+"""How often to ask for the progress of a removal."""
+VERSION = 0
+DELETING_SETTINGS = ("log.retention.ms", "log.retention.bytes", "log.cleanup.policy")
+SET_EXAMPLES = """
+    walrusmq node set slow.request.ms 100
+    walrusmq node set log.retention.ms 7d
+    walrusmq node set slow.request.ms --reset
+"""
+
+
+def _node_ids(_: click.Context, __: click.Parameter, text: str | None) -> list[int] | None:
+    try:
+        return None if text is None else [int(word) for word in text.split(",")]
+    except ValueError:
+        raise click.BadParameter(f"{text!r} isn't a list of node ids like 2,3") from None
+
+
+def _no_option(ctx: click.Context, _: click.Parameter, text: str | None) -> str | None:
+    """Let negative numbers pass as arguments, but reject misspelt options."""
+    if text is not None and text.startswith("-") and not text[1:2].isdecimal():
+        raise click.NoSuchOption(text, ctx=ctx)
+    return text
+
+
+node_id = click.argument("node_id", type=int, metavar="ID")
+
+
+@click.group("node", cls=Group)
+def node() -> None:
+    """Change the settings of nodes, or drain, remove or recover one.
+
+    `walrusmq nodes` shows the nodes with their ids.
+    """
+
+
+@node.command("set", examples=SET_EXAMPLES, context_settings={"ignore_unknown_options": True})
+@click.argument("setting", callback=_no_option)
+@click.argument("value", required=False, callback=_no_option)
+@click.option("--reset", is_flag=True, help="Go back to the value that each node was started with.")
+@json_option
+@destructive_bootstrap_option
+async def set_(setting: str, value: str | None, reset: bool, as_json: bool, bootstrap: str) -> None:
+    """Change a setting of all nodes while they run.
+
+    The change survives restarts. Some settings can only be given when a node starts, and are refused here.
+    """
+    from walrusmq.broker.settings.sources import is_secret_name
+    from walrusmq.broker.settings.value_types import HIDDEN
+    from walrusmq.cli.nodes.drain import change_settings
+    from walrusmq.cli.topics.command import plain_value
+    from walrusmq.client.admin.admin import Admin
+
+    if value is None and "=" in setting:
+        setting, _, value = setting.partition("=")
+    if reset == (value is not None):
+        raise click.UsageError("give either a value or --reset")
+    value = None if value is None else plain_value(setting, value)
+    async with Admin(bootstrap) as admin:
+        await walrusmq_nodes(admin)
+        await change_settings(None, {setting: value}, admin)
+    value = HIDDEN if value is not None and is_secret_name(setting) else value
+    show_result(as_json, {setting: value}, f"reset {setting}" if reset else f"set {setting} to {value}")
+
+    if setting in DELETING_SETTINGS:
+        tell("This also decides which records existing topics delete, unless they have their own setting.", err=True)
+
+
+@node.command("drain")
+@node_id
+@click.option("--cancel", is_flag=True, help="Let the node lead new partitions again.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.IntRange(1, 86_400),
+    default=300,
+    metavar="SECONDS",
+    help="When to give up. Default: 300.",
+)
+@json_option
+@destructive_bootstrap_option
+async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, bootstrap: str) -> None:
+    """Move a node's partitions to other nodes.
+
+    The node gets no new partitions until it restarts, so that it can stop for maintenance. Records that it holds stay
+    on it.
+    """
+    from walrusmq.cli.nodes.drain import drain
+    from walrusmq.client.admin.admin import Admin
+
+    async with Admin(bootstrap, request_timeout_ms=RESPONSE_TIMEOUT_MS) as admin:
+        await drain(node_id, admin, is_cancelled=cancel, timeout_s=timeout_s, as_json=as_json)
+
+
+@node.command("remove")
+@node_id
+@click.option(
+    "--lose-records", is_flag=True, help="Remove a dead node even if it has the only replica of some records."
+)
+@click.option("--force", is_flag=True, expose_value=False, help="Has no effect: a live node can be removed without it.")
+@json_option
+@destructive_bootstrap_option
+async def remove(node_id: int, lose_records: bool, as_json: bool, bootstrap: str) -> None:
+    """Remove a node from its cluster for good.
+
+    Its id isn't used again. A live node first copies its data to the others, and stops by itself. Interrupt this
+    command to keep the node. A dead node is removed if the others have copies of its records.
+    """
+    from walrusmq.client.admin.admin import Admin
+
+    try:
+        async with Admin(bootstrap, request_timeout_ms=RESPONSE_TIMEOUT_MS) as admin:
+            await remove_node(
+                UnregisterBrokerRequest(broker_id=node_id, loses_records=lose_records), admin, as_json=as_json
+            )
+    except asyncio.CancelledError:  # by a signal
+        click.echo(f"\nnode {node_id} stays in the cluster. Data that has already moved won't move back.", err=True)
+        raise
+    show_result(
+        as_json, {"node_id": node_id, "removed": True}, f"node {node_id} is removed. You can delete its data folder."
+    )
+
+
+@node.command("recover")
+@click.option("--lost", callback=_node_ids, metavar="ID,ID...", help="The nodes that are permanently lost.")
+@click.option(
+    "--moved",
+    is_flag=True,
+    help="Confirm that the folder was moved, not restored: the node keeps its offsets, and votes at once.",
+)
+@click.option("--data-dir", metavar="FOLDER", help="The node's data folder. Default: as for serve.")
+@click.option("--config", metavar="FILE", help="A TOML file of settings, as for serve.")
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
+@json_option
+def recover(
+    lost: list[int] | None, moved: bool, data_dir: str | None, config: str | None, yes: bool, as_json: bool
+) -> int:
+    """Recover a node after the majority was lost for good, or its folder was moved.
+
+    With --lost, the node continues without the lost ones. Stop it first: this changes its data folder. Without --lost
+    or --moved, it only shows where the node's metadata log ends.
+    """
+    from walrusmq.cli.nodes.recover import recover
+
+    return recover(data_dir, config, lost, is_moved=moved, is_sure=yes, as_json=as_json)
+
+
+async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json: bool) -> None:
+    """Ask until the node is removed, and show the progress. Raises Failed."""
+    node_id = request.broker_id
+    nodes = await walrusmq_nodes(admin)
+    if node_id not in nodes:
+        raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
+    if caution := removal_warning(nodes[node_id], nodes.values()):
+        tell(f"warning: {caution}", err=True)
+
+    staying = [node.node_id for node in nodes.values() if node.node_id != node_id and node.state in UP and node.host]
+    reported = ""
+    while True:
+        response = await _ask_to_remove(request, admin, staying)
+        if response.error_code != ErrorCode.REASSIGNMENT_IN_PROGRESS:
+            break
+
+        if response.error_message != reported:
+            reported = response.error_message or ""
+            tell(reported, err=as_json)
+        await asyncio.sleep(RETRY_S)
+
+    if response.error_code:
+        raise Failed(refusal(response.error_code, f"removing node {node_id}", response.error_message))
+
+
+async def _ask_to_remove(
+    request: UnregisterBrokerRequest, admin: Admin, staying: Sequence[int]
+) -> UnregisterBrokerResponse:
+    """Send the request to a node that stays in the cluster, since the removed node may stop before it can answer."""
+    from walrusmq.client.errors import ConnectError
+
+    problem = None
+    for node in staying or (request.broker_id,):
+        try:
+            response: UnregisterBrokerResponse = await admin.ask(request, node=node, version=VERSION)
+            return response
+        except ConnectError as error:
+            problem = error
+    assert problem is not None
+    raise problem

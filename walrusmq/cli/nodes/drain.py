@@ -1,0 +1,169 @@
+"""``walrusmq node drain``: move a node's partitions to other nodes, so that it can stop for maintenance."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from itertools import groupby
+from operator import itemgetter
+from typing import TYPE_CHECKING
+
+import click
+
+from walrusmq.cli.nodes.listing import walrusmq_nodes
+from walrusmq.cli.output.explanations import refusal
+from walrusmq.cli.parsing.commands import Failed, count, show_result
+from walrusmq.cli.topics.rollover import refused_rollovers
+from walrusmq.client.errors import the_one
+from walrusmq.client.offsets.topic_pages import pages
+from walrusmq.findings.cluster import UP
+from walrusmq.protocol.messages.describe_topic_partitions import (
+    DescribeTopicPartitionsRequest,
+    TopicRequest,
+)
+from walrusmq.protocol.messages.incremental_alter_configs import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+)
+from walrusmq.runtime.backoff import Backoff
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin
+
+VERSION = 0
+BROKER = 4
+SET = 0
+DELETE = 1
+SETTING = "node.draining"
+COORDINATORS_TOPICS = ("__consumer_offsets", "__transaction_state")
+RETRY_S = 1.0
+LONGEST_RETRY_S = 8.0
+POLL_S = 0.1
+
+Partition = tuple[str, int]
+"""A topic and a partition number."""
+
+
+async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, timeout_s: int, as_json: bool) -> None:
+    """Drain a node, or cancel the drain. Raises Failed if it isn't done in time."""
+    await _set_draining(node_id, admin, is_draining=not is_cancelled)
+    result = {"node_id": node_id, "draining": not is_cancelled}
+    if is_cancelled:
+        show_result(as_json, result, f"node {node_id} leads new partitions again")
+        return
+
+    waits_for = "the cluster hasn't answered"
+    try:
+        async with asyncio.timeout(timeout_s) as limit:
+            async for problem in _move_partitions(node_id, admin, as_json=as_json):
+                waits_for = problem
+            waits_for = "it is still copying committed offsets to the others"
+            await _wait_for_offsets(node_id, admin)
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise Failed(f"node {node_id} didn't drain in time: {waits_for}. Drain it again, or use --cancel") from None
+
+    show_result(
+        as_json, result, f"node {node_id} leads nothing: it can stop. It leads partitions again after a restart."
+    )
+
+
+async def _move_partitions(node_id: int, admin: Admin, *, as_json: bool) -> AsyncIterator[str]:
+    """Move partitions until the node leads none, and yield each reason for a delay. Raises Failed.
+
+    Each attempt seals a segment. So while none moves its partition, only one is tried, at growing pauses.
+    """
+    shown = 0
+    attempts = 0
+    backoff = Backoff(RETRY_S, LONGEST_RETRY_S)
+
+    while leaving := await _led_by(node_id, admin):
+        if len(leaving) != shown:
+            shown = len(leaving)
+            click.echo(f"node {node_id} is handing over {count(shown, 'partition')}", err=as_json)
+            backoff.reset()
+            yield "it still leads partitions"
+        else:
+            attempts += 1
+            leaving = {sorted(leaving)[attempts % len(leaving)]}
+
+        was_refused = False
+        for topic, partitions in groupby(sorted(leaving), key=itemgetter(0)):
+            async for refused in refused_rollovers(admin, topic, [index for _, index in partitions]):
+                was_refused = True
+                yield f"{topic}/{refused.partition_index} is still there ({refused.error_message})"
+
+        if was_refused:
+            await backoff.sleep()
+            try:
+                await _set_draining(node_id, admin, is_draining=True)  # set it again, since a restart clears it
+            except Failed as error:
+                yield str(error)
+
+
+async def _wait_for_offsets(node_id: int, admin: Admin) -> None:
+    """Wait until the new coordinators have all committed offsets and transaction states that the node has."""
+    while True:
+        topics = [TopicRequest(name=name) for name in COORDINATORS_TOPICS]
+        request = DescribeTopicPartitionsRequest(topics=topics, include_segments=True, include_copies=True)
+        partitions = [partition async for topic in pages(request, admin.ask) for partition in topic.partitions]
+
+        held = [
+            (partition.leader_id, segment.members)
+            for partition in partitions
+            for segment in partition.segments
+            if segment.size_bytes
+        ]
+        if all(leader in members for leader, members in held if node_id in members):
+            return
+        await asyncio.sleep(POLL_S)
+
+
+async def _set_draining(node_id: int, admin: Admin, *, is_draining: bool) -> None:
+    """Change the setting on the node itself: no other node accepts it. Raises Failed."""
+    nodes = await walrusmq_nodes(admin)
+    node = nodes.get(node_id)
+    if node is None:
+        raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
+    if node.state not in UP:
+        raise Failed(f"node {node_id} is {node.state}: only a live node can hand over what it leads")
+    if is_draining and not any(other.state == "live" for other in nodes.values() if other is not node):
+        raise Failed(f"no other node could take over from node {node_id}")
+    await change_settings(node_id, {SETTING: "true" if is_draining else None}, admin)
+
+
+async def change_settings(node_id: int | None, values: dict[str, str | None], admin: Admin) -> None:
+    """Change settings of one node, or of all. A value of None resets its setting. Raises Failed."""
+    changes = [
+        AlterableConfig(name=name, config_operation=DELETE if value is None else SET, value=value)
+        for name, value in values.items()
+    ]
+    name = "" if node_id is None else str(node_id)
+    request = IncrementalAlterConfigsRequest(
+        resources=[AlterConfigsResource(resource_type=BROKER, resource_name=name, configs=changes)]
+    )
+
+    brokers = (await admin.describe_cluster()).nodes
+    asked = None if len(brokers) == 1 else node_id  # the only broker may be a gateway, which forwards the request
+    response: IncrementalAlterConfigsResponse = await admin.ask(request, node=asked, version=VERSION)
+
+    outcome = the_one(response.responses, "changing the setting")
+    if outcome.error_code:
+        raise Failed(refusal(outcome.error_code, "changing the setting", outcome.error_message))
+
+
+async def _led_by(node_id: int, admin: Admin) -> set[Partition]:
+    """The partitions that a node leads.
+
+    The request asks for segments, because only then does a gateway reveal the real leaders.
+    """
+    request = DescribeTopicPartitionsRequest(topics=[], include_segments=True, sealed_segment_limit=0)
+    return {
+        (topic.name or "", partition.partition_index)
+        async for topic in pages(request, admin.ask)
+        for partition in topic.partitions
+        if partition.leader_id == node_id
+    }

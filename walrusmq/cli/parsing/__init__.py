@@ -1,0 +1,1 @@
+"""How all commands read their words: click's classes, paths and times."""

@@ -1,0 +1,1 @@
+"""``walrusmq produce``: reads records from arguments and files, and sends them."""

@@ -1,0 +1,193 @@
+"""Sends the records of ``produce`` and ``put``. After a failure or a signal, it reports which records were stored."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections import deque
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING
+
+from walrusmq.cli.parsing.commands import Failed, count, report
+from walrusmq.cli.produce.record_dumps import InputRecord
+from walrusmq.cli.produce.record_input import BadInput
+
+if TYPE_CHECKING:
+    from walrusmq.client import Delivery, Producer
+
+MAX_PENDING_RECORDS = 100_000
+"""Sending pauses when the oldest unacknowledged record is this many records behind."""
+MAX_LISTED_RANGES = 20
+"""The most line ranges that an error lists. With keys, one failed partition can affect thousands of ranges."""
+CLOSE_TIMEOUT_S = 0.1
+"""How long the producer gets to disconnect if the user won't wait for its records."""
+
+
+class Ranges:
+    """Numbers of lines or values, in ascending order: ``3, 7 to 9``."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._ranges: list[list[int]] = []
+        self._unlisted = 0
+        self._last = 0
+
+    def add(self, number: int, previous: int) -> None:
+        """Add a record's number. The last range is extended if it ends at ``previous``, the preceding record."""
+        self.count += 1
+        self._last = number
+        if self._ranges and self._ranges[-1][1] == previous:
+            self._ranges[-1][1] = number
+        elif len(self._ranges) < MAX_LISTED_RANGES:
+            self._ranges.append([number, number])
+        else:
+            self._unlisted += 1
+
+    def describe(self, unit: str) -> str:
+        """``line 3``, or ``lines 3, 7 to 9``."""
+        listed = ", ".join(str(first) if first == last else f"{first} to {last}" for first, last in self._ranges)
+        more = f" and {self._unlisted:,} more up to {unit} {self._last}" if self._unlisted else ""
+        return f"{unit}{'s' if self.count > 1 else ''} {listed}{more}"
+
+
+class Deliveries:
+    """Sends records without waiting for each acknowledgement.
+
+    Records are identified by their position in the input, counted in ``unit``, such as "line".
+    """
+
+    def __init__(self, producer: Producer, topic: str, unit: str) -> None:
+        self.count = 0
+        """How many records are known to be stored."""
+        self.problem: BaseException | None = None
+        """The error of the first record that failed."""
+        self._producer = producer
+        self._topic = topic
+        self._unit = unit
+        self._pending: deque[tuple[int, Delivery]] = deque()
+        self._settled = 0
+        """The number of the last record that has left the queue of pending ones."""
+        self._lost = Ranges()
+        self._unconfirmed = Ranges()
+
+    @property
+    def has_gaps(self) -> bool:
+        """Whether any record has failed, or was abandoned without an acknowledgement."""
+        return bool(self._lost.count or self._unconfirmed.count)
+
+    async def send(self, number: int, sent: InputRecord) -> Delivery:
+        """Hand a record to the producer. Raises the error of an earlier record that failed."""
+        from walrusmq.client.errors import BufferFull
+
+        while True:
+            if len(self._pending) < MAX_PENDING_RECORDS:
+                # Don't use `enqueue`: if it were cancelled after accepting the record, the record would go uncounted.
+                try:
+                    delivery = self._producer.send_nowait(
+                        self._topic, sent.value, sent.key, sent.partition, sent.timestamp_ms, sent.headers
+                    )
+                except BufferFull:
+                    if not self._pending:
+                        raise
+                else:
+                    self._pending.append((number, delivery))
+                    await self._producer._keep_pace(delivery, has_choice=sent.key is None and sent.partition is None)
+                    return delivery
+            await self._wait_for_oldest()
+            self.check()
+
+    def check(self) -> None:
+        """Count the finished records. Raises the error of the first that failed."""
+        self._collect()
+        if self.problem is not None:
+            raise self.problem
+
+    async def finish(self) -> None:
+        """Wait until each record is stored or has failed."""
+        while self._pending:
+            await self._wait_for_oldest()
+
+    def account(self, *, has_more: bool) -> str:
+        """Describe which records were sent and which weren't. ``has_more`` means that some input was never read."""
+        while self._pending:
+            self._settle_oldest()
+        if not self.count and not self._unconfirmed.count:
+            return "Nothing was sent."
+        parts = [f"Sent {count(self.count, 'record')} to {self._topic}."]
+        if self._unconfirmed.count:
+            parts.append(f"Not confirmed, but perhaps stored: {self._unconfirmed.describe(self._unit)}.")
+        lost = [self._lost.describe(self._unit)] if self._lost.count else []
+        if has_more:
+            lost.append(f"everything after {self._unit} {self._settled}")
+        if lost:
+            parts.append(f"Not sent: {', and '.join(lost)}.")
+        return " ".join(parts)
+
+    async def _wait_for_oldest(self) -> None:
+        is_done = asyncio.Event()
+        self._pending[0][1].add_done_callback(lambda _: is_done.set())
+        await is_done.wait()
+        self._collect()
+
+    def _collect(self) -> None:
+        while self._pending and self._pending[0][1].done():
+            self._settle_oldest()
+
+    def _settle_oldest(self) -> None:
+        number, delivery = self._pending.popleft()
+        if not delivery.done():
+            self._unconfirmed.add(number, self._settled)
+        elif (problem := delivery.exception()) is None:
+            self.count += 1
+        else:
+            self.problem = self.problem or problem
+            failed = self._unconfirmed if delivery.batch.may_be_stored else self._lost
+            failed.add(number, self._settled)
+        self._settled = number
+
+
+@contextlib.asynccontextmanager
+async def sending(producer: Producer, topic: str, unit: str) -> AsyncIterator[Deliveries]:
+    """Run a producer for the block, and wait for its records. Raises Failed if one wasn't stored.
+
+    After a stop signal, it still waits for the records on their way. A second signal ends that wait.
+    """
+    from walrusmq.client.errors import ClientError
+
+    deliveries = Deliveries(producer, topic, unit)
+    has_more = True
+    log = logging.getLogger("walrusmq.client")
+
+    await producer.start()
+    log.addFilter(_is_no_failure)
+
+    try:
+        try:
+            yield deliveries
+            has_more = False
+            await deliveries.finish()
+        except (Exception, asyncio.CancelledError):
+            await deliveries.finish()
+            raise
+        deliveries.check()
+    except (asyncio.CancelledError, KeyboardInterrupt):
+        account = deliveries.account(has_more=has_more)
+        report(Failed(f"interrupted. {account}" + (f" The cause: {deliveries.problem}" if deliveries.problem else "")))
+        raise
+    except Exception as error:
+        if not isinstance(error, (BadInput, ClientError, Failed, OSError)) and error is not deliveries.problem:
+            raise
+        causes = dict.fromkeys(str(cause).rstrip(".") for cause in (error, deliveries.problem) if cause is not None)
+        raise Failed(f"{'. '.join(causes)}. {deliveries.account(has_more=has_more)}") from None
+    finally:
+        # Closing would wait for the abandoned records, and raise the errors that were just reported.
+        with contextlib.suppress(*((ClientError, TimeoutError, IndexError) if deliveries.has_gaps else ())):
+            async with asyncio.timeout(CLOSE_TIMEOUT_S if deliveries.has_gaps else None):
+                await producer.close()
+        log.removeFilter(_is_no_failure)
+
+
+def _is_no_failure(entry: logging.LogRecord) -> bool:
+    """A log filter that hides the producer's errors about failed batches, which the command reports itself."""
+    return entry.levelno < logging.ERROR or entry.exc_info is not None

@@ -1,0 +1,1 @@
+"""What several commands do with records: read a span of them, and apply schemas."""

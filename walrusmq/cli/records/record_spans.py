@@ -1,0 +1,50 @@
+"""Reads the records between two offsets, for the commands that look at records before they change something."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING
+
+from walrusmq.cli.parsing.commands import Failed
+
+if TYPE_CHECKING:
+    from walrusmq.client import Consumer, Record, TopicPartition
+
+POLL_MS = 500
+MAX_STALL_S = 30
+"""How long to wait for a record that is behind an open transaction, or on a node that is down."""
+
+
+async def read_span(consumer: Consumer, where: TopicPartition, start: int, end: int) -> AsyncIterator[list[Record]]:
+    """Yield the records from ``start`` to just before ``end``, in batches. Raises Failed if they don't arrive."""
+    if start >= end:
+        return
+
+    await consumer.assign([where])
+    consumer.seek(where, start)
+
+    position = start
+    deadline_s = time.monotonic() + MAX_STALL_S
+    while position < end:
+        fetched = await consumer.getmany(timeout_ms=POLL_MS)
+        if records := [record for record in fetched.get(where, ()) if record.offset < end]:
+            yield records
+
+        reached = consumer.position(where) or position
+        if reached > position:
+            position = reached
+            deadline_s = time.monotonic() + MAX_STALL_S
+        elif time.monotonic() > deadline_s:
+            raise Failed(f"can't read offset {position} of {where}: a transaction is open, or a node is down")
+
+
+async def first_records(consumer: Consumer, where: TopicPartition, start: int, end: int, most: int) -> list[Record]:
+    """Up to ``most`` records of a span."""
+    found: list[Record] = []
+    async for records in read_span(consumer, where, start, end):
+        found += records
+        if len(found) >= most:
+            break
+
+    return found[:most]

@@ -1,0 +1,1 @@
+"""``walrusmq redrive``: sends dead letters back to their topics."""

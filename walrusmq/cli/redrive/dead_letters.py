@@ -1,0 +1,187 @@
+"""Finds the record behind a dead letter, for ``walrusmq redrive``.
+
+`Consumer.process`, ``groups skip``, Spring and Kafka Connect write a whole copy of the record, and add headers that say
+where it came from. A share group's dead letter has only those headers, and sometimes the key and value. So its record
+is read again from the topic.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from walrusmq.cli.parsing.commands import tell
+from walrusmq.cli.redrive.latest_values import LatestValues
+from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
+from walrusmq.client import Admin, BrokerError, Consumer, Record, TopicPartition
+from walrusmq.protocol.error_codes import ErrorCode
+
+
+class DeadLetterFormat(NamedTuple):
+    """How one writer of dead letters names its headers."""
+
+    prefix: str
+    """All of its headers begin with this."""
+    origin: str = ""
+    """What follows the prefix in the headers about the record's origin."""
+
+    def header(self, field: str) -> str:
+        """The name of the header for the origin's ``topic``, ``partition`` or ``offset``."""
+        return f"{self.prefix}{self.origin}{field}"
+
+
+OF_PROCESS = DeadLetterFormat("dead-letter-")
+OF_SHARE_GROUP = DeadLetterFormat("__dlq.errors.")
+OF_CONNECT = DeadLetterFormat("__connect.errors.")
+OF_SPRING = DeadLetterFormat("kafka_dlt-", origin="original-")
+KINDS = {kind.header("topic"): kind for kind in (OF_PROCESS, OF_SHARE_GROUP, OF_CONNECT, OF_SPRING)}
+SPRING_NUMBER_BYTES = {"partition": 4, "offset": 8}
+"""Spring writes big-endian numbers. The others write digits."""
+ANY_PARTITION = -1
+CODEC = "gzip"
+"""Every client reads gzip. Our usual lz4 would stop kafkajs, and the Python clients that lack their extra."""
+MAX_CLOCK_LEAD_MS = 60_000
+"""A record that is later than its dead letter by more than this belongs to a new topic of the same name."""
+MAX_DIGITS = 19
+WAIT_MS = 500
+NO_TOPIC = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION)
+
+
+class Undeliverable(Exception):
+    """A dead letter can't be sent back. The message says why."""
+
+
+class TemporarilyUndeliverable(Undeliverable):
+    """Nothing is wrong with the dead letter, so it is never passed over."""
+
+
+class Origins:
+    """Turns dead letters into their original records. ``consumer`` is used only for reading those records."""
+
+    def __init__(self, admin: Admin, consumer: Consumer, *, to: str | None, may_overwrite: bool) -> None:
+        self._admin = admin
+        self._consumer = consumer
+        self._to = to
+        self._may_overwrite = may_overwrite
+        self._latest = LatestValues(admin, consumer)
+        self._compacted: dict[str, bool] = {}
+        self._partition_counts: dict[str, int] = {}
+        self._read: dict[tuple[str, int, int], Record] = {}
+        """The records of the last read, by topic, partition and offset. The next dead letters probably name them."""
+
+    async def record_of(self, dead_letter: Record) -> Record:
+        """The record to send, with its topic and its partition or `ANY_PARTITION`. Raises Undeliverable."""
+        record = await self._original(dead_letter)
+        if self._to is not None and self._to != record.topic:
+            record = record._replace(topic=self._to, partition=ANY_PARTITION)
+
+        if record.topic == dead_letter.topic:
+            raise Undeliverable("it names its own topic as its origin")
+        if record.partition >= await self._partition_count(record.topic):
+            record = record._replace(partition=ANY_PARTITION)
+
+        if not self._may_overwrite and record.key is not None and await self._is_compacted(record.topic):
+            await self._check_is_latest(record)
+        return record
+
+    async def _original(self, dead_letter: Record) -> Record:
+        kinds = [KINDS[name] for name, _ in dead_letter.headers if name in KINDS]
+        if not kinds and self._to is not None:
+            return dead_letter
+        if not kinds:
+            raise Undeliverable(
+                f"no header says where it came from, so {dead_letter.topic} may be no dead-letter topic (see --to)"
+            )
+
+        # If a record was dead-lettered more than once, only the last set of headers counts.
+        kind = kinds[-1]
+        copy = _copy_in(dead_letter, kind)
+        if kind != OF_SHARE_GROUP:
+            return copy
+
+        where = TopicPartition(copy.topic, copy.partition)
+        exists = where.partition < await self._partition_count(where.topic)
+        found = await self._find(where, copy.offset) if exists else None
+
+        if dead_letter.key is not None or dead_letter.value is not None:
+            return found if found and (found.key, found.value) == (dead_letter.key, dead_letter.value) else copy
+        if found is None or found.timestamp > dead_letter.timestamp + MAX_CLOCK_LEAD_MS:
+            raise Undeliverable(f"it has no copy of its record, and offset {copy.offset} of {where} is gone")
+        return found
+
+    async def _is_compacted(self, topic: str) -> bool:
+        if topic not in self._compacted:
+            configs = await readable_configs(self._admin, topic)
+            self._compacted[topic] = is_compacted(configs)
+            if not configs:
+                reason = "Checking that needs the right DESCRIBE_CONFIGS"
+                tell(f"If {topic} is compacted, these records replace newer values. {reason}.", err=True)
+
+        return self._compacted[topic]
+
+    async def _check_is_latest(self, record: Record) -> None:
+        advice = "--overwrite sends it anyway"
+        if record.partition == ANY_PARTITION:
+            raise TemporarilyUndeliverable(
+                f"{record.topic} is compacted, and may have a newer value for its key ({advice})"
+            )
+        if not await self._latest.is_latest(record):
+            raise Undeliverable(f"{record.topic} is compacted, and the key has a newer value or was deleted ({advice})")
+
+    async def _partition_count(self, topic: str) -> int:
+        if topic not in self._partition_counts:
+            try:
+                (found,) = await self._admin.describe_topics(topic)
+            except BrokerError as error:
+                if error.code not in NO_TOPIC:
+                    raise
+                raise Undeliverable(f"its topic {topic} doesn't exist") from None
+            if found.is_internal:
+                raise Undeliverable(f"its topic {topic} is internal")
+            self._partition_counts[topic] = len(found.partitions)
+        return self._partition_counts[topic]
+
+    async def _find(self, where: TopicPartition, offset: int) -> Record | None:
+        if (*where, offset) not in self._read:
+            self._read = {(*where, record.offset): record for record in await self._read_from(where, offset)}
+        return self._read.get((*where, offset))
+
+    async def _read_from(self, where: TopicPartition, offset: int) -> list[Record]:
+        consumer = self._consumer
+        first = await self._admin.find_offsets(where.topic, "earliest", partitions=[where.partition])
+        end = await self._admin.find_offsets(where.topic, partitions=[where.partition])
+        if not first[where] <= offset < end[where]:
+            return []
+        if offset >= (await consumer.end_offsets([where]))[where]:
+            raise TemporarilyUndeliverable(f"an open transaction hides offset {offset} of {where}")
+        await consumer.assign([where])
+        consumer.seek(where, offset)
+        while (position := consumer.position(where)) is None or position == offset:
+            if found := await consumer.getmany(timeout_ms=WAIT_MS):
+                return found[where]
+        return []
+
+
+def _copy_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:
+    """A dead letter's key and value at the place that its headers name, without those headers."""
+    first_own = max(index for index, (name, _) in enumerate(dead_letter.headers) if name == kind.header("topic"))
+    if kind == OF_SPRING:  # its headers about the exception may come first
+        first_own = 0
+    others = [header for header in dead_letter.headers[first_own:] if not header[0].startswith(kind.prefix)]
+
+    return dead_letter._replace(
+        topic=(dead_letter.header(kind.header("topic")) or b"").decode(errors="replace"),
+        partition=_number(dead_letter, kind, "partition"),
+        offset=_number(dead_letter, kind, "offset"),
+        headers=(*dead_letter.headers[:first_own], *others),
+    )
+
+
+def _number(dead_letter: Record, kind: DeadLetterFormat, field: str) -> int:
+    header = kind.header(field)
+    text = dead_letter.header(header) or b""
+    if kind == OF_SPRING and len(text) == SPRING_NUMBER_BYTES[field]:
+        return int.from_bytes(text)
+
+    if not (text.isdigit() and len(text) <= MAX_DIGITS):
+        raise Undeliverable(f"its header {header} isn't a number")
+    return int(text)

@@ -1,0 +1,1 @@
+"""``walrusmq schemas``: the subjects of a schema registry."""

@@ -1,0 +1,150 @@
+"""``walrusmq schemas``: the subjects of a schema registry."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from walrusmq.cli import FAILED
+from walrusmq.cli.connecting.registries import named_registry, named_url, registry_options, schema_errors
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
+from walrusmq.cli.parsing.paths import ExpandedPath
+
+if TYPE_CHECKING:
+    from walrusmq.client.registry.registry import SchemaRegistry
+
+USUAL_URL = "http://localhost:8081"
+
+Command = Callable[..., Any]
+
+
+def _registry() -> SchemaRegistry:
+    url = named_url()
+    return named_registry(USUAL_URL if url is None else url)
+
+
+def _subject(_: click.Context, __: click.Parameter, subject: str | None) -> str | None:
+    from walrusmq.client.registry.registry import quoted
+
+    try:
+        if subject is not None:
+            quoted(subject)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+    return subject
+
+
+def _subject_of(file: Path) -> str:
+    """The default subject: ``orders-value`` for ``orders.avsc``, and also for ``orders.schema.json``."""
+    return f"{file.stem.removesuffix('.schema')}-value"
+
+
+def _options(function: Command) -> Command:
+    return json_option(registry_options(f"SCHEMA_REGISTRY_URL, or {USUAL_URL}")(function))
+
+
+def _file_options(function: Command) -> Command:
+    types = click.Choice(("AVRO", "JSON", "PROTOBUF"), case_sensitive=False)
+    function = click.option("--type", "kind", type=types, help="The schema's format. Default: detected from the file.")(
+        _options(function)
+    )
+    function = click.option("-s", "--subject", callback=_subject, help="Default: NAME-value for NAME.avsc.")(function)
+    return click.argument("file", type=ExpandedPath(dir_okay=False, path_type=Path))(function)
+
+
+@click.group("schemas", cls=Group)
+def schemas() -> None:
+    """List, show, register, check and delete schemas."""
+
+
+@schemas.command("list")
+@_options
+async def list_subjects(as_json: bool) -> None:
+    """List the subjects."""
+    subjects = sorted(await _registry().subjects())
+    if as_json:
+        show_result(True, subjects, "")
+        return
+    for subject in subjects:
+        tell(subject)
+
+
+@schemas.command("show")
+@click.argument("subject", callback=_subject)
+@click.option("--version", type=click.IntRange(1), metavar="N", help="The version to show. Default: the latest.")
+@_options
+async def show(subject: str, version: int | None, as_json: bool) -> None:
+    """Print a subject's schema."""
+    found = await _registry().version(subject, version or "latest")
+    text, kind, references = found.schema
+    if as_json:
+        details = {"type": kind, "schema": text, "references": [reference._asdict() for reference in references]}
+        show_result(True, {"subject": subject, "version": found.version, "id": found.id, **details}, "")
+        return
+    tell(f"{subject}, version {found.version}, id {found.id}, {kind}", err=True)
+    for line in text.expandtabs(4).splitlines():
+        tell(line)
+
+
+@schemas.command("register")
+@_file_options
+async def register(file: Path, subject: str | None, kind: str | None, as_json: bool) -> None:
+    """Register a file, and the files that it imports."""
+    from walrusmq.client.registry.imports import Imports
+    from walrusmq.client.registry.schema_files import read_schema
+
+    registry = _registry()
+    subject = subject or _subject_of(file)
+    with schema_errors():
+        read = read_schema(file, kind)
+    schema_id = await registry.register(subject, await Imports(registry, may_register=True).of(read))
+    show_result(as_json, {"subject": subject, "id": schema_id}, f"{file} is in {subject} with id {schema_id}")
+
+
+@schemas.command("check")
+@_file_options
+async def check(file: Path, subject: str | None, kind: str | None, as_json: bool) -> int:
+    """Exit with 0 only if a file is compatible with its subject.
+
+    Nothing is registered. An unknown subject passes if you name it with --subject, and is otherwise an error.
+    """
+    from walrusmq.cli.schemas.compatibility import Check
+    from walrusmq.client.registry.schema_files import read_schema
+
+    registry = _registry()
+    name = subject or _subject_of(file)
+    with schema_errors():
+        read = read_schema(file, kind)
+    is_new = not await registry.has(name)
+    if is_new and subject is None:  # a wrongly guessed subject would make every schema pass
+        raise Failed(f"there is no subject {name}: name the right one, or a new one, with --subject")
+
+    with schema_errors():
+        problems = await Check(registry).problems(name, read)
+
+    told = f"{file} is {'not ' if problems else ''}compatible with {name}{', which is new' if is_new else ''}"
+    show_result(as_json, {"subject": name, "compatible": not problems, "problems": problems}, told)
+    if not as_json:
+        for problem in problems:
+            tell(f"  {problem}")
+    return FAILED if problems else 0
+
+
+@schemas.command("delete")
+@click.argument("subject", callback=_subject)
+@click.option("--version", type=click.IntRange(1), metavar="N", help="The version to delete. Default: all versions.")
+@click.option(
+    "--permanent", is_flag=True, help="Erase a soft-deleted schema. Its records can then no longer be decoded."
+)
+@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
+@_options
+async def delete(subject: str, version: int | None, permanent: bool, yes: bool, as_json: bool) -> None:
+    """Delete a subject, or one of its versions."""
+    if not yes:
+        what = "all versions" if version is None else f"version {version}"
+        confirm(f"Delete {what} of {subject}{' for good' if permanent else ''}?")
+    gone = await _registry().delete(subject, version, permanent=permanent)
+    show_result(as_json, {"subject": subject, "versions": gone}, f"deleted {count(len(gone), 'version')} of {subject}")

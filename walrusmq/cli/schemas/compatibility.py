@@ -1,0 +1,74 @@
+"""Checks a schema file's compatibility for ``walrusmq schemas check``, without registering it or its imports."""
+
+from __future__ import annotations
+
+from walrusmq.client.registry.imports import Imports, NotRegistered, parsed
+from walrusmq.client.registry.registry import NO_SUBJECT, RegistryError, SchemaRegistry
+from walrusmq.client.registry.schema_files import SchemaFile
+from walrusmq.schemas.formats import schema_class
+from walrusmq.schemas.schema import InvalidSchema, Schema
+
+
+class Check:
+    """Asks the registry to check a schema.
+
+    If the file's imports aren't registered yet, the check runs locally, with the subject's compatibility level.
+    """
+
+    def __init__(self, registry: SchemaRegistry) -> None:
+        self._registry = registry
+        self._imports = Imports(registry, may_register=False)
+        self._parsed: dict[SchemaFile, Schema] = {}
+        self._checked: set[tuple[str, SchemaFile]] = set()
+
+    async def problems(self, subject: str, file: SchemaFile) -> list[str]:
+        """Why ``schemas register`` would fail. Raises RegistryError, InvalidSchema and MissingExtra."""
+        try:
+            return await self._registry.problems(subject, await self._imports.of(file))
+        except RegistryError as error:
+            if not isinstance(error, NotRegistered) and error.code != NO_SUBJECT:
+                raise
+        found = []
+        for name, imported in file.imports.items():
+            if (name, imported) not in self._checked:
+                self._checked.add((name, imported))
+                found += [f"{name}: {problem}" for problem in await self._of_import(name, imported)]
+        return found + await self._compare(subject, file)
+
+    async def _of_import(self, name: str, file: SchemaFile) -> list[str]:
+        try:
+            await self._imports.find(name, file)
+        except NotRegistered:
+            return await self.problems(name, file)
+        return []
+
+    async def _compare(self, subject: str, file: SchemaFile) -> list[str]:
+        new = self._parse(file)
+        if not await self._registry.has(subject) or (level := await self._registry.level(subject)) == "NONE":
+            return []
+
+        versions = sorted(await self._registry.versions(subject))
+        found = []
+        for version in versions if level.endswith("_TRANSITIVE") else versions[-1:]:
+            text = (await self._registry.version(subject, version)).schema
+            if text.schema_type != file.schema_type:
+                found.append(f"version {version} is {text.schema_type}, and this is {file.schema_type}")
+                continue
+
+            old = await parsed(self._registry, text)
+            problems = [] if level.startswith("FORWARD") else new.problems(old)
+            problems += [] if level.startswith("BACKWARD") else old.problems(new)
+            for problem in problems:
+                reason = problem.reason.removesuffix(".")
+                found.append(f"version {version}, {problem.field}: {reason} ({problem.rule}). {problem.way_out}")
+
+        return found
+
+    def _parse(self, file: SchemaFile) -> Schema:
+        if file not in self._parsed:
+            references = {name: self._parse(imported) for name, imported in file.imports.items()}
+            try:
+                self._parsed[file] = schema_class(file.schema_type).parse(file.text, references)
+            except InvalidSchema as error:
+                raise InvalidSchema(f"{file.path}: {error}") from None
+        return self._parsed[file]

@@ -1,0 +1,1 @@
+"""``walrusmq acls``, ``walrusmq users`` and ``walrusmq certificates``."""

@@ -1,0 +1,77 @@
+"""``walrusmq certificates``: make a CA, and certificates for nodes and clients."""
+
+from __future__ import annotations
+
+import json
+
+import click
+
+from walrusmq.certificates import DEFAULT_DAYS, MAX_DAYS, CertificateError, Certificates, make_certificates
+from walrusmq.cli.output.terminal import printable
+from walrusmq.cli.parsing.commands import Failed, command, json_option
+from walrusmq.cli.parsing.paths import ExpandedPath
+from walrusmq.runtime.children import command_line
+
+
+@command("certificates")
+@click.argument("folder", type=ExpandedPath(), default="certificates")
+@click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    metavar="NAME",
+    help="A name or IP address at which clients reach a node. Repeat it for each. Default: this machine's loopback.",
+)
+@click.option("--client", "clients", multiple=True, metavar="NAME", help="Also make a certificate for this client.")
+@click.option(
+    "--days",
+    type=click.IntRange(1, MAX_DAYS),
+    default=DEFAULT_DAYS,
+    metavar="N",
+    help=f"How long new certificates are valid. Default: {DEFAULT_DAYS}.",
+)
+@click.option("--renew", is_flag=True, help="Replace the certificates of the nodes and of the named clients.")
+@json_option
+def certificates(
+    folder: str, hosts: tuple[str, ...], clients: tuple[str, ...], days: int, renew: bool, as_json: bool
+) -> None:
+    """Make a CA, and certificates for nodes and clients.
+
+    All nodes share one certificate. Run this again with the same FOLDER (default: ./certificates) to add hosts or
+    clients: the CA stays, and running nodes pick the new certificate up. This command needs the certificates extra.
+    """
+    try:
+        made = make_certificates(folder, _each(hosts), _each(clients), days=days, renew=renew)
+    except (CertificateError, ImportError) as error:
+        raise Failed(str(error)) from None
+    except OSError as error:
+        raise Failed(f"can't use {error.filename or folder}: {error.strerror}") from None
+    for line in [json.dumps(_as_json(made))] if as_json else map(printable, _in_words(made)):
+        click.echo(line)
+
+
+def _each(lists: tuple[str, ...]) -> list[str]:
+    return [name.strip() for names in lists for name in names.split(",")]
+
+
+def _as_json(made: Certificates) -> dict[str, object]:
+    return {
+        "ca": str(made.ca),
+        "certificate": str(made.node.certificate),
+        "key": str(made.node.key),
+        "clients": {
+            name: {"certificate": str(pair.certificate), "key": str(pair.key)} for name, pair in made.clients.items()
+        },
+        "written": [str(path) for path in made.written],
+    }
+
+
+def _in_words(made: Certificates) -> list[str]:
+    names = ", ".join(path.name for path in made.written)
+    done = f"wrote {names} in {made.ca.parent}" if names else f"{made.ca.parent} has all of them: --renew replaces them"
+    flags = " ".join(f"--{name.replace('.', '-')} {command_line(path)}" for name, path in made.settings().items())
+    lines = [done, "", "Start a node with:", f"  walrusmq serve --listeners SSL://localhost:9092 {flags}"]
+    lines += ["Give clients:", f"  security.protocol=SSL ssl.ca.location={made.ca}"]
+    for name, pair in made.clients.items():
+        lines.append(f"  as User:CN={name}: ssl.certificate.location={pair.certificate} ssl.key.location={pair.key}")
+    return [*lines, "Only this command needs ca.key. Keep it away from nodes and clients."]

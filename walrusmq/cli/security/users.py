@@ -1,0 +1,154 @@
+"""``walrusmq users``: list, add and delete users, and change their passwords."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import sys
+from collections.abc import Callable
+from typing import Any
+
+import click
+
+from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
+from walrusmq.cli.output.tables import show_table
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
+from walrusmq.protocol.acls import USER_PREFIX, WILDCARD
+from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS
+
+
+@click.group("users", cls=Group)
+def users() -> None:
+    """List, add and delete users, and change their passwords."""
+
+
+def _password_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    function = click.option(
+        "--iterations",
+        type=click.IntRange(MIN_ITERATIONS, MAX_ITERATIONS),
+        default=MIN_ITERATIONS,
+        metavar="N",
+        help=f"The number of hash iterations. Default: {MIN_ITERATIONS}.",
+    )(function)
+    function = click.option("--generate", is_flag=True, help="Make up a strong password, and print it.")(function)
+    return click.option(
+        "--new-password-file",
+        metavar="FILE",
+        help="A file with the new password. Default: standard input, or ask for it.",
+    )(function)
+
+
+@users.command("list")
+@click.option("-q", "--quiet", is_flag=True, help="Print only the names.")
+@json_option
+@bootstrap_option
+async def list_users(quiet: bool, as_json: bool, bootstrap: str) -> None:
+    """List all users."""
+    from walrusmq.client.admin.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        found = await admin.list_users()
+    if as_json:
+        click.echo(
+            json.dumps([{"user": name, "iterations": iterations} for name, iterations in found.items()], indent=2)
+        )
+    elif quiet:
+        for name in found:
+            tell(name)
+    elif found:
+        show_table(("USER", "CREDENTIALS"), [(name, ", ".join(mechanisms)) for name, mechanisms in found.items()])
+    else:
+        click.echo("There are no users. Add one: walrusmq users add NAME", err=True)
+
+
+@users.command(
+    "add",
+    examples="""
+    walrusmq users add alice --user admin
+    walrusmq users add billing --new-password-file billing.password --command-config admin.properties
+    """,
+)
+@click.argument("name")
+@_password_options
+@click.option("--if-missing", is_flag=True, help="Do nothing if the user exists.")
+@json_option
+@bootstrap_option
+async def add(name: str, if_missing: bool, as_json: bool, bootstrap: str, **password: Any) -> None:
+    """Add a user, who can then log in with PLAIN and SCRAM. The password is hashed here, and isn't sent."""
+    if name != name.strip() or not name.isprintable():
+        raise click.UsageError(f"{name!r} has a control character, or begins or ends with a space")
+    if name == WILDCARD or name.startswith(USER_PREFIX):
+        raise click.UsageError(f"{name} means something else in ACLs: give the plain name, such as alice")
+    if not await _exists(name, bootstrap):
+        await _set_password(name, as_json, bootstrap, f"added {name}", **password)
+    elif if_missing:
+        show_result(as_json, {"user": name, "changed": False}, f"{name} already exists")
+    else:
+        raise Failed(f"the user {name} already exists: `walrusmq users password` changes the password")
+
+
+@users.command("password")
+@click.argument("name")
+@_password_options
+@json_option
+@destructive_bootstrap_option
+async def change_password(name: str, as_json: bool, bootstrap: str, **password: Any) -> None:
+    """Change a user's password. This closes the user's other connections."""
+    if not await _exists(name, bootstrap):
+        raise Failed(f"there is no user {name}: `walrusmq users list` shows them")
+    await _set_password(name, as_json, bootstrap, f"changed the password of {name}", **password)
+
+
+@users.command("delete")
+@click.argument("name")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
+@json_option
+@destructive_bootstrap_option
+async def delete(name: str, yes: bool, as_json: bool, bootstrap: str) -> None:
+    """Delete a user, and close its connections. Its ACLs and quotas stay."""
+    from walrusmq.client.admin.admin import Admin
+
+    if not await _exists(name, bootstrap):
+        raise Failed(f"there is no user {name}: `walrusmq users list` shows them")
+    if not yes:
+        confirm(f"Delete the user {name}, and close its connections?")
+    async with Admin(bootstrap) as admin:
+        await admin.delete_user(name)
+    show_result(as_json, {"user": name, "deleted": True}, f"deleted {name}")
+
+
+async def _exists(name: str, bootstrap: str) -> bool:
+    from walrusmq.client.admin.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        return name in await admin.list_users()
+
+
+async def _set_password(
+    name: str, as_json: bool, bootstrap: str, done: str, new_password_file: str | None, generate: bool, iterations: int
+) -> None:
+    from walrusmq.cli.connecting.credentials import ask_password, secret_in
+    from walrusmq.client.admin.admin import Admin
+
+    if generate and new_password_file is not None:
+        raise click.UsageError("--generate and --new-password-file exclude each other")
+    if generate:
+        password = secrets.token_hex(16)
+    elif new_password_file is None and sys.stdin is not None and sys.stdin.isatty():
+        password = ask_password(f"New password of {name}", twice=True)
+    elif new_password_file is not None:
+        password = secret_in(new_password_file, "--new-password-file")
+    else:
+        try:
+            password = secret_in("-", "--new-password-file")
+        except Failed as error:
+            raise Failed(
+                f"{error.message}: give the new password there, or add --new-password-file or --generate"
+            ) from None
+    async with Admin(bootstrap) as admin:
+        await admin.set_user(name, password, iterations=iterations)
+    result = {"user": name, "changed": True}
+    if generate:
+        result = {**result, "password": password}
+        done = f"{done}: the password is {password}"
+    show_result(as_json, result, done)

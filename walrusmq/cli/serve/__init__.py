@@ -1,0 +1,1 @@
+"""``walrusmq serve`` and ``walrusmq config``."""

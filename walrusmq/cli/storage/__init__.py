@@ -1,0 +1,1 @@
+"""The commands that read stored data without a node: ``walrusmq dump`` and ``walrusmq store``."""

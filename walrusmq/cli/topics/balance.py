@@ -1,0 +1,62 @@
+"""``walrusmq balance``: let the cluster place compacted topics that count as assigned by hand."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.nodes.listing import described, walrusmq_nodes
+from walrusmq.cli.output.explanations import refusal
+from walrusmq.cli.parsing.commands import Failed, command, json_option, show_result, tell
+from walrusmq.cli.topics.rollover import TIMEOUT_MS, refused_changes
+from walrusmq.cli.topics.state import partitions_of
+from walrusmq.findings.placement import BALANCING_LEVEL
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin
+
+
+@command("balance")
+@click.argument("topics", nargs=-1)
+@click.option("--all", "takes_all", is_flag=True, help="All topics that aren't pinned.")
+@json_option
+@bootstrap_option
+async def balance(topics: tuple[str, ...], takes_all: bool, as_json: bool, bootstrap: str) -> None:
+    """Let the cluster choose the nodes of topics.
+
+    Only compacted topics need this, and only if you have assigned them by hand or created them before 0.7.0. From now
+    on, their partitions and data move when they are spread unevenly. `walrusmq nodes` shows what is still to move.
+    """
+    from walrusmq.client.admin.admin import Admin
+
+    if bool(topics) == takes_all:
+        raise click.UsageError("either name the topics, or give --all")
+
+    async with Admin(bootstrap, request_timeout_ms=TIMEOUT_MS + 10_000) as admin:
+        await walrusmq_nodes(admin)
+        copies = (await described(admin)).copies
+        if copies.feature_level < BALANCING_LEVEL:  # an older node would take the request for a cancellation
+            raise Failed(f"this needs feature level {BALANCING_LEVEL}: upgrade all nodes, and unset feature.level.max")
+
+        for topic in topics or await admin.list_topics():
+            is_automatic = await _release(admin, topic, may_be_pinned=takes_all)
+            outcome = "the cluster chooses its nodes" if is_automatic else "it is pinned, and stays where it is"
+            show_result(as_json, {"topic": topic, "is_automatic": is_automatic}, f"{topic}: {outcome}")
+
+    if not copies.placement.is_balancing_on:
+        tell("warning: nothing moves while auto.leader.rebalance.enable is false", err=True)
+
+
+async def _release(admin: Admin, topic: str, *, may_be_pinned: bool) -> bool:
+    """Hand a topic's partitions to the balancer. Returns False if it is pinned. Raises Failed."""
+    indexes = [partition.partition_index for partition in await partitions_of(topic, admin, sealed_segment_limit=0)]
+    request = AlterPartitionReassignmentsRequest(to_automatic=True)
+    refused = [outcome async for outcome in refused_changes(admin, request, topic, indexes, f"balancing {topic}")]
+
+    if refused and not (may_be_pinned and refused[0].error_code == ErrorCode.POLICY_VIOLATION):
+        raise Failed(refusal(refused[0].error_code, f"balancing {topic}", refused[0].error_message))
+    return not refused

@@ -1,0 +1,368 @@
+"""``walrusmq topics``: list, create, describe, change and delete topics."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
+from walrusmq.cli.output.tables import show_table
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
+from walrusmq.cli.topics.replicas import (
+    AUTO,
+    Replicas,
+    Replication,
+    find_replication,
+    replicas_option,
+    what_happens_next,
+)
+from walrusmq.cli.topics.setting_effects import alter_configs, readable_configs
+from walrusmq.client.errors import BrokerError
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.protocol.error_codes import ErrorCode
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin, TopicDescription
+
+PROTECTION = "walrus.deletion.protection"
+
+
+@click.group("topics", cls=Group)
+def topics() -> None:
+    """List, create, describe, change and delete topics."""
+
+
+def _configs(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> dict[str, str]:
+    configs = {}
+    for text in texts:
+        name, equals, value = text.partition("=")
+        name = name.strip()
+        if not equals or not name:
+            raise click.BadParameter(f"{text!r} should look like retention.ms=7d")
+        configs[name] = plain_value(name, value)
+    return configs
+
+
+def plain_value(name: str, text: str) -> str:
+    """A setting's value in the form that every broker takes: ``7d`` becomes a number. Raises UsageError."""
+    from walrusmq.broker.settings.topic_configs import plain_config
+
+    try:
+        return plain_config(name, text)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+
+
+def config_option(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add ``--config``. The command receives it as a dict."""
+    return click.option(
+        "-c",
+        "--config",
+        multiple=True,
+        callback=_configs,
+        metavar="NAME=VALUE",
+        help="A setting, such as retention.ms=7d.",
+    )(function)
+
+
+@topics.command("list")
+@click.option("-q", "--quiet", is_flag=True, help="Print only the names.")
+@json_option
+@bootstrap_option
+async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
+    """List all topics."""
+    from walrusmq.client.admin.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        found = await admin.describe_topics()
+        replication = await find_replication(admin, found) if as_json else {}
+    if as_json:
+        rows = [
+            {"topic": topic.name, "partitions": len(topic.partitions), "replicas": replication[topic.name].count}
+            for topic in found
+        ]
+        click.echo(json.dumps(rows, indent=2))
+    elif quiet:
+        for topic in found:
+            tell(topic.name)
+    elif found:
+        show_table(("TOPIC", "PARTITIONS"), [(topic.name, str(len(topic.partitions))) for topic in found])
+    else:
+        click.echo("There are no topics. Create one: walrusmq topics create NAME", err=True)
+
+
+@topics.command("create")
+@click.argument("name", metavar="TOPIC")
+@click.option("-p", "--partitions", type=click.IntRange(1), metavar="N", help="Default: the broker's num.partitions.")
+@replicas_option("Default: the broker's default.replication.factor, or auto.")
+@config_option
+@click.option("--if-missing", is_flag=True, help="Do nothing if the topic exists.")
+@json_option
+@bootstrap_option
+async def create(
+    name: str,
+    partitions: int | None,
+    replicas: Replicas | None,
+    config: dict[str, str],
+    if_missing: bool,
+    as_json: bool,
+    bootstrap: str,
+) -> None:
+    """Create a topic."""
+    from walrusmq.client.admin.admin import CLUSTER_DEFAULT, Admin
+    from walrusmq.client.errors import BrokerError
+    from walrusmq.protocol.error_codes import ErrorCode
+
+    is_new = True
+    async with Admin(bootstrap) as admin:
+        try:
+            await admin.create_topic(
+                name,
+                partitions=partitions or CLUSTER_DEFAULT,
+                replication_factor=replicas if isinstance(replicas, int) else CLUSTER_DEFAULT,
+                configs=config,
+            )
+        except BrokerError as error:
+            if not if_missing or error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise
+            is_new = False
+        (made,) = await admin.describe_topics(name)
+        if is_new and replicas == AUTO and (await find_replication(admin, [made]))[name].requested > 0:
+            await admin.alter_replicas(name, AUTO)  # the broker has a default of its own
+
+    if partitions not in (None, len(made.partitions)):
+        has = count(len(made.partitions), "partition")
+        tell(f"{name} keeps its {has}, although you asked for {partitions}.", err=True)
+
+    if is_new or as_json:
+        result = {"topic": name, "partitions": len(made.partitions), "created": is_new}
+        show_result(as_json, result, f"created {name} with {count(len(made.partitions), 'partition')}")
+    else:
+        tell(f"{name} already exists", err=True)
+
+
+@topics.command("describe")
+@click.argument("names", metavar="TOPIC...", nargs=-1, required=True)
+@json_option
+@bootstrap_option
+async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> None:
+    """Show each partition's leader, copies and offsets.
+
+    Settings that the topic overrides are listed below the partitions.
+    """
+    from walrusmq.client.admin.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        found = [await existing(admin, name) for name in names]
+        described = [await _topic_details(admin, topic) for topic in found]
+        replication = await find_replication(admin, found)
+        records = [] if as_json else [await _records(admin, details) for details in described]
+    if as_json:
+        click.echo(json.dumps(described, indent=2))
+        return
+    for number, details in enumerate(described):
+        if number:
+            click.echo()
+        _show(details, records[number], replication[details["topic"]])
+
+
+async def existing(admin: Admin, name: str) -> TopicDescription:
+    """Describe a topic. Raises Failed if there is none."""
+    from walrusmq.client.errors import BrokerError
+    from walrusmq.protocol.error_codes import ErrorCode
+
+    try:
+        return (await admin.describe_topics(name))[0]
+    except BrokerError as error:
+        if error.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            raise Failed(f"there is no topic {name}: `walrusmq topics list` shows them") from None
+        raise
+
+
+async def delete_scratch(admin: Admin, name: str) -> None:
+    """Delete a topic that a command has made for itself, or say that it stays."""
+    from walrusmq.client.errors import BrokerError
+    from walrusmq.protocol.error_codes import ErrorCode
+
+    try:
+        await admin.delete_topic(name)
+    except BrokerError as error:
+        if error.code is not ErrorCode.TOPIC_DELETION_DISABLED:
+            raise
+        await admin.alter_configs(name, {"retention.ms": "1000"})
+        tell(f"The topic {name} stays, since it can't be deleted here. Its records expire.", err=True)
+
+
+async def _topic_details(admin: Admin, topic: TopicDescription) -> dict[str, Any]:
+    led = [part.partition for part in topic.partitions if part.leader >= 0]  # only a leader can report offsets
+    first = await admin.find_offsets(topic.name, "earliest", partitions=led)
+    end = await admin.find_offsets(topic.name, "latest", partitions=led)
+    offsets = {where.partition: (offset, end[where]) for where, offset in first.items()}
+
+    return {
+        "topic": topic.name,
+        "partitions": [
+            {
+                "partition": partition.partition,
+                "leader": partition.leader,
+                "replicas": partition.replicas,
+                "in_sync": partition.in_sync,
+                "first_offset": first_offset,
+                "end_offset": end_offset,
+            }
+            for partition in topic.partitions
+            for first_offset, end_offset in [offsets.get(partition.partition, (None, None))]
+        ],
+        "configs": await _own_configs(admin, topic.name),
+    }
+
+
+async def _own_configs(admin: Admin, topic: str) -> dict[str, str | None] | None:
+    """The configs that the topic overrides, or None if the user isn't authorized to read them."""
+    try:
+        configs = await admin.describe_configs(topic)
+    except BrokerError as error:
+        if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise
+        tell(f"the settings of {topic} aren't shown: they need the right DESCRIBE_CONFIGS", err=True)
+        return None
+    return {config.name: config.value for config in configs.values() if not config.is_default}
+
+
+async def _records(admin: Admin, details: dict[str, Any]) -> int:
+    spans = {
+        TopicPartition(details["topic"], partition["partition"]): (partition["first_offset"], partition["end_offset"])
+        for partition in details["partitions"]
+        if partition["end_offset"] is not None
+    }
+    return sum((await admin.count_records(spans)).values())
+
+
+def _show(details: dict[str, Any], record_count: int, replication: Replication) -> None:
+    partitions = details["partitions"]
+    led = [partition for partition in partitions if partition["end_offset"] is not None]
+    records = count(record_count, "record")
+    where = "" if len(led) == len(partitions) else " in those that have a leader"
+    tell(f"{details['topic']}: {count(len(partitions), 'partition')}, {records}{where}")
+
+    rows = [
+        (
+            str(partition["partition"]),
+            f"node {partition['leader']}" if partition["leader"] >= 0 else "none",
+            ",".join(map(str, partition["replicas"])),
+            ",".join(map(str, partition["in_sync"])),
+            "-" if partition["first_offset"] is None else str(partition["first_offset"]),
+            "-" if partition["end_offset"] is None else str(partition["end_offset"]),
+        )
+        for partition in partitions
+    ]
+    show_table(("PARTITION", "LEADER", "REPLICAS", "IN SYNC", "FIRST", "END"), rows)
+
+    if replication.is_worth_telling:
+        tell(str(replication))
+    for name, value in (details["configs"] or {}).items():
+        tell(f"{name}={value}")
+
+
+@topics.command("alter")
+@click.argument("name", metavar="[TOPIC]", required=False)
+@click.argument("more", metavar="[TOPIC]...", nargs=-1)
+@click.option("--all", "is_all", is_flag=True, help="Change all topics, except internal ones.")
+@click.option("-p", "--partitions", type=click.IntRange(1), metavar="N", help="Raise the number of partitions to N.")
+@replicas_option("Records are copied in the background.")
+@config_option
+@click.option("--reset", multiple=True, metavar="NAME", help="Reset a setting to the broker's value.")
+@json_option
+@destructive_bootstrap_option
+async def alter(
+    name: str | None,
+    more: tuple[str, ...],
+    is_all: bool,
+    partitions: int | None,
+    replicas: Replicas | None,
+    config: dict[str, str],
+    reset: tuple[str, ...],
+    as_json: bool,
+    bootstrap: str,
+) -> None:
+    """Change the settings or the copies of topics, or add partitions.
+
+    After you add partitions, a key may map to a different partition.
+    """
+    from walrusmq.client.admin.admin import Admin
+
+    changes: dict[str, str | None] = {**config, **dict.fromkeys(reset)}
+    names = () if name is None else (name, *more)
+    if bool(names) == is_all:
+        raise click.UsageError("name the topics, or use --all")
+    if not changes and partitions is None and replicas is None:
+        raise click.UsageError(
+            "say what to change, for example --config retention.ms=7d, --partitions 6 or --replicas 3"
+        )
+    async with Admin(bootstrap) as admin:
+        found = (
+            await admin.describe_topics() if is_all else [await existing(admin, name) for name in dict.fromkeys(names)]
+        )
+        for topic in found:
+            result = {"topic": topic.name, "partitions": partitions or len(topic.partitions), "configs": changes}
+            await _alter(admin, topic.name, changes, partitions, replicas)
+            if replicas is not None:
+                result["replicas"] = replicas
+            show_result(as_json, result, f"changed {topic.name}")
+        if not found:
+            tell("There are no topics.", err=True)
+        elif replicas is not None and not as_json:
+            tell(what_happens_next(await find_replication(admin, found)))
+
+
+async def _alter(
+    admin: Admin, name: str, changes: dict[str, str | None], partitions: int | None, replicas: Replicas | None
+) -> None:
+    """Each kind of change is a request of its own. If one is refused, say which were made."""
+    done = []
+    try:
+        if changes:
+            await alter_configs(admin, name, changes)
+            done.append("settings")
+
+        if partitions is not None:
+            await admin.add_partitions(name, partitions)
+            done.append("partitions")
+
+        if replicas is not None:
+            await admin.alter_replicas(name, replicas)
+    except BrokerError:
+        if done:
+            tell(f"Only the {' and '.join(done)} of {name} were changed.", err=True)
+        raise
+
+
+async def _is_protected(admin: Admin, name: str) -> bool:
+    """False if the user may not read the topic's settings. The broker still refuses the deletion then."""
+    configs = await readable_configs(admin, name)
+    return configs.get(PROTECTION, "").strip().lower() == "true"
+
+
+@topics.command("delete")
+@click.argument("names", metavar="TOPIC...", nargs=-1, required=True)
+@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
+@json_option
+@destructive_bootstrap_option
+async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: str) -> None:
+    """Delete topics with all their records."""
+    from walrusmq.client.admin.admin import Admin
+
+    names = tuple(dict.fromkeys(names))
+    async with Admin(bootstrap) as admin:
+        for name in names:
+            await existing(admin, name)
+            if len(names) > 1 and await _is_protected(admin, name):
+                raise Failed(f"{name} is protected: set its {PROTECTION} to false first. Nothing was deleted")
+        if not yes:
+            confirm(f"Delete {', '.join(names)} with all records?")
+        for name in names:
+            await admin.delete_topic(name)
+            show_result(as_json, {"topic": name, "deleted": True}, f"deleted {name}")

@@ -1,0 +1,120 @@
+"""The option ``--replicas``, and the descriptions of a topic's replicas in the ``topics`` commands."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, Literal
+
+import click
+
+from walrusmq.cli.parsing.commands import count
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin, TopicDescription
+
+AUTO: Final = "auto"
+MAX_REPLICAS = 32767
+
+Replicas = int | Literal["auto"]
+
+
+def replicas_option(remark: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Add ``--replicas``. The command receives a number, `AUTO` or None."""
+    text = f"Copies of each partition. auto is three, or one on each node of a smaller cluster. {remark}"
+    return click.option("-r", "--replicas", "--replication-factor", callback=_parsed, metavar="N|auto", help=text)
+
+
+def _parsed(_: click.Context, __: click.Parameter, text: str | None) -> Replicas | None:
+    if text is None:
+        return None
+    if text == AUTO:
+        return AUTO
+    try:
+        number = int(text)
+    except ValueError:
+        number = 0
+    if not 1 <= number <= MAX_REPLICAS:
+        raise click.BadParameter(f"{text!r} is neither auto nor a number from 1 to {MAX_REPLICAS}")
+    return number
+
+
+@dataclass(slots=True)
+class Replication:
+    """The replication of a topic. If its partitions differ, this describes the partition with the fewest replicas."""
+
+    count: int
+    """The actual number of replicas, which the number of nodes limits."""
+    requested: int = -1
+    """The requested replication factor: 0 for auto, and -1 if the broker doesn't report it."""
+    lacking_segments: int = 0
+
+    @property
+    def is_auto(self) -> bool:
+        """Whether the number follows the cluster's size."""
+        return self.requested == 0
+
+    @property
+    def is_worth_telling(self) -> bool:
+        """Whether to show this: the topic has or requests several replicas, or some replicas are missing."""
+        return max(self.count, self.requested) > 1 or self.lacking_segments > 0
+
+    def __str__(self) -> str:
+        if self.is_auto:
+            why = " (auto)"
+        elif self.requested > self.count:
+            why = f" ({self.requested} as nodes join)"
+        else:
+            why = ""
+
+        lacking = f"too few for {count(self.lacking_segments, 'segment')}" if self.lacking_segments else "all complete"
+        return f"copies: {self.count}{why}, {lacking}"
+
+
+async def find_replication(admin: Admin, topics: Sequence[TopicDescription]) -> dict[str, Replication]:
+    """The replication of each topic, by name.
+
+    Other brokers only report the number of replicas. A gateway always lists one replica in Metadata, so this asks for
+    WalrusMQ's own fields.
+    """
+    from walrusmq.client.errors import ConnectError
+    from walrusmq.client.offsets.topic_pages import pages
+    from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
+
+    found = {
+        topic.name: Replication(min((len(partition.replicas) for partition in topic.partitions), default=0))
+        for topic in topics
+    }
+    request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in found], include_copies=True)
+    try:
+        async for topic in pages(request, admin.ask):
+            if topic.name not in found:
+                continue
+
+            replication = found[topic.name or ""]
+            for partition in topic.partitions:
+                if partition.copies < 0:
+                    return found
+
+                if replication.requested < 0 or len(partition.replica_nodes) < replication.count:
+                    replication.count = len(partition.replica_nodes)
+                    replication.requested = partition.copies
+
+                replication.lacking_segments += partition.segments_lacking_copies
+                if len(partition.isr_nodes) < len(partition.replica_nodes):
+                    replication.lacking_segments += 1
+    except ConnectError as error:
+        if error.reason != ConnectError.VERSION:
+            raise
+    return found
+
+
+def what_happens_next(changed: Mapping[str, Replication]) -> str:
+    """The message for a user who has just changed the replication factor of these topics."""
+    name, replication = next(iter(changed.items()))
+    if replication.requested > replication.count or (replication.is_auto and replication.count < 3):
+        return f"The cluster has nodes for {replication.count} of the copies. It makes the others as nodes join."
+    return (
+        "The nodes now add or remove copies in the background, and clients can go on. To watch: "
+        f"`walrusmq topics describe {name}`, or `walrusmq nodes` for all topics."
+    )

@@ -1,0 +1,137 @@
+"""The admin client's calls for seeing who does what. The public functions are methods of `Admin`."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from walrusmq.client.admin.descriptions import ClientDescription, Rebalance, Writing
+from walrusmq.client.errors import BrokerError, check, the_one
+from walrusmq.protocol.acls import full_principal
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.clients import NO_NODE, ClientConnection, ClientQuery, ClientReport
+from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
+from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
+
+SERVING = ("live", "draining")
+"""The states of the nodes that have clients."""
+MAX_FILTER_LENGTH = 1000
+
+
+async def list_rebalances(self: Any, group: str) -> list[Rebalance]:
+    """The causes of a group's last ten rebalances, the oldest first.
+
+    A coordinator knows only the rebalances since it took the group over. Empty with Apache Kafka, which keeps none.
+
+    >>> async with Admin("localhost:9092") as admin:
+    ...     await admin.create_topic("tallies", partitions=1)
+    ...     await admin.reset_group("counting", "earliest", "tallies", live=True)
+    ...     print([event.reason.partition(" (")[0] for event in await admin.list_rebalances("counting")])
+    ['its offsets were reset']
+    """
+    response = await self._cluster.ask_coordinator(
+        group,
+        DescribeGroupsRequest(groups=[group], only_rebalances=True),
+        lambda answer: [result.error_code for result in answer.groups],
+    )
+    found = the_one(response.groups, f"group {group}")
+    if found.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
+        check(found.error_code, f"group {group}", found.error_message)
+    return [
+        Rebalance(
+            rebalance.time_ms,
+            rebalance.reason,
+            rebalance.member_id or None,
+            rebalance.client_id,
+            rebalance.client_host,
+            rebalance.members,
+        )
+        for rebalance in found.rebalances
+    ]
+
+
+async def list_clients(
+    self: Any, *, topic: str | None = None, group: str | None = None, user: str | None = None, node: int | None = None
+) -> list[ClientDescription]:
+    """The connections to all live nodes, or to one. It needs the permission to describe the cluster.
+
+    The filters keep the connections that have written or read ``topic``, act as members of ``group``, or belong to
+    ``user``. Apache Kafka has no equivalent, and raises BrokerError.
+
+    >>> async with Admin("localhost:9092", client_id="inspector") as admin:
+    ...     print("inspector" in [client.client_id for client in await admin.list_clients()])
+    True
+    """
+    found = await find_connections(self, topic=topic, group=group, user=user, node=node)
+    return [description for description, _ in found]
+
+
+async def find_connections(
+    admin: Any, *, topic: str | None, group: str | None, user: str | None, node: int | None
+) -> list[tuple[ClientDescription, ClientConnection]]:
+    """Like `list_clients`, but with each connection's report, which has its rates."""
+    if any(text is not None and not 0 < len(text) <= MAX_FILTER_LENGTH for text in (topic, group, user)):
+        raise ValueError(f"a filter must have 1 to {MAX_FILTER_LENGTH} characters")
+
+    async def of_node(node_id: int) -> list[tuple[ClientDescription, ClientConnection]]:
+        query = ClientQuery(node_id=node_id, topic=topic or "", group=group or "")
+        query.principal = full_principal(user) if user else ""
+        found = []
+        while True:
+            report = await ask_about_clients(admin, query)
+            found += [(_described(node_id, connection), connection) for connection in report.connections]
+            if report.next_after <= query.after:
+                return found
+            query.after = report.next_after
+
+    nodes = await serving_nodes(admin) if node is None else [node]
+    return [client for found in await asyncio.gather(*map(of_node, nodes)) for client in found]
+
+
+async def serving_nodes(admin: Any) -> list[int]:
+    """The ids of the nodes that have clients. Unlike the metadata, this also names the nodes behind a gateway."""
+    what = "listing clients"
+    request = DescribeClusterRequest(include_details=True)
+    response = await admin._cluster.retry(what, lambda: admin._cluster.ask(request))
+    check(response.error_code, what, response.error_message)
+    if not response.details:
+        raise _unsupported(what)
+    return [node.node_id for node in response.details if node.state in SERVING]
+
+
+async def ask_about_clients(admin: Any, query: ClientQuery) -> ClientReport:
+    """Ask a node itself, or through another if it isn't in the metadata. Raises a ClientError."""
+    cluster = admin._cluster
+    what = f"listing the clients of node {query.node_id}"
+    request = DescribeClusterRequest(clients=query)
+    is_listed = query.node_id in cluster.metadata.nodes
+    response: DescribeClusterResponse = await (
+        cluster.ask_node(query.node_id, request) if is_listed else cluster.ask(request)
+    )
+    check(response.error_code, what, response.error_message)
+    if response.clients.node_id == NO_NODE:
+        raise _unsupported(what)
+    return response.clients
+
+
+def _unsupported(what: str) -> BrokerError:
+    return BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, "that needs WalrusMQ 0.6 or later")
+
+
+def _described(node_id: int, found: ClientConnection) -> ClientDescription:
+    return ClientDescription(
+        node=node_id,
+        address=found.address,
+        user=found.principal,
+        client_id=found.client_id,
+        library=found.software or None,
+        version=found.software_version or None,
+        age_ms=found.age_ms,
+        idle_ms=found.idle_ms,
+        writes=tuple(
+            Writing(topic.name, topic.acks, topic.is_idempotent, topic.is_transactional) for topic in found.writes
+        ),
+        reads=tuple(found.reads),
+        groups=tuple(found.groups),
+        has_more=found.has_more,
+    )

@@ -1,0 +1,499 @@
+"""The admin client: topics, consumer groups, transactions and nodes, and a way to send any request."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from types import TracebackType
+from typing import Any, Literal
+
+from walrusmq.client import access
+from walrusmq.client.admin import activity, share_groups, transactions, users
+from walrusmq.client.admin.descriptions import ClientDescription as ClientDescription
+from walrusmq.client.admin.descriptions import ClusterDescription as ClusterDescription
+from walrusmq.client.admin.descriptions import Config as Config
+from walrusmq.client.admin.descriptions import GroupDescription as GroupDescription
+from walrusmq.client.admin.descriptions import MemberDescription as MemberDescription
+from walrusmq.client.admin.descriptions import PartitionDescription as PartitionDescription
+from walrusmq.client.admin.descriptions import Rebalance as Rebalance
+from walrusmq.client.admin.descriptions import SharePosition as SharePosition
+from walrusmq.client.admin.descriptions import TopicDescription as TopicDescription
+from walrusmq.client.admin.descriptions import TransactionDescription as TransactionDescription
+from walrusmq.client.admin.descriptions import Writing as Writing
+from walrusmq.client.admin.descriptions import (
+    described_classic_group,
+    described_consumer_group,
+    described_share_group,
+    described_topic,
+)
+from walrusmq.client.admin.replication_factor import PASSING, ask_for_replicas, factor_of, factor_requests
+from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
+from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
+from walrusmq.client.errors import AsyncioOnly, BrokerError, check, counted, the_one
+from walrusmq.client.metadata import TopicPartition, can_name_a_topic
+from walrusmq.client.network.cluster import Cluster, bounded
+from walrusmq.client.network.login import TokenProvider
+from walrusmq.client.offsets.committed import commit, delete_committed, fetch_committed, reset_live
+from walrusmq.client.offsets.lookups import Moment, find_offsets, find_segments, timestamp_of
+from walrusmq.client.offsets.lookups import Segment as Segment
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
+from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
+from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
+from walrusmq.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
+from walrusmq.protocol.messages.list_groups import ListGroupsRequest
+from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from walrusmq.protocol.messages.share_group_describe import ShareGroupDescribeRequest
+
+CLUSTER_DEFAULT = -1
+"""Requests the default number of partitions or replicas."""
+NEWER_GROUPS = (
+    (69, 0, ConsumerGroupDescribeRequest, described_consumer_group),
+    (77, 1, ShareGroupDescribeRequest, described_share_group),
+)
+"""How to describe each non-classic kind of group: the API key, version, request class and result converter."""
+NOT_CHANGED_YET = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.THROTTLING_QUOTA_EXCEEDED})
+"""A change is sent again if the broker refuses it with one of these errors."""
+STILL_LOADING = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE})
+HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS})
+"""The errors that a coordinator returns for a non-member's commit while the group has members."""
+
+
+class Admin(AsyncioOnly):
+    """Manages topics, consumer groups, transactions and nodes. Raises BrokerError if a broker refuses a request.
+
+    Like Kafka's Java client, it retries for up to ``request_timeout_ms`` after a lost connection, a quota violation, or
+    a move of the controller or coordinator. If a change took effect but its response was lost, the retry may report
+    that the topic already exists, or no longer does.
+
+    >>> async with Admin("localhost:9092") as admin:
+    ...     await admin.create_topic("orders", partitions=3, configs={"retention.ms": "3600000"})
+    ...     (orders,) = await admin.describe_topics("orders")
+    >>> len(orders.partitions)
+    3
+
+    Args:
+        bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
+            them.
+        request_timeout_ms: How long each call may take, including its retries.
+        client_id: The client's name in the brokers' logs, metrics and quotas.
+        ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
+        sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
+        sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
+        sasl_plain_password: The password for PLAIN and SCRAM.
+        sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
+            ``token()`` method. The function or method may be async.
+    """
+
+    def __init__(
+        self,
+        bootstrap_servers: str | Iterable[str] = "localhost:9092",
+        *,
+        request_timeout_ms: int = 15_000,
+        client_id: str = "walrusmq",
+        ssl_context: ssl.SSLContext | None = None,
+        sasl_mechanism: str = "PLAIN",
+        sasl_plain_username: str | None = None,
+        sasl_plain_password: str | None = None,
+        sasl_oauth_token_provider: TokenProvider | None = None,
+    ) -> None:
+        self._timeout_ms = request_timeout_ms
+        self._cluster = Cluster(
+            bootstrap_servers,
+            client_id=client_id,
+            request_timeout_ms=request_timeout_ms,
+            ssl_context=ssl_context,
+            sasl_mechanism=sasl_mechanism,
+            sasl_plain_username=sasl_plain_username,
+            sasl_plain_password=sasl_plain_password,
+            sasl_oauth_token_provider=sasl_oauth_token_provider,
+        )
+
+    async def start(self) -> None:
+        """Connect. Raises ConnectError if no broker answers."""
+        await self._cluster.start()
+
+    async def close(self) -> None:
+        """Disconnect."""
+        await self._cluster.close()
+
+    stop = close
+
+    async def __aenter__(self) -> Admin:
+        await self.start()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    @bounded
+    async def ask(
+        self,
+        request: Any,
+        *,
+        node: int | None = None,
+        leader: tuple[str, int] | None = None,
+        coordinator: str | None = None,
+        version: int | None = None,
+    ) -> Any:
+        """Send any request from `walrusmq.protocol.messages`, and return the response without checking it for errors.
+
+        The request goes to the node with the id ``node``, the leader of the partition ``leader``, the coordinator of
+        the group ``coordinator``, or else to any node. ``version`` defaults to the latest that both sides support. The
+        request isn't retried.
+
+        >>> from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
+        >>> async with Admin("localhost:9092") as admin:
+        ...     response = await admin.ask(DescribeClusterRequest())
+        >>> response.error_code
+        0
+        """
+        if leader is not None:
+            node = await self._cluster.leader(*leader)
+        elif coordinator is not None:
+            node = await self._cluster.coordinator(coordinator)
+        if node is None:
+            return await self._cluster.ask(request, version=version)
+        return await self._cluster.ask_node(node, request, version=version)
+
+    async def _change(self, what: str, request: Any, results: Callable[[Any], list[Any]]) -> Any:
+        """Send a request that changes one resource, and return that resource's result.
+
+        The request goes to any node first. A cluster with ZooKeeper then answers NOT_CONTROLLER, so the retry goes to
+        the controller.
+        """
+        needs_controller = False
+
+        async def attempt() -> Any:
+            nonlocal needs_controller
+            if needs_controller:
+                await self._cluster.refresh(())
+                response = await self._cluster.ask_node(self._cluster.metadata.controller_id, request)
+            else:
+                await self._cluster.avoid_cut_off_node()
+                response = await self._cluster.ask(request)
+
+            result = the_one(results(response), what)
+            needs_controller |= result.error_code == ErrorCode.NOT_CONTROLLER
+            check(result.error_code, what, result.error_message)
+            return result
+
+        return await self._cluster.retry(what, attempt, NOT_CHANGED_YET)
+
+    @bounded
+    async def list_topics(self) -> list[str]:
+        """The sorted names of all topics, except internal ones."""
+        return sorted(name for name, found in (await self._find_topics(())).items() if not found.is_internal)
+
+    @bounded
+    async def describe_topics(self, *names: str) -> list[TopicDescription]:
+        """Describe the named topics in the order given, or all topics except internal ones."""
+        found = await self._find_topics(names)
+        names = names or tuple(sorted(name for name, topic in found.items() if not topic.is_internal))
+        for name in names:
+            check(found[name].error_code if name in found else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name}")
+        return [described_topic(found[name]) for name in names]
+
+    async def _find_topics(self, names: tuple[str, ...]) -> dict[str, Any]:
+        for name in names:
+            if not can_name_a_topic(name):
+                raise BrokerError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"topic {name!r}")
+        requested = [MetadataRequestTopic(name=name) for name in names] or None
+        request = MetadataRequest(topics=requested, allow_auto_topic_creation=False)
+        response = await self._cluster.retry("describing topics", lambda: self._cluster.describe(request))
+        return {topic.name: topic for topic in response.topics if topic.name is not None}
+
+    @bounded
+    async def create_topic(
+        self,
+        name: str,
+        *,
+        partitions: int = CLUSTER_DEFAULT,
+        replication_factor: int = CLUSTER_DEFAULT,
+        configs: Mapping[str, str] | None = None,
+    ) -> None:
+        """Create a topic, and wait until it can be used."""
+        topic = CreatableTopic(
+            name=name,
+            num_partitions=partitions,
+            replication_factor=replication_factor,
+            configs=[CreatableTopicConfig(name=key, value=str(value)) for key, value in (configs or {}).items()],
+        )
+        request = CreateTopicsRequest(topics=[topic], timeout_ms=self._timeout_ms)
+        created = await self._change(f"creating topic {name}", request, lambda response: response.topics)
+        await self._wait_for_leaders(name, created.num_partitions)
+
+    @bounded
+    async def delete_topic(self, name: str) -> None:
+        """Delete a topic with all its records."""
+        request = DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=self._timeout_ms)
+        await self._change(f"deleting topic {name}", request, lambda response: response.responses)
+        self._cluster.metadata.forget(name)
+
+    @bounded
+    async def add_partitions(self, name: str, total: int) -> None:
+        """Increase a topic's partition count to ``total``. Keys may go to other partitions from then on."""
+        topic = CreatePartitionsTopic(name=name, count=total, assignments=None)
+        request = CreatePartitionsRequest(topics=[topic], timeout_ms=self._timeout_ms)
+        await self._change(f"adding partitions to {name}", request, lambda response: response.results)
+        await self._wait_for_leaders(name, total)
+
+    @bounded
+    async def alter_replicas(self, topic: str, replicas: int | Literal["auto"]) -> None:
+        """Set a topic's replication factor. ``"auto"`` means three, or the number of nodes if there are fewer.
+
+        The cluster chooses the nodes, and copies the records in the background. Apache Kafka has no equivalent.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("ledger", replication_factor=1)
+        ...     await admin.alter_replicas("ledger", "auto")
+        """
+        factor = factor_of(replicas)
+        for request in factor_requests(topic, len((await self.describe_topics(topic))[0].partitions), factor):
+            await self._cluster.retry(
+                f"changing the copies of {topic}", partial(ask_for_replicas, self._cluster, request), PASSING
+            )
+
+    async def _wait_for_leaders(self, name: str, partitions: int) -> None:
+        """Wait until all partitions have leaders. Kafka confirms their creation before they can be used."""
+        what = f"waiting for the leaders of {name}"
+
+        async def attempt() -> None:
+            check((await self._cluster.refresh([name])).get(name, 0), what)
+            topic = self._cluster.metadata.topics.get(name)
+            if topic is None or len(topic.leaders) < partitions or min(topic.leaders, default=-1) < 0:
+                raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, what)
+
+        await self._cluster.retry("waiting for leaders", attempt, [code for code in ErrorCode if code.is_retriable])
+
+    @bounded
+    async def describe_configs(self, topic: str) -> dict[str, Config]:
+        """A topic's settings, by name."""
+        what = f"the settings of topic {topic}"
+        request = describe_request(TOPIC, topic)
+        return configs_in(await self._cluster.retry(f"asking for {what}", lambda: self._cluster.ask(request)), what)
+
+    @bounded
+    async def alter_configs(self, topic: str, configs: Mapping[str, str | None]) -> None:
+        """Change settings of a topic. None resets one to its default. Either all are changed or none."""
+        request = alter_request(TOPIC, topic, configs)
+        await self._change(f"changing topic {topic}", request, lambda response: response.responses)
+
+    @bounded
+    async def find_offsets(
+        self,
+        topic: str,
+        at: Moment = "latest",
+        *,
+        partitions: Iterable[int] | None = None,
+        isolation_level: IsolationLevel = "read_uncommitted",
+    ) -> dict[TopicPartition, int]:
+        """Where a topic's partitions begin (``"earliest"``), end (``"latest"``), or were at a time.
+
+        Pass ``partitions`` to query only some of them, such as when the leaders of the others are down. With
+        ``isolation_level="read_committed"``, a partition ends where its first open transaction begins.
+        """
+        timestamp = timestamp_of(at)
+        isolation = isolation_of(isolation_level)
+        present = range(len((await self.describe_topics(topic))[0].partitions))
+        requested = [TopicPartition(topic, number) for number in (present if partitions is None else partitions)]
+        for where in requested:
+            if where.partition not in present:
+                message = f"{topic} has {counted(len(present), 'partition')}, numbered from 0"
+                raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(where), message)
+        return await find_offsets(self._cluster, dict.fromkeys(requested, timestamp), isolation)
+
+    @bounded
+    async def describe_segments(self, topic: str) -> list[Segment]:
+        """Where the records of a topic are stored. Empty with Apache Kafka, which has no equivalent.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("archive", partitions=1)
+        ...     (segment,) = await admin.describe_segments("archive")
+        >>> segment.first_offset, segment.end_offset
+        (0, None)
+        """
+        if not (segments := await find_segments(self._cluster, topic)):
+            await self.describe_topics(topic)  # raises if the topic doesn't exist
+        return segments
+
+    @bounded
+    async def list_groups(self) -> dict[str, str]:
+        """All groups, with the state of each."""
+        responses = await self._ask_all("listing groups", ListGroupsRequest())
+        return {group.group_id: group.group_state for response in responses for group in response.groups}
+
+    @bounded
+    async def list_group_protocols(self) -> dict[str, str]:
+        """All groups, with the protocol of each, such as ``"classic"``, ``"consumer"`` or ``"share"``."""
+        responses = await self._ask_all("listing groups", ListGroupsRequest())
+        return {
+            group.group_id: group.group_type.lower() or "classic" for answer in responses for group in answer.groups
+        }
+
+    async def _ask_all(self, what: str, request: Any) -> list[Any]:
+        async def attempt() -> list[Any]:
+            await self._cluster.refresh(())
+            nodes = list(self._cluster.metadata.nodes)
+            responses = await asyncio.gather(*(self._cluster.ask_node(node, request) for node in nodes))
+            for response in responses:
+                check(response.error_code, what)
+            return responses
+
+        return await self._cluster.retry(what, attempt, STILL_LOADING)
+
+    @bounded
+    async def describe_group(self, group: str) -> GroupDescription:
+        """A consumer group or a share group, with its members. Raises BrokerError if there is no such group."""
+
+        async def ask(request: Any) -> Any:
+            response = await self._cluster.ask_coordinator(
+                group, request, lambda answer: [result.error_code for result in answer.groups]
+            )
+            return response.groups
+
+        found = the_one(await ask(DescribeGroupsRequest(groups=[group])), f"group {group}")
+        coordinator = await self._cluster.coordinator(group)
+        code = found.error_code or (ErrorCode.GROUP_ID_NOT_FOUND if found.group_state == "Dead" else 0)
+        if code == ErrorCode.GROUP_ID_NOT_FOUND:  # DescribeGroups only finds classic groups
+            connection = await self._cluster.retry("describing a group", lambda: self._cluster.connection(coordinator))
+            for api_key, version, request, described in NEWER_GROUPS:
+                if connection.offers(api_key, version):
+                    for newer in await ask(request(group_ids=[group])):
+                        if not newer.error_code:
+                            return described(newer, coordinator)
+        check(code, f"group {group}", found.error_message)
+        return described_classic_group(found, coordinator)
+
+    @bounded
+    async def group_offsets(self, group: str) -> dict[TopicPartition, int]:
+        """A group's committed offsets: the next record that it will read from each partition.
+
+        Offsets in a transaction that is still open don't count yet.
+        """
+        return await fetch_committed(self._cluster, group, None, require_stable=False)
+
+    @bounded
+    async def reset_group(
+        self, group: str, offsets: Mapping[TopicPartition, int] | Moment, *topics: str, live: bool = False
+    ) -> None:
+        """Reset a group to these offsets, or to a point in time in these topics.
+
+        The group must be empty, unless ``live`` is set. Then its members are removed. Each joins again after its next
+        heartbeat, and continues at the group's offsets. Apache Kafka can't do that, and raises BrokerError.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("payments", partitions=1)
+        ...     await admin.reset_group("billing", "earliest", "payments")
+        ...     print(await admin.group_offsets("billing"))
+        {TopicPartition(topic='payments', partition=0): 0}
+        """
+        what = f"resetting group {group}"
+        requested = await self._offsets_at(offsets, topics)
+        if live:
+            await reset_live(self._cluster, group, requested)
+            return
+        try:
+            await self._cluster.retry(
+                what, lambda: commit(self._cluster, group, requested), [ErrorCode.REBALANCE_IN_PROGRESS]
+            )
+        except BrokerError as error:
+            if error.code not in HAS_MEMBERS:
+                raise
+            raise BrokerError(error.code, what, "stop the group's members first") from None
+
+    async def _offsets_at(
+        self, offsets: Mapping[TopicPartition, int] | Moment, topics: tuple[str, ...]
+    ) -> Mapping[TopicPartition, int]:
+        if isinstance(offsets, Mapping):
+            return offsets
+        if not topics:
+            raise ValueError("name the topics to reset")
+        found = await asyncio.gather(*(self.find_offsets(topic, offsets) for topic in topics))
+        return {where: offset for part in found for where, offset in part.items()}
+
+    @bounded
+    async def delete_group(self, group: str) -> None:
+        """Delete an empty group and its committed offsets."""
+        response = await self._cluster.ask_coordinator(
+            group,
+            DeleteGroupsRequest(groups_names=[group]),
+            lambda answer: [result.error_code for result in answer.results],
+        )
+        result = the_one(response.results, f"deleting group {group}")
+        check(result.error_code, f"deleting group {group}", result.error_message)
+
+    @bounded
+    async def delete_group_offsets(self, group: str, *topics: str) -> None:
+        """Delete a consumer group's offsets of these topics. Raises BrokerError if a member subscribes to one.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("faxes", partitions=1)
+        ...     await admin.reset_group("office", "earliest", "faxes")
+        ...     await admin.delete_group_offsets("office", "faxes")
+        ...     print(await admin.group_offsets("office"))
+        {}
+        """
+        if not topics:
+            raise ValueError("name the topics whose offsets to delete")
+
+        described = await self.describe_topics(*topics)
+        partitions = [TopicPartition(topic.name, part.partition) for topic in described for part in topic.partitions]
+        await delete_committed(self._cluster, group, partitions)
+
+    @bounded
+    async def set_user(self, name: str, password: str, *, iterations: int = 4096) -> None:
+        """Add a user, or change its password. It can then log in with PLAIN and with both kinds of SCRAM.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.set_user("ada", "a long secret")
+        ...     print("ada" in await admin.list_users())
+        ...     await admin.delete_user("ada")
+        True
+        """
+        await users.set_user(self._change, name, password, iterations)
+
+    @bounded
+    async def delete_user(self, name: str) -> None:
+        """Remove a user. WalrusMQ also closes its connections."""
+        login = self._cluster.login
+        await users.delete_user(self._change, name, users.deletion_order(login.mechanism if login else None))
+
+    @bounded
+    async def list_users(self) -> dict[str, dict[str, int]]:
+        """The users by name, with the iterations of each SCRAM mechanism."""
+        request = DescribeUserScramCredentialsRequest(users=None)
+        return users.users_in(await self._cluster.retry("listing users", lambda: self._cluster.ask(request)))
+
+    @bounded
+    async def describe_cluster(self) -> ClusterDescription:
+        """The nodes, and where clients reach them."""
+        await self._cluster.retry("describing the cluster", lambda: self._cluster.refresh(()))
+        metadata = self._cluster.metadata
+        return ClusterDescription(metadata.cluster_id, metadata.controller_id, tuple(metadata.nodes.values()))
+
+    share_group_offsets = bounded(share_groups.share_group_offsets)
+    reset_share_group = bounded(share_groups.reset_share_group)
+    delete_share_group_offsets = bounded(share_groups.delete_share_group_offsets)
+    describe_group_configs = bounded(share_groups.describe_group_configs)
+    alter_group_configs = bounded(share_groups.alter_group_configs)
+    list_transactions = bounded(transactions.list_transactions)
+    describe_transaction = bounded(transactions.describe_transaction)
+    abort_transaction = bounded(transactions.abort_transaction)
+    count_records = bounded(transactions.count_records)
+    find_last = bounded(transactions.find_last)
+    find_times = bounded(transactions.find_times)
+    list_rebalances = bounded(activity.list_rebalances)
+    list_clients = bounded(activity.list_clients)
+    list_acls = bounded(access.list_acls)
+    create_acls = bounded(access.create_acls)
+    delete_acls = bounded(access.delete_acls)
+    list_quotas = bounded(access.list_quotas)
+    alter_quotas = bounded(access.alter_quotas)

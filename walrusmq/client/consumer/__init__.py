@@ -1,0 +1,14 @@
+"""The consumer.
+
+A record goes from the ``fetcher`` into ``positions``, from which the ``reader`` hands it to the ``consumer``.
+``progress`` knows which records are handled, and the ``committer`` commits them. ``group`` keeps it in its group.
+"""
+
+from typing import TYPE_CHECKING
+
+from walrusmq._moved import forward_classes
+
+if TYPE_CHECKING:
+    from walrusmq.client.consumer.consumer import Consumer as Consumer
+
+__getattr__ = forward_classes(__name__, "consumer")

@@ -1,0 +1,257 @@
+"""Commits a group member's offsets.
+
+Three rules hold. Only records that the user has handled are committed. An offset from a deleted topic is never
+committed for a new topic of the same name. Automatic commits move backwards only after a seek.
+
+A partition is *in doubt* while it is unknown whether a transaction has committed the partition's offset.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Mapping
+
+from walrusmq.client.consumer.fetcher import Fetcher
+from walrusmq.client.consumer.group.classic_protocol import JOIN_AGAIN, Membership
+from walrusmq.client.consumer.positions import IN_DOUBT, Position
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
+from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
+from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.network.cluster import Cluster
+from walrusmq.client.network.connection import SILENCE_S
+from walrusmq.client.offsets.committed import FIRST_VERSION_WITH_IDS, Commit, fetch_some_committed, send_commit
+from walrusmq.protocol.error_codes import ErrorCode
+
+UNKNOWN_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
+NO_MEMBER = JOIN_AGAIN | {ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.FENCED_MEMBER_EPOCH}
+"""After these errors, the next heartbeat makes the member join again."""
+NOT_YET = frozenset({ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.STALE_MEMBER_EPOCH})
+"""After these errors, a retry may succeed once the member has finished its rebalance."""
+DOUBT_RETRY_S = 0.1
+
+log = logging.getLogger("walrusmq.client")
+
+Offsets = Mapping[Position, int]
+
+
+def may_pass(error: ClientError) -> bool:
+    """Whether a member can continue after a commit has failed in this way."""
+    return error.is_retriable or (isinstance(error, BrokerError) and error.code in NO_MEMBER)
+
+
+class Committer:
+    """Sends one commit at a time, so that a retry can't overtake a later one."""
+
+    def __init__(self, cluster: Cluster, member: Membership, fetcher: Fetcher) -> None:
+        self._cluster = cluster
+        self._member = member
+        self._fetcher = fetcher
+        self._lock = asyncio.Lock()
+        self._pending: set[asyncio.Future[None]] = set()
+        self._doubts: dict[Position, tuple[bytes, Commit, int | None]] = {}
+        """For each partition in doubt: its topic id, the transaction's commit, and the offset that it was rewound to.
+        """
+        self._has_doubts = asyncio.Event()
+        self._knows_ids = True
+        """Whether the coordinator takes commits by topic id (Kafka 4.2)."""
+
+    async def commit(self, offsets: Mapping[TopicPartition, int] | None) -> None:
+        """Commit these offsets, or those of all handled records. Raises BrokerError if a partition was reassigned."""
+        positions = self._fetcher.positions
+        if offsets is None:
+            needed = {position: offset for position, offset in self._handled().items() if offset != position.committed}
+        elif lost := offsets.keys() - positions.keys():
+            raise _reassigned(min(lost))
+        else:
+            needed = {positions[at]: offset for at, offset in offsets.items() if not _is_stale(positions[at], offset)}
+        ids = {position: position.topic_id for position in needed}
+        for position, offset in needed.items():
+            position.min_commit = offset
+
+        def wanted() -> Offsets:
+            owned = {position: offset for position, offset in needed.items() if self._fetcher.has(position)}
+            if lost := [
+                position.where for position in needed.keys() - owned.keys() if position.committed != needed[position]
+            ]:
+                raise _reassigned(min(lost))
+            if offsets is None:
+                return self._handled()
+            return {position: offset for position, offset in owned.items() if position.topic_id == ids[position]}
+
+        self._pending.add(done := asyncio.get_running_loop().create_future())
+        try:
+            await self._send_until_stored(wanted)
+        finally:
+            self._pending.remove(done)
+            done.set_result(None)
+
+    async def wait_for_pending(self) -> None:
+        """Wait for the calls of `commit` that are under way."""
+        if self._pending:
+            await asyncio.wait(self._pending.copy())
+
+    @property
+    def is_held_up(self) -> bool:
+        """Whether no commit would move the group forward, but only because records are still in progress."""
+        is_busy = any(position.is_in_progress for position in self._fetcher.positions.values())
+        return is_busy and all(position.committed is None for position in self._changed_offsets())
+
+    def _changed_offsets(self) -> Offsets:
+        return {position: offset for position, offset in self._handled().items() if offset != position.committed}
+
+    async def commit_automatically(self, *, retries: bool) -> None:
+        """Commit the newly handled records. If the group has rebalanced, their new owner will handle them again."""
+        try:
+            await (self._send_until_stored(self._changed_offsets) if retries else self._send(self._changed_offsets))
+        except ClientError as error:
+            if not may_pass(error):
+                raise
+            log.warning("group %s: %s; some records may be handled again", self._member.group, error)
+
+    def doubt(self, offsets: Offsets, metadata: str) -> None:
+        """Pause these partitions until it is known whether a transaction has committed their offsets."""
+        for position, offset in offsets.items():
+            self._fetcher.hold(position, IN_DOUBT)
+            self._doubts[position] = position.topic_id, Commit(offset, metadata), position.next_offset
+            self._has_doubts.set()
+
+    async def resolve_doubts(self) -> None:
+        """Keep fetching the committed offsets of the partitions in doubt, and resume each once its offset is known.
+
+        The coordinator withholds an offset until its transaction has ended, so the answer shows the outcome.
+        """
+        loop = asyncio.get_running_loop()
+        warn_at = None
+        while True:
+            if not self._doubts or warn_at is None:
+                await self._has_doubts.wait()
+                warn_at = loop.time() + SILENCE_S
+            if loop.time() >= warn_at:
+                warn_at = math.inf
+                waiting = ", ".join(map(str, self._doubts))
+                log.warning("reading %s waits for the outcome of a transaction: repeat its commit to find out", waiting)
+
+            asked = list(self._doubts)
+            try:
+                committed, pending = await fetch_some_committed(
+                    self._cluster, self._member.group, [position.where for position in asked]
+                )
+            except ClientError as error:
+                if not error.is_retriable and not isinstance(error, ConnectError):  # the heartbeats report an outage
+                    raise
+            else:
+                for position in asked:
+                    if position.where not in pending or not self._fetcher.has(position):
+                        self._resolve(position, committed.get(position.where))
+
+            if self._doubts:
+                await asyncio.sleep(DOUBT_RETRY_S)
+            else:
+                self._has_doubts.clear()
+
+    def _resolve(self, position: Position, committed: Commit | None) -> None:
+        topic_id, sent, origin = self._doubts.pop(position)
+        offset = sent.offset
+        if position.topic_id == topic_id and committed == sent and self._fetcher.has(position):
+            # Otherwise the user has moved past the offset with a seek, which must not be undone.
+            if position.next_offset == origin or (position.next_offset or 0) < offset:
+                self._fetcher.seek(position, offset)
+            position.confirm(offset)
+        self._fetcher.release(position, IN_DOUBT)
+
+    def _handled(self) -> Offsets:
+        return {
+            position: offset
+            for position in self._fetcher.positions.values()
+            if (offset := position.committable) is not None
+        }
+
+    async def _send_until_stored(self, offsets: Callable[[], Offsets]) -> None:
+        """Send a commit, and retry it while the group rebalances."""
+        backoff = RequestBackoff(self._cluster.request_timeout_s)
+        while True:
+            generation = self._member.generation
+            try:
+                return await self._send(offsets)
+            except (BrokerError, ConnectError) as error:
+                code = error.code if isinstance(error, BrokerError) else None
+                is_outrun = code == ErrorCode.ILLEGAL_GENERATION and self._member.has_superseded(generation)
+                if not (error.is_retriable or code in NOT_YET or is_outrun):
+                    raise
+                await backoff.wait("committing", error)
+
+    async def _send(self, offsets: Callable[[], Offsets]) -> None:
+        async with self._lock:
+            requested = offsets()
+            ids = {position: position.topic_id for position in requested}
+            for position, offset in requested.items():
+                position.committed = None  # unknown until the coordinator has answered
+                position.min_commit = offset
+
+            codes = await self._send_to_their_topics(requested, ids) if requested else {}
+            for position, code in codes.items():
+                if not code and position.topic_id == ids[position]:
+                    position.confirm(requested[position])
+
+            refused = {position: code for position, code in codes.items() if code}
+            deleted = await self.deleted(
+                {position: ids[position] for position, code in refused.items() if code in UNKNOWN_TOPIC}
+            )
+            for position, code in refused.items():
+                if position not in deleted:
+                    check(code, f"committing for group {self._member.group} in {position}")
+
+    async def _send_to_their_topics(self, offsets: Offsets, ids: Mapping[Position, bytes]) -> dict[Position, int]:
+        """Commit by topic id. An older broker only accepts names, so first leave out the topics that were deleted."""
+        if self._knows_ids and NO_TOPIC_ID not in ids.values():
+            try:
+                return await self._ask(offsets, ids, FIRST_VERSION_WITH_IDS)
+            except ConnectError as error:
+                if error.reason != ConnectError.VERSION:
+                    raise
+                self._knows_ids = False
+        deleted = await self.deleted(ids)
+        left = {position: offset for position, offset in offsets.items() if position not in deleted}
+        return await self._ask(left, ids, None) if left else {}
+
+    async def _ask(self, offsets: Offsets, ids: Mapping[Position, bytes], version: int | None) -> dict[Position, int]:
+        member = self._member
+        if member.generation < 0:  # the broker would treat this as a commit from outside the group
+            raise _reassigned(min(position.where for position in offsets))
+        commits = {position: (position.where, ids[position], offset) for position, offset in offsets.items()}
+        codes = await send_commit(
+            self._cluster, member.commit_request(), commits.values(), version, member.commit_metadata
+        )
+        return dict(zip(commits, codes, strict=True))
+
+    async def deleted(self, ids: Mapping[Position, bytes]) -> set[Position]:
+        """The positions whose topics no longer exist. A deleted topic has no offsets to commit."""
+        if not ids:
+            return set()
+
+        names = {position.where.topic for position in ids}
+        known = self._cluster.metadata.topics
+        deleted = set[Position]()
+        codes = await self._cluster.refresh(names)
+
+        for position, topic_id in ids.items():
+            name, partition = position.where
+            if (topic := known.get(name)) is None:
+                if codes.get(name) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                    deleted.add(position)
+            elif topic_id not in (topic.topic_id, NO_TOPIC_ID) or partition >= len(topic.leaders):
+                deleted.add(position)
+        return deleted
+
+
+def _is_stale(position: Position, offset: int) -> bool:
+    """Whether the topic was re-created, and the offset lies beyond what was read from the new topic."""
+    if is_stale := position.old_topic_id != NO_TOPIC_ID and offset > (position.next_offset or 0):
+        log.warning("offset %d of %s isn't committed: the topic was deleted and created again", offset, position)
+    return is_stale
+
+
+def _reassigned(where: TopicPartition) -> BrokerError:
+    return BrokerError(ErrorCode.ILLEGAL_GENERATION, f"committing for {where}", "another member reads it now")

@@ -1,0 +1,592 @@
+"""The consumer: reads records from topics, and tracks its position in each partition."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import re
+import ssl
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from types import TracebackType
+from typing import Any, Generic, Literal, Self, TypeVar
+
+from walrusmq.client.consumer.deserializers import Deserializers
+from walrusmq.client.consumer.fetcher import Fetcher
+from walrusmq.client.consumer.group.callbacks import Listener, Listeners
+from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, DEFAULT_SESSION_TIMEOUT_MS, Membership
+from walrusmq.client.consumer.group.consumer_protocol import CONSUMER, choose_protocol
+from walrusmq.client.consumer.group.membership import Group, GroupSettings
+from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
+from walrusmq.client.consumer.positions import USER, Position
+from walrusmq.client.consumer.processing import ORDERS, Processor
+from walrusmq.client.consumer.progress import Holder, current_holder
+from walrusmq.client.consumer.reader import Reader
+from walrusmq.client.consumer.subscription import Subscription
+from walrusmq.client.consumer.transactional_offsets import Consumed
+from walrusmq.client.errors import AsyncioOnly, Closed, Unreadable, check_offset, check_positive
+from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
+from walrusmq.client.network.background_jobs import watched
+from walrusmq.client.network.cluster import Cluster, bounded
+from walrusmq.client.network.login import TokenProvider
+from walrusmq.client.offsets.committed import fetch_committed
+from walrusmq.client.offsets.counting import count_records
+from walrusmq.client.offsets.lookups import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
+from walrusmq.client.producer.producer import Producer
+from walrusmq.client.records import K, Record, V
+from walrusmq.client.tracing import Tracer, for_client
+
+log = logging.getLogger("walrusmq.client")
+
+T = TypeVar("T")
+
+
+class Consumer(AsyncioOnly, Generic[K, V]):
+    """Reads records from all partitions of the given topics.
+
+    >>> async with Producer("localhost:9092") as producer:
+    ...     await producer.send("greetings", b"hello")
+    RecordMetadata(topic='greetings', partition=0, offset=0, timestamp=...)
+    >>> async with Consumer("localhost:9092", "greetings") as consumer:
+    ...     async for record in consumer.read(until="end"):
+    ...         print(record.value)
+    b'hello'
+
+    ``async for record in consumer`` runs forever, and waits for new records. If the brokers go away, the consumer logs
+    a warning within five seconds, and resumes when they are back.
+
+    With ``group``, the members of the group divide the partitions among them, and reading resumes where the group left
+    off. Only *handled* records are committed. A record counts as handled once you ask for the next record, or call
+    `commit`. The three rebalance callbacks may be plain or async functions.
+
+    Args:
+        bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
+            them.
+        *topics: The topics to read, each as a separate argument.
+        pattern: Also read the topics whose whole names match this regular expression, including topics that are created
+            later.
+        group: The consumer group to join. Without a group, the consumer reads all partitions and commits nothing.
+        group_protocol: ``"classic"``, or ``"consumer"`` for the protocol of KIP-848. ``"auto"`` chooses ``"consumer"``
+            if the broker supports it, unless you set ``assignors``, ``session_timeout_ms`` or ``group_instance_id``.
+        group_instance_id: Makes the member static, so that a restart within ``session_timeout_ms`` keeps its
+            partitions.
+        key_deserializer: Converts each key from bytes. It isn't called for a null key.
+        value_deserializer: Converts each value from bytes. It isn't called for a null value.
+        auto_offset_reset: Where to begin without a committed offset, and where to resume if the next record has been
+            deleted: ``"earliest"``, ``"latest"``, or a time (a datetime, or ms since 1970). With ``"error"``, reading
+            begins at the earliest record, and a deleted record raises a BrokerError.
+        isolation_level: With ``"read_committed"``, a transaction's records arrive only once it has committed.
+            ``"read_uncommitted"`` also returns the records of open and aborted transactions.
+        enable_auto_commit: Whether to commit handled records periodically, when a partition moves to another member,
+            and on close. If False, only `commit` and transactions commit.
+        auto_commit_interval_ms: The time between periodic commits.
+        commit_last_record: Whether `close` counts the last record that its caller received as handled. It never does
+            while an exception is in progress. But if you catch a record's exception and close afterwards, that record
+            is skipped.
+        commit_metadata: A text that `commit` and the automatic commits store with each offset.
+        assignors: The strategies that divide the partitions among the members, in order of preference:
+            ``"cooperative-sticky"``, ``"sticky"``, ``"range"`` or ``"roundrobin"``. With ``group_protocol="consumer"``,
+            pass ``["uniform"]`` or ``["range"]``.
+        on_assigned: Called with newly assigned partitions, before their first record is returned.
+        on_revoked: Called with the partitions that the member is about to give up, including on close. It may commit.
+        on_lost: Called with the member's partitions if the group has dropped the member, so that it is too late to
+            commit. The default is ``on_revoked``.
+        session_timeout_ms: How long the group waits for a heartbeat before it drops the member, in the classic
+            protocol.
+        heartbeat_interval_ms: The time between heartbeats, whose responses tell the member of a rebalance. In the
+            consumer protocol, the broker may ask for a shorter time.
+        rebalance_timeout_ms: How long a rebalance waits for the records in progress, and for each callback.
+        unreachable_timeout_ms: How long an outage of the brokers may last before the consumer raises its error. None
+            means no limit.
+        request_timeout_ms: How long to wait for a broker's response. It also limits the retries of a lookup or a
+            commit.
+        client_id: The client's name in the brokers' logs, metrics and quotas.
+        ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
+        sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
+        sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
+        sasl_plain_password: The password for PLAIN and SCRAM.
+        sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
+            ``token()`` method. The function or method may be async.
+        tracer: Creates tracing spans for records. See `walrusmq.opentelemetry.Tracing`.
+    """
+
+    def __init__(
+        self,
+        bootstrap_servers: str | Iterable[str] = "localhost:9092",
+        *topics: str,
+        pattern: str | re.Pattern[str] | None = None,
+        group: str | None = None,
+        group_protocol: Literal["auto", "classic", "consumer"] = "auto",
+        group_instance_id: str | None = None,
+        key_deserializer: Callable[[bytes], K] | None = None,
+        value_deserializer: Callable[[bytes], V] | None = None,
+        auto_offset_reset: Moment = "earliest",
+        isolation_level: IsolationLevel = "read_committed",
+        enable_auto_commit: bool = True,
+        auto_commit_interval_ms: int = 5_000,
+        commit_last_record: bool = False,
+        commit_metadata: str = "",
+        assignors: Sequence[str] = DEFAULT_ASSIGNORS,
+        on_assigned: Listener | None = None,
+        on_revoked: Listener | None = None,
+        on_lost: Listener | None = None,
+        session_timeout_ms: int = DEFAULT_SESSION_TIMEOUT_MS,
+        heartbeat_interval_ms: int = 1_000,
+        rebalance_timeout_ms: int = 60_000,
+        unreachable_timeout_ms: int | None = 300_000,
+        request_timeout_ms: int = 10_000,
+        client_id: str = "walrusmq",
+        ssl_context: ssl.SSLContext | None = None,
+        sasl_mechanism: str = "PLAIN",
+        sasl_plain_username: str | None = None,
+        sasl_plain_password: str | None = None,
+        sasl_oauth_token_provider: TokenProvider | None = None,
+        tracer: Tracer | None = None,
+    ) -> None:
+        check_positive(heartbeat_interval_ms=heartbeat_interval_ms, rebalance_timeout_ms=rebalance_timeout_ms)
+        self._subscription = Subscription(topics, pattern)
+        if isinstance(bootstrap_servers, Iterator):  # it is read more than once
+            bootstrap_servers = list(bootstrap_servers)
+
+        self._group_id = group
+        self._commits_last_record = commit_last_record
+        self._isolation = isolation_of(isolation_level)
+        self._is_plain = key_deserializer is None and value_deserializer is None and tracer is None
+        self._reset_to = None if auto_offset_reset == "error" else timestamp_of(auto_offset_reset)
+
+        self._connecting: dict[str, Any] = {
+            "bootstrap_servers": bootstrap_servers,
+            "request_timeout_ms": request_timeout_ms,
+            "client_id": client_id,
+            "ssl_context": ssl_context,
+            "sasl_mechanism": sasl_mechanism,
+            "sasl_plain_username": sasl_plain_username,
+            "sasl_plain_password": sasl_plain_password,
+            "sasl_oauth_token_provider": sasl_oauth_token_provider,
+        }
+        self._cluster = Cluster(**self._connecting)
+
+        self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
+        self._deserializers = Deserializers(
+            key_deserializer, value_deserializer, self._tracer, group, unreachable_timeout_ms
+        )
+        self._unreachable_timeout_s = None if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
+
+        self._listeners = Listeners(on_assigned, on_revoked, on_lost, rebalance_timeout_ms / 1000)
+        protocol = choose_protocol(group_protocol, assignors, session_timeout_ms, group_instance_id)
+        self._settings = GroupSettings(
+            protocol=protocol,
+            assignor=assignors[0] if protocol == CONSUMER and assignors is not DEFAULT_ASSIGNORS else None,
+            rebalance_timeout_ms=rebalance_timeout_ms,
+            heartbeat_interval_ms=heartbeat_interval_ms,
+            auto_commit_interval_ms=auto_commit_interval_ms if enable_auto_commit else None,
+        )
+
+        self._reader: Reader | None = None
+        self._group: Group | None = None
+        self._member: Membership | None = None
+        self._watching: asyncio.Task[None] | None = None
+        self._closing = asyncio.Lock()
+        self._uses_transactions = False
+
+        if group is not None:
+            if not topics and pattern is None:
+                raise ValueError("a consumer in a group needs at least one topic, or a pattern")
+            self._member = Membership(
+                group,
+                DEFAULT_ASSIGNORS if protocol == CONSUMER else assignors,
+                instance_id=group_instance_id,
+                session_timeout_ms=session_timeout_ms,
+                rebalance_timeout_ms=rebalance_timeout_ms,
+                commit_metadata=commit_metadata,
+            )
+
+    async def start(self) -> None:
+        """Connect, join the group if there is one, and find out where to begin. Raises a ClientError."""
+        if self._reader is not None:
+            self._running()
+            return
+
+        try:
+            await self._cluster.start()
+            fetcher = Fetcher(self._cluster, self._reset_to, self._isolation, self._unreachable_timeout_s)
+            first_timestamp = EARLIEST if self._reset_to is None else self._reset_to
+            self._reader = reader = Reader(self._cluster, fetcher, self._subscription, first_timestamp)
+
+            await reader.subscribe(self._subscription.names)
+            await reader.match()
+            self._watching = watched(reader.topics.run(), "consumer", fetcher.end)
+
+            if self._member is None:
+                reader.follow()
+                await reader.located(list(fetcher.positions.values()))
+                return
+
+            self._group = Group(self._cluster, self._member, reader, self._listeners, self._settings)
+            await self._group.joined()
+            self._running()
+        except BaseException:
+            await self.close()
+            raise
+
+    async def close(self) -> None:
+        """Commit what has been handled, call ``on_revoked``, leave the group, and disconnect.
+
+        The last record that you got isn't committed, so the group gets it again. If you have handled that record, call
+        `commit` first, or use ``commit_last_record``.
+        """
+        if self._cluster.is_forked:
+            return
+        self._listeners.refuse_inside()
+        self._cluster.check_caller()
+
+        self._closing_during(sys.exception())
+        if self._commits_last_record and self._reader is not None and self._group is not None:
+            self._reader.progress.finish()
+
+        async with self._closing:
+            if self._reader is not None:
+                self._reader.fetcher.end(Closed("the consumer is closed"))
+            try:
+                if self._group is not None:
+                    await self._group.leave()
+            finally:
+                self._group = None
+                await self._disconnect()
+
+    def _closing_during(self, error: BaseException | None) -> None:
+        """Ignore ``commit_last_record`` during an exception, which may have interrupted the work on that record."""
+        if error is not None:
+            self._commits_last_record = False
+
+    async def _disconnect(self) -> None:
+        if self._watching is not None:
+            self._watching.cancel()
+        try:
+            if self._reader is not None:
+                await self._reader.fetcher.stop(Closed("the consumer is closed"))
+        finally:
+            await self._cluster.close()
+
+    stop = close
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self._closing_during(error)
+        if error is None and self._reader is not None:
+            self._reader.progress.finish_loop()
+            commits = self._group is not None and self._settings.auto_commit_interval_ms is not None
+            if commits and not self._commits_last_record:
+                self._warn_of_unfinished(self._reader)
+        await self.close()
+
+    def _warn_of_unfinished(self, reader: Reader) -> None:
+        """Warn of records that stay uncommitted although the ``with`` block ended without an exception.
+
+        They can't be committed, because the block may have caught an exception while it handled them.
+        """
+        for position in reader.fetcher.positions.values():
+            if position.is_in_progress and position.committable != position.next_offset:
+                log.warning(
+                    "group %s will get %s from offset %s again: call commit() before closing if that was handled",
+                    *(self._group_id, position, position.committable),
+                )
+
+    @bounded
+    async def assign(self, partitions: Iterable[TopicPartition]) -> None:
+        """Read exactly these partitions, without a group. New ones begin where ``auto_offset_reset`` says."""
+        reader = self._running()
+        if self._member is not None:
+            raise ValueError("the group assigns the partitions; leave `group` out to choose them yourself")
+        await reader.assign({TopicPartition(*partition) for partition in partitions})
+
+    def assignment(self) -> set[TopicPartition]:
+        """The partitions that this consumer reads."""
+        return set(self._running().fetcher.positions)
+
+    def __aiter__(self) -> AsyncIterator[Record[K, V]]:
+        return self._watched(self._each_presented(self._reading().each()))
+
+    def read(self, *, until: str) -> AsyncIterator[Record[K, V]]:
+        """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
+        return self._watched(self._each_presented(self._until(until)))
+
+    async def _until(self, until: str) -> AsyncIterator[Record]:
+        if until != "end":
+            raise ValueError(f'until must be "end", not {until!r}')
+        async for record in self._reading().each_until_end():
+            yield record
+
+    def _watched(self, iterator: T, holder: Holder | None = None) -> T:
+        return iterator if self._reader is None else self._reader.progress.watch(iterator, holder or current_holder())
+
+    def _record_caller(self, holder: Holder) -> None:
+        if self._reader is not None:
+            self._reader.progress.record_caller(holder)
+
+    def _give_back(self, holder: Holder) -> None:
+        if self._reader is not None:
+            self._reader.progress.give_back(holder)
+
+    def batches(self, max_records: int | None = None) -> AsyncIterator[list[Record[K, V]]]:
+        """Read records in batches, each from one partition. This is the fastest way to read.
+
+        >>> async with Consumer("localhost:9092", "greetings") as consumer:
+        ...     async for records in consumer.batches():
+        ...         print(len(records))
+        ...         break
+        1
+        """
+        if max_records is not None:
+            check_positive(max_records=max_records)
+        return self._watched(self._batches(max_records))
+
+    async def _batches(self, max_records: int | None) -> AsyncIterator[list[Record[K, V]]]:
+        while True:
+            position = await self._reading().poll()
+            if position is not None and (records := position.hand_out(max_records)):
+                if presented := self._presented(records):
+                    yield presented
+                else:
+                    await self._deserializers.try_to_load(records[0])
+
+    async def getone(self) -> Record[K, V]:
+        """Wait for the next record, and return it."""
+        while True:
+            position = await self._reading().poll()
+            if position is not None and (records := position.hand_out(1)):
+                if presented := self._presented(records):
+                    return presented[0]
+                await self._deserializers.try_to_load(records[0])
+
+    async def getmany(
+        self, *, timeout_ms: float = 0, max_records: int | None = None
+    ) -> dict[TopicPartition, list[Record[K, V]]]:
+        """The next records of one partition. Empty if none arrive within ``timeout_ms``."""
+        if max_records is not None:
+            check_positive(max_records=max_records)
+        reader = self._reading()
+        deadline = asyncio.get_running_loop().time() + timeout_ms / 1000
+        while await reader.has_records_by(deadline):
+            position = await reader.poll()
+            if position is not None and (records := position.hand_out(max_records)):
+                if presented := self._presented(records):
+                    return {position.where: presented}
+                if not await self._deserializers.try_to_load(records[0]) and reader.loop.time() >= deadline:
+                    break
+        return {}
+
+    def _presented(self, records: list[Record]) -> list[Record[Any, Any]]:
+        if self._is_plain:
+            return records
+        return self._deserializers.of_all(records, self._position(TopicPartition(*records[0][:2])))
+
+    def _each_presented(self, records: AsyncIterator[Record]) -> AsyncIterator[Record[Any, Any]]:
+        return records if self._is_plain else self._each_deserialized(records)
+
+    async def _each_deserialized(self, records: AsyncIterator[Record]) -> AsyncIterator[Record[Any, Any]]:
+        async for record in records:
+            if presented := self._presented([record]):
+                yield presented[0]
+            else:  # the record's schema is missing, so the record was put back and will come again
+                await self._deserializers.try_to_load(record)
+
+    async def process(
+        self,
+        handle: Callable[[Record[K, V]], Awaitable[object]],
+        *,
+        concurrency: int = 1,
+        order: str = "key",
+        retries: int = 0,
+        dead_letter: str | None = None,
+        until: str | None = None,
+    ) -> None:
+        """Call ``handle`` for each record, with up to ``concurrency`` calls running at once.
+
+        Records with the same key are handled in order, and so are the keyless records of a partition.
+        ``order="partition"`` keeps all records of a partition in order, and ``"none"`` keeps no order.
+
+        If ``handle`` raises, it is retried up to ``retries`` times. Then the record is sent to the topic
+        ``dead_letter``, with headers that say where it came from and what went wrong. Without such a topic, the error
+        is raised here. Only what was handled is committed, and the next call begins there. So no record is skipped.
+
+        >>> async def greet(record):
+        ...     print("hello,", record.value)
+        >>> async with Consumer("localhost:9092", "greetings", group="greeters") as consumer:
+        ...     await consumer.process(greet, concurrency=32, retries=3, until="end")
+        hello, b'hello'
+        """
+        if order not in ORDERS or concurrency < 1 or retries < 0:
+            raise ValueError(
+                f"order must be one of {', '.join(ORDERS)}; concurrency must be at least 1, retries at least 0"
+            )
+        reader = self._reading()
+
+        async def handle_one(record: Record) -> None:
+            if self._deserializers.is_loading:
+                await self._deserializers.load(record, self._running)
+            with self._tracer.process(record, self._group_id) if self._tracer else contextlib.nullcontext():
+                await handle(self._deserializers.of_one(record))
+
+        async with contextlib.AsyncExitStack() as stack:
+            dead_letters = None
+            if dead_letter is not None:
+                dead_letters = await stack.enter_async_context(Producer(**self._connecting)), dead_letter
+            records = reader.each() if until is None else self._until(until)
+            processor = Processor(reader, handle_one, order=order, retries=retries, dead_letters=dead_letters)
+            try:
+                await processor.run(records, concurrency, self._closing)
+            except Unreadable as error:
+                if position := reader.fetcher.positions.get(TopicPartition(error.topic, error.partition)):
+                    position.unreadable = error.offset
+                raise
+
+    def seek(self, where: TopicPartition, offset: int) -> None:
+        """Move to an offset in one partition. To skip only an `Unreadable` record, pass its offset plus one.
+
+        A seek commits nothing. If a transaction aborts, the records from before the seek are returned again.
+        """
+        check_offset(offset)
+        self._seek(self._position(where), offset, NO_TOPIC_ID)
+
+    def _seek(self, position: Position, offset: int, topic_id: bytes) -> None:
+        reader = self._running()
+        # An abort must not undo a rebalance callback's seek, because the callback won't run again for the retry.
+        is_in_transaction = reader.is_in_transaction and not self._listeners.is_calling
+        reader.fetcher.seek_for_caller(position, offset, topic_id, is_in_transaction=is_in_transaction)
+
+    @bounded
+    async def seek_to(self, moment: Moment, *partitions: TopicPartition) -> None:
+        """Move to ``"earliest"``, ``"latest"`` or a time, in these partitions or in all.
+
+        >>> async with Consumer("localhost:9092", "greetings") as consumer:
+        ...     await consumer.seek_to("latest")
+        ...     print(consumer.position(TopicPartition("greetings", 0)))
+        1
+        """
+        reader = self._running()
+        timestamp = timestamp_of(moment)
+        positions = [self._position(where) for where in partitions or reader.fetcher.positions]
+
+        topics = {position.where.topic for position in positions}
+        await self._cluster.retry("looking up topics", lambda: self._cluster.refresh(topics))
+        ids = reader.topic_ids(position.where for position in positions)
+        found = await find_offsets(
+            self._cluster, {position.where: timestamp for position in positions}, self._isolation
+        )
+
+        for position in filter(reader.fetcher.has, positions):
+            position.unreadable = None
+            self._seek(position, found[position.where], ids[position.where.topic])
+
+    async def seek_to_beginning(self, *partitions: TopicPartition) -> None:
+        """The same as ``seek_to("earliest")``."""
+        await self.seek_to("earliest", *partitions)
+
+    async def seek_to_end(self, *partitions: TopicPartition) -> None:
+        """The same as ``seek_to("latest")``."""
+        await self.seek_to("latest", *partitions)
+
+    @bounded
+    async def beginning_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """The offset of the first record of each partition."""
+        return await find_offsets(self._cluster, dict.fromkeys(partitions, EARLIEST), self._isolation)
+
+    @bounded
+    async def end_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """The offset after the last record of each partition that can be read now."""
+        return await find_offsets(self._cluster, dict.fromkeys(partitions, LATEST), self._isolation)
+
+    @bounded
+    async def committed(self, where: TopicPartition) -> int | None:
+        """The offset that the group has committed for a partition, if any."""
+        if self._group_id is None:
+            raise ValueError("only groups have committed offsets: pass `group`")
+        return (await fetch_committed(self._cluster, self._group_id, [where])).get(where)
+
+    @bounded
+    async def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
+        """Commit these offsets, or everything that is handled. That includes the last record this task received.
+
+        Raises BrokerError if the group has given a partition to another member in the meantime.
+
+        >>> async with Consumer("localhost:9092", "greetings", group="readers", enable_auto_commit=False) as consumer:
+        ...     async for record in consumer.read(until="end"):
+        ...         await consumer.commit()
+        >>> async with Admin("localhost:9092") as admin:
+        ...     print(await admin.group_offsets("readers"))
+        {TopicPartition(topic='greetings', partition=0): 1}
+        """
+        reader = self._running()
+        if self._group is None:
+            raise ValueError("only members of a group can commit: pass `group`")
+        if not self._listeners.is_calling:  # a rebalance callback can't know whether the last record is handled
+            self._uses_transactions = reader.is_in_transaction
+            if offsets is None:
+                reader.progress.finish()
+        elif offsets is None and self._uses_transactions:  # no record is handled before its transaction commits
+            return
+        for offset in (offsets or {}).values():
+            check_offset(offset)
+        await self._group.committer.commit(offsets)
+
+    def position(self, where: TopicPartition) -> int | None:
+        """The offset of the next record. None while it is being looked up."""
+        return self._position(where).next_offset
+
+    async def lag(self) -> dict[TopicPartition, int]:
+        """How many records each partition has left.
+
+        A lag above 1,000 includes transaction markers and aborted records.
+        """
+        positions = self._running().fetcher.positions
+        ends = await self.end_offsets(where for where, position in positions.items() if not position.is_gone)
+        starts = {where: at for where, position in positions.items() if (at := position.next_offset) is not None}
+        ranges = {where: (at, ends[where]) for where, at in starts.items() if where in ends}
+        return await count_records(self._cluster, ranges, self._isolation)
+
+    def pause(self, *partitions: TopicPartition) -> None:
+        """Stop returning records from these partitions, or from all."""
+        for where in partitions or self.assignment():
+            self._running().fetcher.hold(self._position(where), USER)
+
+    def resume(self, *partitions: TopicPartition) -> None:
+        """Resume reading after `pause`."""
+        for where in partitions or self.assignment():
+            self._running().fetcher.release(self._position(where), USER)
+
+    def paused(self) -> set[TopicPartition]:
+        """The partitions that `pause` has stopped."""
+        return {where for where, position in self._running().fetcher.positions.items() if USER in position.holds}
+
+    def _consumed(self) -> Consumed:
+        """This consumer's part in a new transaction."""
+        reader = self._running()
+        if self._group is None or self._settings.auto_commit_interval_ms is not None:
+            raise ValueError("a consumer in a transaction needs a `group`, and enable_auto_commit=False")
+        self._uses_transactions = True
+        return Consumed(self._group.member, reader, self._group.committer)
+
+    def _position(self, where: TopicPartition) -> Position:
+        position = self._running().fetcher.positions.get(where)
+        if position is None:
+            raise KeyError(f"{where} isn't assigned to this consumer")
+        return position
+
+    def _running(self) -> Reader:
+        if self._reader is None:
+            raise Closed("the consumer isn't started: use `async with`, or await start()")
+        is_leaving = self._closing.locked() and self._group is not None  # on_revoked may commit even after a failure
+        if self._reader.fetcher.failure is not None and not is_leaving:
+            raise self._reader.fetcher.failure
+        return self._reader
+
+    def _reading(self) -> Reader:
+        self._listeners.refuse_inside()
+        return self._running()

@@ -1,0 +1,134 @@
+"""Turns a consumer's keys and values into the user's types."""
+
+from __future__ import annotations
+
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Hashable, Sequence
+from typing import Any
+
+from walrusmq.client.consumer.positions import Position
+from walrusmq.client.errors import ClientError, SchemaUnavailable, Unreadable
+from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.records import Record
+from walrusmq.client.tracing import Tracer
+
+Deserializer = Callable[[bytes], Any]
+HeaderPairs = Sequence[tuple[str, bytes | None]]
+
+
+class LoadingDeserializer(ABC):
+    """A deserializer that may have to fetch a schema. The consumer awaits `load` before it deserializes."""
+
+    @abstractmethod
+    def missing(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> Hashable | None:
+        """The id of the schema that must be loaded for this key or value, or None."""
+
+    @abstractmethod
+    async def load(self, missing: Any) -> None:
+        """Fetch a schema that `missing` named, or remember that it doesn't exist. Raises ClientError or ImportError."""
+
+    @abstractmethod
+    def __call__(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> Any:
+        """Deserialize, without I/O."""
+
+
+class Deserializers:
+    """The user's functions for keys and values, and the tracer that sees the results."""
+
+    def __init__(
+        self,
+        key: Deserializer | None,
+        value: Deserializer | None,
+        tracer: Tracer | None,
+        group: str | None,
+        unreachable_timeout_ms: int | None,
+    ) -> None:
+        self._key = key
+        self._value = value
+        self._tracer = tracer
+        self._group = group
+        self._loading_key = key if isinstance(key, LoadingDeserializer) else None
+        self._loading_value = value if isinstance(value, LoadingDeserializer) else None
+        self.is_loading = self._loading_key is not None or self._loading_value is not None
+        self._timeout_s = math.inf if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
+        self._outage: RequestBackoff | None = None
+
+    def _missing(self, record: Record) -> tuple[LoadingDeserializer, Hashable] | None:
+        for deserializer, data, is_key in (
+            (self._loading_key, record.key, True),
+            (self._loading_value, record.value, False),
+        ):
+            if deserializer is not None and data is not None:
+                missing = deserializer.missing(data, record.headers, is_key=is_key)
+                if missing is not None:
+                    return deserializer, missing
+        return None
+
+    async def try_to_load(self, record: Record) -> bool:
+        """Load a record's schemas. After a retriable error, pause and return False. Raises SchemaUnavailable."""
+        try:
+            for _ in ("key", "value"):
+                if (found := self._missing(record)) is not None:
+                    deserializer, schema = found
+                    await deserializer.load(schema)
+                    self._outage = None
+        except (ClientError, ImportError) as error:
+            failure = SchemaUnavailable(f"{record.topic}-{record.partition} at offset {record.offset}: {error}")
+            failure.__cause__ = error
+            if not isinstance(error, ClientError) or not error.is_retriable:
+                raise failure from error
+
+            self._outage = self._outage or RequestBackoff(self._timeout_s)
+            try:
+                await self._outage.wait("waiting for a schema", failure)
+            except SchemaUnavailable:
+                self._outage = None
+                raise
+            return False
+        return True
+
+    async def load(self, record: Record, check: Callable[[], object]) -> None:
+        """Retry until the record's schemas are loaded. ``check`` raises if the consumer has been closed."""
+        while not await self.try_to_load(record):
+            check()
+
+    def of_all(self, records: list[Record], position: Position) -> list[Record[Any, Any]]:
+        """Deserialize records up to the first that fails or needs an unloaded schema, and put the rest back.
+
+        If the very first record fails, its error is raised. If the first record needs a schema, the result is empty,
+        and the caller must call `try_to_load`.
+        """
+        presented: list[Record[Any, Any]] = []
+        try:
+            for record in records:
+                if self.is_loading and self._missing(record) is not None:
+                    break
+                try:
+                    presented.append(self.of_one(record))
+                except Unreadable:
+                    if not presented:
+                        position.unreadable = record.offset
+                        raise
+                    break
+
+            if self._tracer is not None and presented:
+                self._tracer.receive(presented, self._group)
+        except BaseException:
+            presented = []
+            raise
+        finally:
+            position.put_back(len(records) - len(presented))
+        return presented
+
+    def of_one(self, record: Record[Any, Any]) -> Record[Any, Any]:
+        """Deserialize a record. Raises Unreadable."""
+        topic, partition, offset, timestamp, key, value, headers = record
+        try:
+            if key is not None and self._key is not None:
+                key = self._loading_key(key, headers, is_key=True) if self._loading_key else self._key(key)
+            if value is not None and self._value is not None:
+                value = self._loading_value(value, headers) if self._loading_value else self._value(value)
+        except Exception as error:
+            raise Unreadable(topic, partition, offset, f"the deserializer raised {error!r}") from error
+        return Record(topic, partition, offset, timestamp, key, value, headers)

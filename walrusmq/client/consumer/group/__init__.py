@@ -1,0 +1,1 @@
+"""A consumer's membership of its group. ``membership`` does the I/O for both protocols."""

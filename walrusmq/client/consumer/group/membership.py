@@ -1,0 +1,511 @@
+"""A consumer's group membership: joining, revoking partitions, and sending heartbeats, in either protocol.
+
+The *classic* protocol uses JoinGroup and SyncGroup (see ``member``). In the *new* protocol of KIP-848, heartbeats do
+everything (see ``reconciliation``). A *listener* is one of the user's rebalance callbacks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import AsyncIterator
+from typing import Any, NamedTuple
+
+from walrusmq.client.consumer.committer import Committer, may_pass
+from walrusmq.client.consumer.group.callbacks import Listener, Listeners, Partitions
+from walrusmq.client.consumer.group.classic_protocol import Membership
+from walrusmq.client.consumer.group.consumer_protocol import AUTO, CLASSIC, Reconciliation
+from walrusmq.client.consumer.positions import GROUP
+from walrusmq.client.consumer.reader import Reader
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, the_one
+from walrusmq.client.network.background_jobs import watched
+from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, Cluster
+from walrusmq.client.network.frozen_clock import ADVICE, cannot_wait, is_frozen
+from walrusmq.client.offsets.committed import fetch_some_committed
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from walrusmq.protocol.messages.metadata import MetadataRequest
+from walrusmq.runtime.backoff import Backoff
+
+JOINING = "join"
+"""JoinGroup and SyncGroup wait for the other members, so they use a separate connection with this name."""
+HEARTBEATS = "heartbeats"
+LEAVE_TIMEOUT_S = 5.0
+RETRY_S = 0.1
+FIRST_CHECK_S = 0.05
+LAST_CHECK_S = 1.0
+"""How often a member that has joined asks whether it has all of its partitions."""
+HEARTBEAT_API = 68
+HEARTBEAT_VERSION = 1
+NO_NEW_PROTOCOL = frozenset({ErrorCode.UNSUPPORTED_VERSION, ErrorCode.GROUP_ID_NOT_FOUND})
+"""These errors mean that the broker has switched the new protocol off, or can't convert the classic group."""
+
+log = logging.getLogger("walrusmq.client")
+
+
+class GroupSettings(NamedTuple):
+    """The consumer's arguments for its group. ``assignor`` names a server-side assignor, for the new protocol."""
+
+    protocol: str
+    assignor: str | None
+    rebalance_timeout_ms: int
+    heartbeat_interval_ms: int
+    auto_commit_interval_ms: int | None
+
+
+class Group:
+    """Keeps a consumer in its group.
+
+    Two tasks run concurrently. One joins, and rejoins when necessary. The other sends heartbeats, even while the first
+    waits for a slow handler or listener. So the consumer stays in the group whatever the user's code awaits.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        member: Membership,
+        reader: Reader,
+        listeners: Listeners,
+        settings: GroupSettings,
+    ) -> None:
+        self._protocol = settings.protocol
+        self._assignor = settings.assignor
+        self._reconciliation: Reconciliation | None = None
+        """None in the classic protocol."""
+        self._expects_change = False
+        """Whether the group's assignment may not yet reflect this member's join, or a change of its topics."""
+        self._heartbeat_lock = asyncio.Lock()
+        self._interval_changed = asyncio.Event()
+
+        self.member = member
+        self.committer = Committer(cluster, member, reader.fetcher)
+        self._has_joined = False
+        self._cluster = cluster
+        self._reader = reader
+        self._outages = reader.fetcher.outages
+        self._listeners = listeners
+
+        self._rebalance_timeout_s = settings.rebalance_timeout_ms / 1000
+        self._heartbeat_interval_s = settings.heartbeat_interval_ms / 1000
+        auto_commit_interval_ms = settings.auto_commit_interval_ms
+        self._auto_commit_s = None if auto_commit_interval_ms is None else auto_commit_interval_ms / 1000
+
+        self._must_join = asyncio.Event()
+        reader.topics.report_changes_to(self._topics_changed)
+        self._joining = watched(self._stay_joined(), "consumer", reader.fetcher.end)
+        self._heartbeats = watched(self._keep_alive(), "consumer", reader.fetcher.end)
+        self._doubts = watched(self.committer.resolve_doubts(), "consumer", reader.fetcher.end)
+
+    async def joined(self) -> None:
+        """Wait until the member has its first partitions, waits for a transaction to get them, or has failed."""
+        while not self._has_joined:
+            await self._reader.fetcher.change()
+
+    async def leave(self) -> None:
+        """Commit what has been handled, call ``on_revoked``, and leave. Raises only what that listener raises."""
+        member = self.member
+        loop = asyncio.get_running_loop()
+        left_s = min(LEAVE_TIMEOUT_S, self._cluster.request_timeout_s)
+        self._joining.cancel()
+        self._doubts.cancel()
+
+        try:
+            await asyncio.wait([self._joining, self._doubts])
+            member.is_joining = False
+            began = loop.time()
+            self._reader.stop()
+
+            async with self._best_effort("commit for", left_s):
+                await self.committer.wait_for_pending()
+                if self._auto_commit_s is not None and not member.has_lost:
+                    await self.committer.commit_automatically(retries=True)
+            left_s -= loop.time() - began
+
+            if member.has_lost:
+                await self._lose()
+            elif member.owned:
+                await self._give_up(self._listeners.on_revoked, member.owned)
+        finally:
+            self._heartbeats.cancel()
+            await asyncio.wait([self._heartbeats])
+            if (request := (self._reconciliation or member).leave_request()) is not None:
+                async with self._best_effort("leave", max(left_s, RETRY_S)):
+                    coordinator = await self._cluster.coordinator(member.group)
+                    await self._cluster.ask_node(coordinator, request)
+
+    @contextlib.asynccontextmanager
+    async def _best_effort(self, what: str, timeout_s: float) -> AsyncIterator[None]:
+        try:
+            async with asyncio.timeout(timeout_s):
+                yield
+        except ClientError as error:
+            log.warning("couldn't %s group %s: %s", what, self.member.group, error)
+        except TimeoutError:
+            log.warning("couldn't %s group %s: its coordinator didn't answer in time", what, self.member.group)
+
+    def _topics_changed(self) -> None:
+        self._expects_change = True
+        self._join_again()
+
+    def _join_again(self) -> None:
+        self._reader.is_rebalancing = True
+        self._must_join.set()
+
+    def _record_or_raise(self, job: str, error: ClientError) -> None:
+        """Record a retriable error as an outage, and raise any other error.
+
+        Once the member has joined, even a failed authentication is retried, because the same credentials have worked
+        before.
+        """
+        if not may_pass(error) and not (self._has_joined and isinstance(error, ConnectError)):
+            raise error
+        if job not in self._outages:
+            log.warning("group %s: %s; trying again", self.member.group, error)
+        self._outages.record(job, error)
+        if is_frozen(asyncio.get_running_loop()):
+            raise cannot_wait(error)
+
+    async def _stay_joined(self) -> None:
+        while True:
+            self._reader.is_rebalancing = True
+            try:
+                await self._join()
+            except ClientError as error:
+                self.member.is_joining = False
+                self._record_or_raise(JOINING, error)
+                await asyncio.sleep(RETRY_S)
+                continue
+            self._has_joined = True
+            self._reader.is_rebalancing = self._must_join.is_set()
+            self._outages.end(JOINING)
+            self._reader.fetcher.notify()
+            await self._must_join.wait()
+
+    async def _join(self) -> None:
+        """Join and rejoin until this member's assignment is stable."""
+        if self._reconciliation is None and self._protocol != CLASSIC:
+            await self._choose_protocol()
+        if self._reconciliation is not None:
+            try:
+                await self._reconcile(self._reconciliation)
+                return
+            except BrokerError as error:
+                if self._protocol != AUTO or self.member.generation >= 0 or error.code not in NO_NEW_PROTOCOL:
+                    raise
+                log.info("%s; using the classic protocol", error)
+                self._protocol = CLASSIC
+                self._reconciliation = None
+                self.member.member_id = ""
+        await self._join_classic()
+
+    async def _choose_protocol(self) -> None:
+        group = self.member.group
+        try:
+            connection = await self._cluster.connection(await self._cluster.coordinator(group))
+        except ClientError:
+            self._cluster.forget_coordinator(group)
+            raise
+
+        is_offered = connection.offers(HEARTBEAT_API, HEARTBEAT_VERSION) and connection.features.get("group.version", 0)
+        if self._protocol == AUTO and not is_offered:
+            self._protocol = CLASSIC
+        elif not connection.offers(HEARTBEAT_API, HEARTBEAT_VERSION):
+            advice = 'the broker lacks the group protocol of Kafka 4.0: use group_protocol="auto"'
+            raise ConnectError(ConnectError.VERSION, connection.address, advice)
+        else:  # finishing the records and running on_revoked may each take a whole rebalance timeout
+            release_s = 2 * self._rebalance_timeout_s + self._cluster.request_timeout_s
+            self._reconciliation = Reconciliation(self.member, self._assignor, round(release_s * 1000))
+
+    async def _reconcile(self, reconciliation: Reconciliation) -> None:
+        """Revoke and add partitions until the member has its target assignment and has told the coordinator."""
+        member = self.member
+        topics = self._reader.topics
+        backoff = Backoff(FIRST_CHECK_S, LAST_CHECK_S)
+        began = asyncio.get_running_loop().time()
+
+        while True:
+            self._must_join.clear()
+            if member.has_lost:
+                await self._lose()
+            if member.topics != topics.subscription.topics:
+                member.topics = topics.subscription.topics
+                topics.follow(member.topics)
+
+            self._expects_change |= member.generation < 0
+            reconciliation.release()
+            if reconciliation.surplus() or reconciliation.missing():
+                await self._move_to_target(reconciliation)
+
+            await self._send_heartbeat(reconciliation, may_join=True)
+            if self._must_join.is_set() and member.generation >= 0:
+                continue
+
+            if (
+                member.generation >= 0
+                and not reconciliation.missing()
+                and await self._is_settled(reconciliation, began)
+            ):
+                await self._revoke(self._outdated(reconciliation))
+                return
+
+            if is_frozen(asyncio.get_running_loop()):
+                raise cannot_wait(f"group {member.group} is rebalancing")
+            pause_s = backoff.advance_s()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    if member.generation >= 0:
+                        await self._must_join.wait()
+                    else:
+                        await asyncio.sleep(pause_s)
+
+    async def _move_to_target(self, reconciliation: Reconciliation) -> None:
+        fetcher = self._reader.fetcher
+        await self._cluster.refresh(self.member.topics)
+        reconciliation.abandon(self._topic_names())
+        await self._revoke(reconciliation.surplus())
+        reconciliation.release()
+        new = reconciliation.claim(self._topic_names())
+        orphans = reconciliation.orphans()
+        for where, position in fetcher.positions.items():
+            if position.is_orphan != (where in orphans):
+                position.is_orphan = where in orphans
+                fetcher.recheck(position)
+        await self._begin(new)
+        reconciliation.release()
+
+    def _topic_names(self) -> dict[bytes, str]:
+        return {topic.topic_id: topic.name for topic in self._cluster.metadata.topics.values()}
+
+    def _outdated(self, reconciliation: Reconciliation) -> Partitions:
+        """The partitions of deleted topics that must now be revoked: their topic was re-created or unsubscribed."""
+        known = self._cluster.metadata.topics
+        wanted = self.member.topics
+        return frozenset(
+            orphan for orphan in reconciliation.orphans() if orphan.topic in known or orphan.topic not in wanted
+        )
+
+    async def _is_settled(self, reconciliation: Reconciliation, began: float) -> bool:
+        """Whether the rebalance has finished, according to the group's description.
+
+        A heartbeat's response doesn't say whether more partitions will follow, and ``read(until="end")`` must not stop
+        before they have arrived.
+        """
+        if not self._expects_change:
+            return True
+
+        group = self.member.group
+        response = await self._cluster.ask_coordinator(
+            group,
+            ConsumerGroupDescribeRequest(group_ids=[group]),
+            lambda response: [described.error_code for described in response.groups],
+        )
+        described = the_one(response.groups, f"group {group}")
+        if not described.error_code:  # an error that matters fails the next heartbeat too
+            topics = filter(None, map(self._cluster.metadata.topics.get, self.member.topics))
+            # Wait only a while for unassigned partitions, because an assignor may leave some out on purpose.
+            is_early = asyncio.get_running_loop().time() - began < CREATION_TIMEOUT_S
+            if is_early and not reconciliation.covers(described, topics):
+                await self._cluster.refresh(self.member.topics)  # it may be this member that is out of date
+                return False
+
+            if not reconciliation.is_known_to_all(described):
+                return False
+
+            # Let start() return now. The same program may run other members, which can't proceed while it waits.
+            self._has_joined = True
+            self._reader.fetcher.notify()
+            if not reconciliation.is_complete(described):
+                return False
+
+        self._expects_change = self._must_join.is_set()
+        return True
+
+    async def _send_heartbeat(self, reconciliation: Reconciliation, *, may_join: bool) -> None:
+        member = self.member
+        async with self._heartbeat_lock:  # a concurrent heartbeat would carry an outdated epoch
+            if member.generation < 0 and (member.has_lost or not may_join):
+                return
+
+            member.is_joining = True
+            interval_ms = reconciliation.interval_ms
+            try:
+                response = await self._cluster.ask_coordinator(
+                    member.group, reconciliation.request(), lambda answer: [answer.error_code]
+                )
+            finally:
+                member.is_joining = False
+
+            if reconciliation.handle_response(response):
+                self._join_again()
+            if reconciliation.interval_ms < min(interval_ms, 1000 * self._heartbeat_interval_s):
+                self._interval_changed.set()
+
+    async def _join_classic(self) -> None:
+        member = self.member
+        topics = self._reader.topics
+        if not member.is_cooperative and not member.has_lost:
+            await self._revoke(member.owned)
+
+        while True:
+            if member.has_lost:
+                await self._lose()
+
+            member.is_joining = True
+            member.topics = topics.subscription.topics
+            response = await self._ask(member.join_request())
+            member.is_joining = False
+            if not member.handle_join(response):
+                continue
+
+            names = member.topics | member.topics_of_all()
+            await self._cluster.refresh(names)
+            self._must_join.clear()
+            topics.follow(names)
+            response = await self._ask(member.sync_request(topics.counts))
+            partitions = member.handle_sync(response)
+            if partitions is None:
+                continue
+
+            gone = member.owned - partitions
+            await self._revoke(gone)
+            await self._begin(partitions - member.owned)
+            if not gone and member.topics == topics.subscription.topics:
+                return
+
+    async def _ask(self, request: Any) -> Any:
+        """Ask the coordinator, which may make us wait for the other members."""
+        return await self._cluster.ask_coordinator(
+            self.member.group,
+            request,
+            lambda response: [response.error_code],
+            purpose=JOINING,
+            wait_s=self._rebalance_timeout_s,
+        )
+
+    async def _begin(self, partitions: Partitions) -> None:
+        """Start reading newly assigned partitions. A partition waits while an open transaction has its offset."""
+        reader = self._reader
+        member = self.member
+        while partitions:
+            # Get the ids before the offsets, so that a deleted topic's offset is never applied to its successor.
+            topic_ids = reader.topic_ids(partitions)
+            committed, pending = await fetch_some_committed(self._cluster, member.group, partitions)
+
+            if ready := partitions.difference(pending):
+                log.info("group %s: reading %s", member.group, ", ".join(map(str, sorted(ready))))
+                offsets = {where: commit.offset for where, commit in committed.items()}
+                added = reader.add({where: offsets.get(where) for where in sorted(ready)}, topic_ids)
+                member.owned |= ready
+
+                for position in added:
+                    reader.fetcher.hold(position, GROUP)
+                try:
+                    await reader.located(added)
+                    await self._listeners.call(self._listeners.on_assigned, ready)
+                except ClientError:  # the next join adds these partitions again
+                    self._forget(ready)
+                    raise
+                for position in added:
+                    reader.fetcher.release(position, GROUP)
+                self._has_joined = True
+
+            partitions = partitions - ready
+            if not partitions or self._must_join.is_set():
+                return
+
+            # Let start() return now. Ending the open transaction may take a producer that the program starts only after
+            # this consumer.
+            self._has_joined = True
+            reader.fetcher.notify()
+            self._outages.record(JOINING, pending[min(pending)])
+            await asyncio.sleep(RETRY_S)
+
+    async def _revoke(self, partitions: Partitions) -> None:
+        """Finish the records in progress, commit them, and release the partitions."""
+        if not partitions:
+            return
+        await self._reader.settle(partitions, self._rebalance_timeout_s)
+        await self.committer.wait_for_pending()
+        if self._auto_commit_s is not None:
+            await self.committer.commit_automatically(retries=True)
+        await self._give_up(self._listeners.on_revoked, partitions)
+
+    async def _give_up(self, listener: Listener | None, partitions: Partitions) -> None:
+        """Call a listener, and release the partitions. If the listener's commit comes too late, only log that."""
+        try:
+            await self._listeners.call(listener, partitions)
+        except ClientError as error:
+            if not may_pass(error):
+                raise
+            log.warning("group %s: a listener has failed: %s; records may be handled again", self.member.group, error)
+        self._forget(partitions)
+
+    def _forget(self, partitions: Partitions) -> None:
+        self._reader.drop(partitions)
+        self.member.owned -= partitions
+
+    async def _lose(self) -> None:
+        """Release all partitions without a commit, because the group has dropped this member."""
+        member = self.member
+        lost = member.owned
+        member.owned = frozenset()
+        member.has_lost = False
+        if lost:
+            log.warning("group %s has given our partitions to others", member.group)
+            self._reader.drop(lost)
+            await self._give_up(self._listeners.on_lost, lost)
+
+    async def _keep_alive(self) -> None:
+        """Send heartbeats, and commit periodically."""
+        loop = asyncio.get_running_loop()
+        committed_at = loop.time()
+        if is_frozen(loop):
+            log.warning("group %s gets no heartbeats while the clock is frozen: %s", self.member.group, ADVICE)
+
+        while True:
+            await self._wait_for_next_heartbeat()
+            self._reader.progress.warn_of_long_claims()
+
+            try:
+                await self._heartbeat()
+                self._outages.end(HEARTBEATS)
+
+                is_due = self._auto_commit_s is not None and loop.time() - committed_at >= self._auto_commit_s
+                if is_due and self.member.generation >= 0:
+                    if not self.committer.is_held_up:  # a slow record is committed soon, not a whole interval later
+                        committed_at = loop.time()
+                    await self.committer.commit_automatically(retries=False)
+            except ClientError as error:
+                self._record_or_raise(HEARTBEATS, error)
+
+    async def _wait_for_next_heartbeat(self) -> None:
+        """Sleep for the heartbeat interval. In the new protocol, the coordinator may shorten that interval."""
+        pause_s = self._heartbeat_interval_s
+        if self._reconciliation is not None:
+            pause_s = min(pause_s, self._reconciliation.interval_ms / 1000)
+        self._interval_changed.clear()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(pause_s):
+                await self._interval_changed.wait()
+
+    async def _heartbeat(self) -> None:
+        member = self.member
+        generation = self.member.generation
+
+        # A join may take minutes. Meanwhile, send another kind of request to notice if the coordinator is gone.
+        if generation < 0:
+            await self._cluster.ask_coordinator(member.group, MetadataRequest(topics=[]), lambda _: ())
+            return
+
+        if self._reconciliation is not None:
+            await self._send_heartbeat(self._reconciliation, may_join=False)
+            if self._outdated(self._reconciliation) and not self._reader.is_rebalancing:
+                self._topics_changed()
+            return
+
+        response = await self._cluster.ask_coordinator(
+            member.group, member.heartbeat_request(), lambda answer: [answer.error_code]
+        )
+        if generation == member.generation and not member.is_joining and not member.is_settled(response.error_code):
+            self._join_again()

@@ -1,0 +1,213 @@
+"""Tracks which records the user's code is still working on, so that no commit covers them.
+
+The task or thread that got a record is its *holder*. The record is *in progress* until its holder asks for more records
+or calls ``commit()``, and is then *handled*. An exception, a cancellation or a signal never marks a record as handled.
+If another task reads meanwhile, the first holder keeps its records in progress through a *claim*.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+import weakref
+from contextvars import ContextVar
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from walrusmq.client.consumer.fetcher import Fetcher
+from walrusmq.client.consumer.loop_exits import WatchedLoop
+from walrusmq.client.consumer.positions import Position
+
+LONG_CLAIM_S = 60.0
+"""A warning is logged if a record holds back commits for this long while others read on."""
+
+log = logging.getLogger("walrusmq.client")
+
+T = TypeVar("T")
+Holder = asyncio.Task[Any] | threading.Thread
+
+THREAD: ContextVar[threading.Thread | None] = ContextVar("thread", default=None)
+"""The thread on whose behalf a blocking client runs this task."""
+_PARENT: ContextVar[Holder | None] = ContextVar("parent", default=None)
+"""The task that last read. Its child tasks, such as that of `asyncio.wait_for`, count as the same reader."""
+_watched: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
+_crashed: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
+
+
+class Claim(NamedTuple):
+    """A partition in which an earlier holder still has records in progress, and when to warn about that."""
+
+    position: Position
+    warn_at: float
+
+
+class HandedRecords:
+    """Tracks the records handed out last (`Position.hand`), and those that earlier callers still have."""
+
+    def __init__(self, fetcher: Fetcher) -> None:
+        self.position: Position | None = None
+        """Where the last records came from."""
+        self.advanced = asyncio.Event()
+        """Set whenever records stop being in progress."""
+        self._fetcher = fetcher
+        self._holder: Holder | None = None
+        self._ended_loop: tuple[WatchedLoop, int] | None = None
+        """The holder's finished ``for`` loop, and `Position.at` when it finished. If that index has changed since, an
+        outer loop has read more records.
+        """
+        self._claims: dict[Holder, Claim] = {}
+        self._loops: dict[Holder, WatchedLoop] = {}
+
+    def begin(self, position: Position) -> None:
+        """Make the caller the holder of the records that this position hands out next."""
+        self._take_over()
+        self.position = position
+
+    def finish(self) -> None:
+        """Mark the caller's records as handled."""
+        self._take_over()
+        self._finish_last()
+        if isinstance(self._holder, asyncio.Task):
+            self.record_caller(self._holder)
+        if self._claims:
+            self._settle_claims()
+        if _PARENT.get() is not self._holder:
+            _PARENT.set(self._holder)
+
+    def finish_concurrent(self, position: Position, offset: int) -> None:
+        """Mark a record of ``process()`` as handled."""
+        position.finish(offset)
+        if not position.is_in_progress:
+            self._fetcher.recheck(position)
+            self.advanced.set()
+
+    def _finish_last(self) -> None:
+        position = self.position
+        self._ended_loop = None
+        if position is not None:
+            position.hand = 0
+            if not position.is_amid_batch:
+                self.position = None
+                self._fetcher.recheck(position)
+        self.advanced.set()
+
+    def _take_over(self) -> None:
+        """Make the caller the holder. The previous holder gets a claim on its unfinished records."""
+        caller = current_holder()
+        if caller is self._holder:
+            return
+        position = self.position
+        holder = self._holder
+        if position is not None and holder is not None and position.hand:
+            position.claim(holder)
+            self._claims[holder] = Claim(position, asyncio.get_running_loop().time() + LONG_CLAIM_S)
+        self._finish_last()
+        self._holder = caller
+        if isinstance(caller, threading.Thread):
+            _notice_crash(caller)
+
+    def _settle_claims(self) -> None:
+        """End the caller's claims, and those of tasks and threads that have ended."""
+        for holder, (position, _) in list(self._claims.items()):
+            has_failed = _has_failed(holder)
+            if has_failed or holder in (self._holder, _PARENT.get()) or _has_ended(holder):
+                del self._claims[holder]
+                if has_failed and holder in position.claims:
+                    self.rewind(position)
+                position.claims.pop(holder, None)
+                self._fetcher.recheck(position)
+
+    def give_back(self, holder: Holder) -> None:
+        """Rewind to the records that were last handed out to ``holder``, because they never reached it."""
+        claim = self._claims.pop(holder, None)
+        position = self.position if holder is self._holder else None
+        if claim:
+            position = claim.position
+
+        if position:
+            self.rewind(position)
+
+    def rewind(self, position: Position) -> None:
+        """Go back to the first record that is in progress."""
+        if position.is_in_progress:
+            position.move(position.finished)
+            self._fetcher.recheck(position)
+            self.advanced.set()
+
+    def watch(self, iterator: T, holder: Holder | None) -> T:
+        """Notice if ``holder`` leaves its loop over this iterator with ``break`` or ``return``.
+
+        Only its newest loop counts: the ``break`` of an outer loop says nothing about the record of an inner one.
+        """
+        if holder is not None:
+            self._loops[holder] = WatchedLoop(iterator, partial(self._end_loop, holder))
+        return iterator
+
+    def record_caller(self, holder: Holder) -> None:
+        """Remember which statement is asking ``holder``'s iterator for records. Call this in the holder's thread."""
+        if (loop := self._loops.get(holder)) is not None:
+            loop.record_caller()
+
+    def _end_loop(self, holder: Holder, loop: WatchedLoop) -> None:
+        if self._loops.get(holder) is loop:
+            self._loops.pop(holder, None)
+            if holder is self._holder and (position := self.position) is not None:
+                self._ended_loop = loop, position.at
+
+    def finish_loop(self) -> None:
+        """Mark the last record as handled if its loop ended with ``break`` or ``return``.
+
+        The consumer calls this when its ``with`` block ends without an exception.
+        """
+        if self._ended_loop is None or self.position is None:
+            return
+        loop, handed_records = self._ended_loop
+        is_cancelled = isinstance(self._holder, asyncio.Task) and self._holder.cancelling()
+        if handed_records == self.position.at and not is_cancelled and loop.has_ended_with_break():
+            self._finish_last()
+
+    def warn_of_long_claims(self) -> None:
+        """Log a warning for each claim that has held back commits for `LONG_CLAIM_S`."""
+        now = asyncio.get_running_loop().time()
+        for holder, (position, warn_at) in self._claims.items():
+            if now >= warn_at and holder in position.claims:
+                self._claims[holder] = Claim(position, float("inf"))
+                log.warning(
+                    "commits of %s stay at offset %d until %r, which got that record, asks for more or calls commit()",
+                    *(position, position.claims[holder], holder),
+                )
+
+
+def current_holder() -> Holder | None:
+    """The task or thread that is calling. None outside an event loop."""
+    try:
+        return THREAD.get() or asyncio.current_task()
+    except RuntimeError:
+        return None
+
+
+def _has_ended(holder: Holder) -> bool:
+    return holder.done() if isinstance(holder, asyncio.Task) else not holder.is_alive()
+
+
+def _has_failed(holder: Holder) -> bool:
+    if not isinstance(holder, asyncio.Task):
+        return holder in _crashed
+    return holder.done() and (holder.cancelled() or holder.cancelling() > 0 or holder.exception() is not None)
+
+
+def _notice_crash(thread: threading.Thread) -> None:
+    """Add the thread to `_crashed` if it ends with an uncaught exception.
+
+    Python has no public way to find that out, so this wraps the thread's private exception hook.
+    """
+    report = getattr(thread, "_invoke_excepthook", None)
+    if report is not None and thread not in _watched:
+
+        def crashed(thread: threading.Thread) -> None:
+            _crashed.add(thread)
+            report(thread)
+
+        _watched.add(thread)
+        vars(thread)["_invoke_excepthook"] = crashed

@@ -1,0 +1,370 @@
+"""Hands out a consumer's records, and adds and removes its partitions.
+
+The `Fetcher` fills each partition's `Position` with batches. The reader takes turns among the positions, and tells
+``progress`` which records the user's code has received.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import sys
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping
+from functools import partial
+from time import monotonic
+
+from walrusmq.client.consumer.fetcher import Fetcher
+from walrusmq.client.consumer.positions import GROUP, USER, Position
+from walrusmq.client.consumer.progress import HandedRecords
+from walrusmq.client.consumer.subscription import Subscription
+from walrusmq.client.consumer.topic_watch import TopicWatch
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, counted
+from walrusmq.client.metadata import NO_TOPIC_ID, Topic, TopicPartition
+from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.network.cluster import Cluster, bounded
+from walrusmq.client.network.connection import SILENCE_S
+from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
+from walrusmq.client.offsets.lookups import EARLIEST, LATEST, find_some_offsets
+from walrusmq.client.records import Record
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.clock import perf_counter
+
+YIELD_S = 0.01
+"""How often reading yields to the event loop. Otherwise a user's loop that never awaits would stop the heartbeats."""
+
+log = logging.getLogger("walrusmq.client")
+
+
+class Reader:
+    """Sits between the fetcher and the user's loop."""
+
+    def __init__(self, cluster: Cluster, fetcher: Fetcher, subscription: Subscription, first_timestamp: int) -> None:
+        self.fetcher = fetcher
+        self.progress = HandedRecords(fetcher)
+        self.topics = TopicWatch(cluster, fetcher, subscription)
+
+        self.is_rebalancing = False
+        """Whether a rebalance is under way, so that more partitions may be assigned soon."""
+        self.is_in_transaction = False
+        self.lost: TopicPartition | None = None
+        """A partition that was dropped with records that no commit covers. A transaction can't commit after that."""
+
+        self.loop = asyncio.get_running_loop()
+        self._leaving: Collection[TopicPartition] = ()
+        """The partitions that the group is waiting to take away."""
+        self._cluster = cluster
+        self._yield_at = 0.0
+        self._first_timestamp = first_timestamp
+        self._first_seen: dict[str, tuple[bytes, int]] = {}
+        """The id and the partition count that each topic had when the consumer subscribed to it."""
+
+    async def poll(self, requested: Collection[Position] | None = None) -> Position | None:
+        """Mark the caller's last records as handled, and wait for a position that has unpacked records.
+
+        Returns None if the wait has ended without such a position. The caller should then poll again.
+        """
+        fetcher = self.fetcher
+        progress = self.progress
+        self._cluster.check_caller()
+        progress.finish()
+
+        if monotonic() > self._yield_at:
+            await asyncio.sleep(0)
+            self._yield_at = monotonic() + YIELD_S
+            progress.finish()  # another task may have read meanwhile
+        if fetcher.failure is not None:
+            raise fetcher.failure
+
+        if (current := progress.position) is not None and (requested is None or current in requested):
+            if self._unpack(current):
+                return current
+            progress.position = None
+
+        for position in fetcher.readable:
+            if requested is None or position in requested:
+                await asyncio.sleep(0)  # with a large backlog, nothing else would yield to the event loop
+                if not position.is_readable:
+                    return None
+                progress.begin(position)
+                has_records = self._unpack(position)
+                fetcher.recheck(position)
+                return position if has_records else None
+
+        await fetcher.change()
+        return None
+
+    def _unpack(self, position: Position) -> bool:
+        """Unpack records, and return whether there are any.
+
+        A position without records goes to the back of the queue.
+        """
+        try:
+            position.unpack()
+        finally:
+            if not (has_records := position.at < len(position.unpacked)):
+                self.fetcher.recheck(position)
+        return has_records
+
+    async def each(self) -> AsyncIterator[Record]:
+        """All records, one by one."""
+        while True:
+            position = await self.poll()
+            if position is None:
+                continue
+            records = position.unpacked
+            while (at := position.at) < len(records):
+                position.at = at + 1
+                position.hand = 1
+                yield records[at]
+                if position.unpacked is not records or position.holds or not position.hand:
+                    break  # there was a seek, a pause, a commit or another reader while we waited
+                if monotonic() > self._yield_at:
+                    break
+
+    async def each_until_end(self) -> AsyncIterator[Record]:
+        """Yield records up to each partition's current end. Paused, deleted and revoked partitions are left out."""
+        assigned = self.fetcher.positions.values()
+        backoff = None
+        is_first = True
+        self.progress.finish()
+        for assigned_position in assigned:
+            assigned_position.until = None
+
+        while True:
+            problem = None
+            backoff = backoff or RequestBackoff(self._cluster.request_timeout_s)
+            if is_first or any(map(self._lacks_end, assigned)):
+                problem = await self._find_ends()
+                is_first = is_first and isinstance(problem, ConnectError)
+
+            left = {position for position in assigned if self._has_more(position)}
+            if left:
+                backoff = None
+            elif problem is not None:
+                await backoff.wait("finding the ends of the partitions", problem)
+            elif self.is_rebalancing and not (self.is_in_transaction and self._leaving):
+                await self.fetcher.change()
+            elif not any(map(self._lacks_end, assigned)):
+                return
+
+            while left:
+                position = await self.poll(left)
+                if position is None:
+                    left = {position for position in left if self._has_more(position)}
+                    continue
+
+                records = position.unpacked
+                end = position.until or 0
+                while (at := position.at) < len(records) and records[at].offset < end:
+                    position.at = at + 1
+                    position.hand = 1
+                    yield records[at]
+                    if position.unpacked is not records or position.holds or not position.hand:
+                        break
+                    if monotonic() > self._yield_at:
+                        break
+
+                if not self._has_more(position):
+                    left.remove(position)
+            self.progress.finish()
+
+    def _is_read(self, position: Position) -> bool:
+        if self.is_in_transaction and position.where in self._leaving:  # the group waits for the transaction's end
+            return False
+        is_there = not position.is_gone or position.has_records
+        return is_there and USER not in position.holds and self.fetcher.has(position)
+
+    def _lacks_end(self, position: Position) -> bool:
+        return position.until is None and self._is_read(position)
+
+    def _has_more(self, position: Position) -> bool:
+        end = position.until
+        offset = position.next_offset
+        return end is not None and self._is_read(position) and (offset is None or offset < end)
+
+    @bounded
+    async def _find_ends(self) -> ClientError | None:
+        """Look up the partitions' end offsets, without retries. Returns an error if some are still unknown."""
+        try:
+            await self.topics.refresh()
+        except ConnectError as error:
+            return error
+
+        ids = {}
+        for position in self.fetcher.positions.values():
+            if self._cluster.metadata.leader(*position.where) is not None:
+                position.is_gone = False
+            if self.fetcher.is_outdated(position) or (position.is_gone and position.has_records):
+                # Read all buffered records of the deleted topic. A re-created topic gets its own end later.
+                position.until = sys.maxsize
+            elif self._lacks_end(position):
+                ids[position] = position.topic_id
+
+        found, problem = await find_some_offsets(
+            self._cluster, {position.where: LATEST for position in ids}, self.fetcher.isolation
+        )
+        for position, topic_id in ids.items():
+            if position.topic_id == topic_id:
+                position.until = found.get(position.where)
+        return problem
+
+    async def has_records_by(self, deadline: float) -> bool:
+        """Wait until `poll` has work, or until this deadline on the event loop's clock."""
+        self._cluster.check_caller()
+        self.progress.finish()
+        loop = asyncio.get_running_loop()
+        limit = asyncio.timeout_at(deadline)
+        if is_frozen(loop) and deadline > loop.time():
+            return await self._has_records_soon(deadline - loop.time())
+        try:
+            async with limit:
+                while not self.fetcher.readable:
+                    await self.fetcher.change()
+        except TimeoutError:
+            if not limit.expired():
+                raise
+        return bool(self.fetcher.readable)
+
+    async def _has_records_soon(self, timeout_s: float) -> bool:
+        """Wait for records while a test has frozen the clock.
+
+        No timer fires then, but fetch responses still wake us.
+        """
+        deadline = perf_counter() + timeout_s
+        while not self.fetcher.readable and perf_counter() < deadline:
+            if not any(position.wants_more for position in self.fetcher.positions.values()):
+                raise cannot_wait("no partition is being read")
+            await self.fetcher.change()
+        return bool(self.fetcher.readable)
+
+    @bounded
+    async def subscribe(self, names: Collection[str]) -> dict[str, Topic]:
+        """Look up topics. Only the first lookup of a name may auto-create it, so that a deleted topic stays deleted."""
+        is_new = {name: name not in self._first_seen for name in names}
+        for create in set(is_new.values()):
+            alike = [name for name in is_new if is_new[name] == create]
+            await self._cluster.retry("looking up topics", partial(self._cluster.refresh, alike, create=create))
+        topics = {name: await self._cluster.topic(name, create=create) for name, create in is_new.items()}
+        self._remember(topics.values())
+        return topics
+
+    async def match(self) -> None:
+        """Find the topics that already match the pattern when the consumer starts."""
+        subscription = self.topics.subscription
+        known = self._cluster.metadata.topics
+        if subscription.pattern is not None:
+            await self._cluster.retry("looking up topics", self.topics.refresh)
+            self._remember(known[name] for name in subscription.topics - subscription.names if name in known)
+
+    def _remember(self, topics: Iterable[Topic]) -> None:
+        self._first_seen.update({topic.name: (topic.topic_id, len(topic.leaders)) for topic in topics})
+
+    async def assign(self, requested: set[TopicPartition]) -> None:
+        """Read exactly these partitions from now on."""
+        positions = self.fetcher.positions
+        new = requested - positions.keys()
+        topics = await self.subscribe({where.topic for where in new})
+        for where in new:
+            count = len(topics[where.topic].leaders)
+            if not 0 <= where.partition < count:
+                message = f"{where.topic} has {counted(count, 'partition')}, numbered from 0"
+                raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(where), message)
+
+        self.topics.unsubscribe()
+        self.drop(positions.keys() - requested)
+
+        ids = {name: topic.topic_id for name, topic in topics.items()}
+        await self.located(self.add(dict.fromkeys(sorted(new - positions.keys())), ids))
+
+    def follow(self) -> None:
+        """Read all partitions of the subscription, as they come and go."""
+        self.topics.report_changes_to(self._read_all)
+        self._read_all()
+
+    def _read_all(self) -> None:
+        if (topics := self.topics.subscription.topics) != self.topics.counts.keys():
+            self.topics.follow(topics)
+        counts = self.topics.counts
+        positions = self.fetcher.positions
+        requested = {TopicPartition(name, number) for name, count in counts.items() for number in range(count)}
+        self.drop(positions.keys() - requested)
+        self.add(dict.fromkeys(sorted(requested - positions.keys())), self.topic_ids(requested))
+
+    def topic_ids(self, partitions: Iterable[TopicPartition]) -> dict[str, bytes]:
+        """The ids that the topics of these partitions have now."""
+        known = self._cluster.metadata.topics
+        return {name: known[name].topic_id if name in known else NO_TOPIC_ID for name, _ in partitions}
+
+    def add(self, offsets: Mapping[TopicPartition, int | None], topic_ids: Mapping[str, bytes]) -> list[Position]:
+        """Start reading partitions at these offsets. ``topic_ids`` identifies the topics that the offsets belong to.
+
+        Without an offset, ``auto_offset_reset`` decides. However, a partition that was created after the subscription
+        is read from its start even with "latest". Otherwise the records from before the consumer noticed it would be
+        skipped.
+        """
+        added = []
+        for where, offset in offsets.items():
+            first_id, first_count = self._first_seen.get(where.topic, (NO_TOPIC_ID, 0))
+            is_new = where.partition >= first_count or first_id not in (topic_ids[where.topic], NO_TOPIC_ID)
+            start_at = EARLIEST if is_new and self._first_timestamp == LATEST else self._first_timestamp
+            added.append(Position(where, topic_ids[where.topic], offset, start_at))
+            self.fetcher.add(added[-1])
+        return added
+
+    async def located(self, positions: Collection[Position]) -> None:
+        """Wait until these positions know their offsets, except for those whose lookups have failed for seconds."""
+        outages = self.fetcher.outages
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(SILENCE_S):
+                while any(self._is_locating(position) for position in positions):
+                    await self.fetcher.change()
+        while any(self._is_locating(position) and position not in outages for position in positions):
+            await self.fetcher.change()
+        for position in positions:
+            if position.fetched is None and position.error is not None:
+                raise position.error
+
+    def _is_locating(self, position: Position) -> bool:
+        is_sought = position.error is None and not position.is_gone and USER not in position.holds
+        return position.fetched is None and is_sought and self.fetcher.has(position)
+
+    async def settle(self, partitions: Collection[TopicPartition], timeout_s: float) -> None:
+        """Pause partitions for revocation, and wait until no record of theirs is in progress or in a transaction."""
+        positions = [self.fetcher.positions[where] for where in partitions if where in self.fetcher.positions]
+        for position in positions:
+            self.fetcher.hold(position, GROUP)
+
+        self._leaving = partitions
+        try:
+            async with asyncio.timeout(timeout_s):
+                while any(map(self._is_needed, positions)):
+                    self.progress.advanced.clear()
+                    await self.progress.advanced.wait()
+        except TimeoutError:
+            slow = ", ".join(str(position) for position in positions if self._is_needed(position))
+            log.warning(
+                "records of %s have been in progress for %g s; another member will get them too", slow, timeout_s
+            )
+        finally:
+            self._leaving = ()
+
+        for position in positions:
+            self.progress.rewind(position)
+
+    def _is_needed(self, position: Position) -> bool:
+        return position.is_in_progress or (self.is_in_transaction and position.has_uncommitted)
+
+    def stop(self) -> None:
+        """Pause all partitions, and rewind each to its first record that is still in progress."""
+        for position in self.fetcher.positions.values():
+            self.fetcher.hold(position, GROUP)
+            self.progress.rewind(position)
+
+    def drop(self, partitions: Collection[TopicPartition]) -> None:
+        """Drop these partitions. The loop gets no more of their records, even from the current batch."""
+        for where in partitions:
+            if (position := self.fetcher.positions.get(where)) is not None:
+                if position.has_uncommitted:
+                    self.lost = where
+                self.fetcher.remove(where)

@@ -1,0 +1,1 @@
+"""How every client reaches the brokers. Begin with ``cluster``, which owns each ``connection``."""

@@ -1,0 +1,457 @@
+"""Sends a producer's batches to their leaders, retries failures, and follows leader changes.
+
+The `Accumulator` has a queue of batches for each partition. In each *pass*, which is one event loop callback, the
+sender sends the first batch of the ready queues. A queue whose connection is busy is *parked* until a response arrives.
+`Routes` finds the connections.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from itertools import islice
+
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout, counted
+from walrusmq.client.network.background_jobs import guarded
+from walrusmq.client.network.backoff import FIRST_BACKOFF_S, LAST_BACKOFF_S
+from walrusmq.client.network.cluster import Cluster
+from walrusmq.client.network.connection import Connection
+from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
+from walrusmq.client.producer.accumulator import Accumulator
+from walrusmq.client.producer.batch import Batch, PartitionQueue
+from walrusmq.client.producer.pacer import Pacer
+from walrusmq.client.producer.routes import LEADERS, TRANSACTION, UPKEEP, Routes
+from walrusmq.client.producer.transaction_requests import PRODUCE
+from walrusmq.client.producer.transactions import Transactions
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.produce import (
+    PartitionProduceData,
+    PartitionProduceResponse,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
+from walrusmq.protocol.records.compression import Codec
+
+MAX_PASS_BYTES = 512 << 10
+MAX_PASS_BATCHES = 100
+"""Limits on how much is encoded in one pass."""
+MAX_IN_FLIGHT = 5
+"""The most requests in flight on one connection.
+
+Further partitions wait, so that their batches grow instead of flooding the broker.
+"""
+MAX_PARKED_S = 0.5
+"""After this time, waiting partitions are rechecked: their records may have expired."""
+RESPONSE_SLACK_S = 2.0
+"""How much later than the broker's own timeout a response may arrive."""
+LAST_ATTEMPT_S = 1.0
+"""A request gets at least this long, even if its records are about to expire."""
+MAX_WAIT_S = 1.0
+"""How often queues that wait for a background job are rechecked, in case the program has cancelled that job."""
+ENVELOPE_BYTES = 512
+"""The bytes that a request adds to a batch: its header, and the names of the client and the topic."""
+ALL = -1
+
+OUTCOME_UNKNOWN = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
+"""After these errors, the broker may have stored the records."""
+IDENTITY_LOST = frozenset(
+    {
+        ErrorCode.UNKNOWN_PRODUCER_ID,
+        ErrorCode.INVALID_PRODUCER_EPOCH,
+        ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    }
+)
+"""These errors mean that the broker has forgotten the producer. With one batch in flight, there is no other cause."""
+CONTENT_REFUSED = frozenset(
+    {
+        ErrorCode.MESSAGE_TOO_LARGE,
+        ErrorCode.RECORD_LIST_TOO_LARGE,
+        ErrorCode.INVALID_RECORD,
+        ErrorCode.INVALID_TIMESTAMP,
+    }
+)
+"""These errors mean that the broker stored nothing, because of the batch's size or some of its records."""
+
+
+class Sender:
+    """Sends batches as they become ready. It uses callbacks, so a record needs no task."""
+
+    def __init__(
+        self,
+        accumulator: Accumulator,
+        cluster: Cluster,
+        transactions: Transactions | None,
+        *,
+        acks: int,
+        codec: Codec,
+        linger_s: float,
+        request_timeout_ms: int,
+    ) -> None:
+        self.failure: BaseException | None = None
+        """The error that stopped the sender. Nothing is accepted after it."""
+        self.pacer = Pacer(accumulator, cluster.metadata)
+        self._accumulator = accumulator
+        self._cluster = cluster
+        self._transactions = transactions
+        self._acks = acks
+        self._codec = codec
+        self._request_timeout_ms = request_timeout_ms
+        self._linger_s = linger_s
+
+        self._loop = asyncio.get_running_loop()
+        self._next_pass: asyncio.TimerHandle | asyncio.Handle | None = None
+        """Set while a send is scheduled."""
+        self._is_lingering = False
+        self._in_flight: Counter[Connection] = Counter()
+        self._parked: dict[Connection, dict[PartitionQueue, None]] = {}
+        """Queues that wait for a busy connection. They are kept apart, so that a pass needn't visit them."""
+        self._expiry: asyncio.TimerHandle | None = None
+
+        self._routes = Routes(accumulator, cluster, transactions, self._routes_changed, self._end)
+        self._safe_pass = guarded(self._run_pass, "producer", self._end)
+        self._change = asyncio.Event()
+
+        accumulator.attach(self._wake, self._is_available, self._fail_transaction)
+        if transactions is not None:
+            transactions.attach(self)
+
+    def _is_available(self, queue: PartitionQueue) -> bool:
+        return self._routes.is_available(queue) and not self.pacer.is_backlogged(queue)
+
+    def _fail_transaction(self, error: BaseException) -> None:
+        if self._transactions is not None:
+            self._transactions.fail(error)
+
+    def forget_idle_topics(self) -> None:
+        """See `Routes.forget_idle`."""
+        self._routes.forget_idle()
+
+    def transaction_changed(self) -> None:
+        """Recheck the waiting records, because the transaction has failed or accepts no more."""
+        assert self._transactions is not None
+        if (transaction := self._transactions.current) is not None and transaction.refusal is not None:
+            self._routes.jobs.abandon(TRANSACTION)
+        self._routes_changed()
+
+    def _wake(self, is_urgent: bool) -> None:
+        if is_urgent or (self._linger_s and is_frozen(self._loop)):
+            self.send_now()
+        else:
+            self.send_soon(self._linger_s)
+
+    def _routes_changed(self) -> None:
+        self.notify()
+        if self._accumulator.ready or self._accumulator.unplaced:
+            self.send_now()
+
+    def send_soon(self, delay_s: float = 0) -> None:
+        """Send what is ready, at once or after a delay. Does nothing if a send is already scheduled."""
+        if self._next_pass is None and self.failure is None:
+            run_pass = self._safe_pass
+            self._is_lingering = delay_s > 0
+            self._next_pass = self._loop.call_later(delay_s, run_pass) if delay_s else self._loop.call_soon(run_pass)
+
+    def send_now(self) -> None:
+        """Send what is ready, even if it could linger."""
+        if self._next_pass is not None and self._is_lingering:
+            self._next_pass.cancel()
+            self._next_pass = None
+        self.send_soon()
+
+    async def change(self) -> None:
+        """Wait until something has been delivered or has failed. Every batch has a deadline, so this ends."""
+        if self.failure is not None:
+            raise self.failure
+        await self._change.wait()
+
+    async def drain(self) -> None:
+        """Wait until the records accepted so far are stored or have failed."""
+        began = self._loop.time()
+        while self._accumulator.holds_records_from(began):
+            self.send_now()
+            await self.change()
+
+    async def stop(self, why: BaseException) -> None:
+        """Stop sending, and fail the remaining records."""
+        self._end(why)
+        await self._routes.jobs.stopped()
+
+    def _end(self, why: BaseException) -> None:
+        if self.failure is not None:
+            return
+        self.failure = why
+        for handle in (self._next_pass, self._expiry):
+            if handle is not None:
+                handle.cancel()
+        self._routes.jobs.cancel()
+        self._accumulator.fail_all(why)
+        self.notify()
+
+    def notify(self) -> None:
+        """Wake the tasks that wait in `change`, or for the pacer."""
+        self.pacer.recheck()
+        self._change.set()
+        self._change.clear()  # current waiters still wake up; later ones wait for the next change
+
+    def _run_pass(self) -> None:
+        """Send a request to each leader, with what is ready for it."""
+        self._next_pass = None
+        now = self._loop.time()
+
+        left_bytes = MAX_PASS_BYTES
+        lacking: list[tuple[PartitionQueue, int]] = []
+        sendable: list[tuple[PartitionQueue, Connection]] = []
+        blocked: list[tuple[PartitionQueue, Connection]] = []
+        for queue in self._accumulator.ready:
+            if left_bytes <= 0 or len(sendable) == MAX_PASS_BATCHES:
+                self.send_soon()
+                break
+            found = self._routes.connection(queue)
+            if not isinstance(found, Connection):
+                lacking.append((queue, found))
+            elif self._is_busy(found, queue.batches[0]) and queue.batches[0].deadline > now:
+                blocked.append((queue, found))
+            else:
+                sendable.append((queue, found))
+                left_bytes -= queue.batches[0].size_bytes
+
+        for queue, connection in blocked:
+            self._park(queue, connection)
+
+        requests: dict[Connection, list[Batch]] = {}
+        for queue, connection in sendable:
+            batch = self._accumulator.pop_batch(queue)
+            if batch.deadline <= now:
+                self._fail(batch, batch.problem or self._too_late(f"the leader of {queue} didn't take the records"))
+            else:
+                requests.setdefault(connection, []).append(batch)
+        for connection, batches in requests.items():
+            self._send_what_fits(connection, batches)
+
+        if self._accumulator.topics:
+            self._routes.run(UPKEEP)
+        if lacking or self._accumulator.unplaced:
+            self._wait_for(lacking)
+        self._routes.forget_final_problems()
+
+    def _is_busy(self, connection: Connection, batch: Batch) -> bool:
+        """Whether the connection has too many requests in flight, or is throttled beyond the batch's deadline."""
+        return self._in_flight[connection] >= MAX_IN_FLIGHT or connection.throttled_until > batch.deadline
+
+    def _park(self, queue: PartitionQueue, connection: Connection) -> None:
+        del self._accumulator.ready[queue]
+        if connection not in self._parked:
+            self._parked[connection] = {}
+            self._loop.call_later(MAX_PARKED_S, lambda: self._unpark(self._parked.pop(connection), None))
+        self._parked[connection][queue] = None
+
+    def _unpark(self, parked: dict[PartitionQueue, None], count: int | None) -> None:
+        """Put the queues that have waited longest at the front of the line."""
+        ready = self._accumulator.ready
+        for queue in reversed(list(islice(parked, count))):
+            del parked[queue]
+            if queue.batches and queue.in_flight is None:
+                ready[queue] = None
+                ready.move_to_end(queue, last=False)
+                self.send_now()
+
+    def _wait_for(self, lacking: list[tuple[PartitionQueue, int]]) -> None:
+        """Start the jobs that waiting records need, and fail the records that have expired or can never be sent."""
+        now = self._loop.time()
+        next_deadline = now + MAX_WAIT_S
+
+        for topic, batch in list(self._accumulator.unplaced.items()):
+            problem, is_final = self._routes.problem(LEADERS, topic)
+            if is_final or batch.deadline <= now:
+                self._accumulator.fail_unplaced(topic, problem or self._too_late(f"no broker described topic {topic}"))
+                self.notify()
+            else:
+                next_deadline = min(next_deadline, batch.deadline)
+                self._routes.run(LEADERS)
+
+        for queue, job in lacking:
+            problem, is_final = self._routes.problem(job, queue.topic)
+            while queue.batches and (is_final or queue.batches[0].deadline <= now):
+                batch = self._accumulator.pop_batch(queue)
+                self._fail(batch, problem or batch.problem or self._too_late(f"{queue} had no leader"))
+            if queue.batches:
+                next_deadline = min(next_deadline, queue.batches[0].deadline)
+                self._routes.run(job)
+
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._expiry = self._loop.call_at(next_deadline, self._routes_changed)
+
+    def _too_late(self, what: str) -> Timeout:
+        return Timeout(
+            f"{what} within {self._accumulator.timeout_s:g} s: check the broker, or raise delivery_timeout_ms"
+        )
+
+    def _send_what_fits(self, connection: Connection, batches: list[Batch]) -> None:
+        """Send the batches, in separate requests if together they exceed the broker's size limit."""
+        limit_bytes = self._routes.request_limits.get(connection.address)
+        if limit_bytes is None or self._request_bytes(batches) <= limit_bytes:
+            self._send(connection, batches)
+            return
+        for batch in batches:
+            if (size_bytes := self._request_bytes([batch])) <= limit_bytes:
+                self._send(connection, [batch])
+            else:
+                why = f"it takes {size_bytes} bytes, and the broker's socket.request.max.bytes is {limit_bytes}"
+                self._refuse(batch, BrokerError(ErrorCode.MESSAGE_TOO_LARGE, f"a record for {batch.queue}", why), {})
+
+    def _request_bytes(self, batches: list[Batch]) -> int:
+        return sum(ENVELOPE_BYTES + len(batch.encode(self._codec)) for batch in batches)
+
+    def _send(self, connection: Connection, batches: list[Batch]) -> None:
+        topics: dict[str, TopicProduceData] = {}
+        for batch in batches:
+            name = batch.queue.topic
+            data = PartitionProduceData(index=batch.queue.partition, records=batch.encode(self._codec))
+            topics.setdefault(name, TopicProduceData(name=name)).partition_data.append(data)
+        request = ProduceRequest(acks=self._acks, timeout_ms=self._request_timeout_ms, topic_data=[*topics.values()])
+
+        left_s = min(batch.deadline for batch in batches) - self._loop.time()
+        try:
+            version = None
+            if self._transactions is not None:
+                request.transactional_id = self._transactions.requests.transactional_id
+                version = self._transactions.requests.version(connection, PRODUCE)
+            response = connection.send(
+                request,
+                timeout_s=self._request_timeout_ms / 1000 + RESPONSE_SLACK_S,
+                limit_s=max(left_s, LAST_ATTEMPT_S),
+                version=version,
+                expects_response=self._acks != 0,
+            )
+        except ClientError as error:
+            for batch in batches:
+                self._retry(batch, error)
+            return
+
+        self._in_flight[connection] += 1
+        settle = guarded(lambda: self._handle_response(connection, batches, response), "producer", self._end)
+        response.add_done_callback(lambda _: settle())
+
+    def _handle_response(
+        self, connection: Connection, batches: list[Batch], answer: asyncio.Future[ProduceResponse | None]
+    ) -> None:
+        if self.failure is not None:
+            return
+
+        self._in_flight -= Counter([connection])
+        self._unpark(self._parked.get(connection, {}), MAX_PASS_BATCHES)
+
+        error = answer.exception()
+        if isinstance(error, ClientError):
+            if isinstance(error, ConnectError) and error.reason == ConnectError.LOST:
+                self._routes.record_hang_up(connection, self._request_bytes(batches))
+            for batch in batches:
+                batch.may_be_stored = True
+                self._retry(batch, error)
+            return
+
+        response = answer.result()
+        if response is None:
+            for batch in batches:
+                self.pacer.acknowledged(batch)
+                self._accumulator.succeed(batch, base_offset=-1, log_append_time=-1)
+        else:
+            parts = {
+                (topic.name, part.index): part for topic in response.responses for part in topic.partition_responses
+            }
+            for batch in batches:
+                self._settle(batch, parts[batch.queue.topic, batch.queue.partition], response)
+
+        self.notify()
+        if any(batch.queue.batches for batch in batches):
+            self.send_now()
+
+    def _settle(self, batch: Batch, result: PartitionProduceResponse, response: ProduceResponse) -> None:
+        """Finish a batch, or retry it."""
+        code = result.error_code
+        if not code or code == ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
+            self._succeed(batch, result, response)
+            return
+
+        queue = batch.queue
+        metadata = self._cluster.metadata
+        error = BrokerError(code, f"{counted(batch.count, 'record')} for {queue}", result.error_message)
+        may_start_over = not batch.may_be_stored and self._acks == ALL and self._transactions is None
+
+        if error.code in CONTENT_REFUSED:
+            self._refuse(batch, error, _record_errors(batch, result))
+        elif error.code in IDENTITY_LOST and may_start_over:
+            self._accumulator.reset_sequences(queue)
+            metadata.lose_leader(queue.topic, queue.partition)  # the topic may have been re-created
+            batch.packed = None
+            self._retry(batch, error)
+        elif error.is_retriable:
+            batch.may_be_stored = batch.may_be_stored or error.code in OUTCOME_UNKNOWN
+            if metadata.follow(queue.topic, queue.partition, result.current_leader, response.node_endpoints):
+                batch.problem = error
+                self._accumulator.put_back(batch)
+            else:
+                metadata.lose_leader(queue.topic, queue.partition)
+                self._retry(batch, error)
+        else:
+            batch.may_be_stored = True
+            self._fail(batch, error)
+
+    def _succeed(self, batch: Batch, result: PartitionProduceResponse, response: ProduceResponse) -> None:
+        queue = batch.queue
+        metadata = self._cluster.metadata
+        base_offset = -1 if result.error_code else result.base_offset  # a duplicate's offset isn't known
+
+        if response.node_endpoints:  # a former leader has forwarded a batch, and names its successor
+            metadata.follow(queue.topic, queue.partition, result.current_leader, response.node_endpoints)
+        if 0 <= base_offset < queue.end_offset:
+            metadata.forget(queue.topic)  # offsets went backwards, so the topic may have been re-created
+
+        self.pacer.acknowledged(batch)
+        self._accumulator.succeed(batch, base_offset, result.log_append_time_ms)
+
+    def _refuse(self, batch: Batch, error: ClientError, culprits: dict[int, ClientError]) -> None:
+        """Fail a refused batch of one record. Split a larger batch, so that only the bad records fail."""
+        if batch.count == 1:
+            self._fail(batch, culprits.get(0, error))
+        else:
+            self._accumulator.split(batch, culprits)
+            self.send_now()
+
+    def _retry(self, batch: Batch, error: ClientError) -> None:
+        """Retry a batch: immediately the first time, then after a pause. Its queue waits for it."""
+        batch.problem = error
+        batch.may_create = batch.may_create and batch.found_no_topic
+        pause_s = min(FIRST_BACKOFF_S * batch.attempts**2, LAST_BACKOFF_S)
+
+        def again() -> None:
+            if self.failure is None:
+                self._accumulator.put_back(batch)
+                self.send_now()
+
+        is_late = self._loop.time() >= batch.deadline
+        if is_late or (pause_s and is_frozen(self._loop)):
+            batch.attempts += 1
+            self._fail(batch, error if is_late else cannot_wait(error))
+        elif pause_s:
+            self._loop.call_later(pause_s, again)
+        else:
+            self._loop.call_soon(again)
+
+    def _fail(self, batch: Batch, error: ClientError) -> None:
+        self._accumulator.fail(batch, error)
+        self.notify()
+        self.send_soon()
+
+
+def _record_errors(batch: Batch, result: PartitionProduceResponse) -> dict[int, ClientError]:
+    """The errors of the records that a response names, by their index in the batch."""
+    errors: dict[int, ClientError] = {}
+    for named in result.record_errors:
+        if 0 <= named.batch_index < batch.count:
+            message = named.batch_index_error_message or result.error_message
+            errors[named.batch_index] = BrokerError(result.error_code, f"a record for {batch.queue}", message)
+    return errors

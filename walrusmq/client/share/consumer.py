@@ -1,0 +1,485 @@
+"""The share consumer: reads topics as a work queue, and acknowledges each record separately (KIP-932).
+
+An *answer* is a record's final acknowledgement: accept, release, reject or put back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import logging
+import math
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from types import TracebackType
+from typing import Any, Generic, Literal, Self
+
+from walrusmq.client.admin.share_groups import find_positions
+from walrusmq.client.consumer.deserializers import Deserializers
+from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
+from walrusmq.client.consumer.subscription import Subscription
+from walrusmq.client.errors import (
+    AsyncioOnly,
+    ClientError,
+    Closed,
+    FailedAcknowledgement,
+    NotAcknowledged,
+    Unreadable,
+    WrongHandler,
+    check_positive,
+)
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.network.background_jobs import watched
+from walrusmq.client.network.cluster import Cluster, bounded
+from walrusmq.client.network.login import TokenProvider
+from walrusmq.client.records import K, Record, V
+from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
+from walrusmq.client.share.group_configs import ShareConfigs
+from walrusmq.client.share.member import ShareMember
+from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS, DEFAULT_STOP_TIMEOUT_MS, IN_HANDLER, Rules, Worker
+from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, ShareRecord, held
+from walrusmq.client.share.session import Acknowledgement
+from walrusmq.client.tracing import Tracer, for_client
+
+DEFAULT_MAX_RECORDS = 100
+MAX_FAILURES = 10_000
+"""How many failed acknowledgements are kept for the next commit. More are only counted, and logged."""
+
+log = logging.getLogger("walrusmq.client")
+
+
+class ShareConsumer(AsyncioOnly, Generic[K, V]):
+    """A worker in a share group. Any number of workers share the records of the topics, even those of one partition.
+
+    >>> async with Producer("localhost:9092") as producer:
+    ...     sent = await producer.send("jobs", b"resize")
+    >>> async with ShareConsumer("localhost:9092", "jobs", group="workers", auto_offset_reset="earliest") as consumer:
+    ...     async for job in consumer:
+    ...         print(job.value, job.delivery_count)
+    ...         consumer.accept(job)
+    ...         break
+    b'resize' 1
+
+    **A new share group begins at the end of its topics**, unless you pass ``auto_offset_reset="earliest"``.
+
+    Each record is locked for this worker, for 30 seconds by default. Answer it with `accept`, `release` or `reject`,
+    or let `process` do that. A record without an answer goes to another worker when its lock expires. After five
+    deliveries, the group stops delivering the record, which is logged. Records are fetched only while you wait for
+    them, and no more than you ask for.
+
+    The broker must be WalrusMQ, or Kafka 4.2 or later.
+
+    Args:
+        bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
+            them.
+        *topics: The topics to read, each as a separate argument.
+        group: The share group to join.
+        auto_offset_reset: Where a new group begins. This sets the group's config ``share.auto.offset.reset`` for all
+            members, and needs the permission to alter the group's configs. To move a group that has already begun, use
+            `Admin.reset_share_group`.
+        isolation_level: Sets the group's config ``share.isolation.level``, which needs the same right. By default, an
+            existing group keeps its level, and a new group gets ``"read_committed"``. If the consumer isn't allowed to
+            set that default, it only logs a warning.
+        key_deserializer: Converts each key from bytes. It isn't called for a null key.
+        value_deserializer: Converts each value from bytes. It isn't called for a null value.
+        unreachable_timeout_ms: How long an outage of the brokers may last before the consumer raises its error. None
+            means no limit.
+        request_timeout_ms: How long to wait for a broker's response. It also limits the retries of a lookup or a
+            commit.
+        client_id: The client's name in the brokers' logs, metrics and quotas.
+        ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
+        sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
+        sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
+        sasl_plain_password: The password for PLAIN and SCRAM.
+        sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
+            ``token()`` method. The function or method may be async.
+        tracer: Creates tracing spans for records. See `walrusmq.opentelemetry.Tracing`.
+    """
+
+    def __init__(
+        self,
+        bootstrap_servers: str | Iterable[str] = "localhost:9092",
+        *topics: str,
+        group: str,
+        auto_offset_reset: Literal["earliest", "latest"] | None = None,
+        isolation_level: IsolationLevel | None = None,
+        key_deserializer: Callable[[bytes], K] | None = None,
+        value_deserializer: Callable[[bytes], V] | None = None,
+        unreachable_timeout_ms: int | None = 300_000,
+        request_timeout_ms: int = 10_000,
+        client_id: str = "walrusmq",
+        ssl_context: ssl.SSLContext | None = None,
+        sasl_mechanism: str = "PLAIN",
+        sasl_plain_username: str | None = None,
+        sasl_plain_password: str | None = None,
+        sasl_oauth_token_provider: TokenProvider | None = None,
+        tracer: Tracer | None = None,
+    ) -> None:
+        if not topics:
+            raise ValueError('name at least one topic: ShareConsumer("localhost:9092", "jobs", group="workers")')
+        if not isinstance(group, str) or not group.strip():
+            raise ValueError(f"group must be a name, not {group!r}")
+        if auto_offset_reset not in (None, "earliest", "latest"):
+            raise ValueError(f'auto_offset_reset must be "earliest" or "latest", not {auto_offset_reset!r}')
+        if isolation_level is not None:
+            isolation_of(isolation_level)
+
+        self._cluster = Cluster(
+            bootstrap_servers,
+            client_id=client_id,
+            request_timeout_ms=request_timeout_ms,
+            ssl_context=ssl_context,
+            sasl_mechanism=sasl_mechanism,
+            sasl_plain_username=sasl_plain_username,
+            sasl_plain_password=sasl_plain_password,
+            sasl_oauth_token_provider=sasl_oauth_token_provider,
+        )
+
+        self._group = group
+        self._configs = ShareConfigs(self._cluster, group, auto_offset_reset, isolation_level)
+        self._member = ShareMember(self._cluster, group, Subscription(topics, None).names, self._configs.apply)
+        self._reset = auto_offset_reset
+
+        self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
+        self._deserializers = Deserializers(
+            key_deserializer, value_deserializer, self._tracer, group, unreachable_timeout_ms
+        )
+        self._unreachable_timeout_s = None if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
+
+        self._fetcher: ShareFetcher | None = None
+        self._heartbeats: asyncio.Task[None] | None = None
+        self._failures: list[FailedAcknowledgement] = []
+        self._failure_count = 0
+        self._workers: set[Worker] = set()
+        self._is_stop_due = False
+        """Whether `stop_processing` came before `process`."""
+        self._closing = asyncio.Lock()
+        self._is_closed = False
+
+    async def start(self) -> None:
+        """Connect, and join the group. The group is sure to get all records sent after this. Raises a ClientError."""
+        if self._fetcher is not None or self._is_closed:
+            self._running()
+            return
+
+        try:
+            await self._cluster.start()
+            await self._member.check_broker()
+            await self._join()
+
+            self._fetcher = fetcher = ShareFetcher(
+                self._cluster, self._member, self._record_failures, self._configs.limit, self._unreachable_timeout_s
+            )
+            self._heartbeats = watched(self._member.run(fetcher.outages, fetcher.notify), "consumer", fetcher.end)
+            await fetcher.open()
+
+            if self._reset != "earliest":
+                positions = await find_positions(self._cluster, self._group)
+                await fetcher.begin(
+                    {where for where, position in positions.items() if position.start_offset is not None}
+                )
+        except BaseException:
+            await self._shut_down()
+            raise
+
+    @bounded
+    async def _join(self) -> None:
+        cluster = self._cluster
+        topics = self._member.topics
+        await cluster.retry("looking up topics", lambda: cluster.refresh(topics, create=True))
+        for name in topics:
+            await cluster.topic(name, create=True)
+        await self._member.join()
+        # The partitions of a new topic have their leaders by now.
+        await cluster.retry("looking up topics", lambda: cluster.refresh(topics))
+
+    async def close(self) -> None:
+        """Send pending acknowledgements, release all unanswered records, leave the group, and disconnect.
+
+        A running `process` is cut short: see `stop_processing`. Raises NotAcknowledged as `commit` does.
+        """
+        await self._shut_down()
+        if not self._cluster.is_forked:
+            self._raise_failures()
+
+    stop = close
+
+    async def _shut_down(self) -> None:
+        if self._cluster.is_forked:
+            return
+        self._cluster.check_caller()
+
+        async with self._closing:
+            if self._is_closed:
+                return
+            self._is_closed = True
+
+            try:
+                if self._fetcher is not None:
+                    self._fetcher.end(Closed("the consumer is closed"))
+                    if self._heartbeats is not None:
+                        self._heartbeats.cancel()
+                    await self._fetcher.close(Closed("the consumer is closed"))
+                await self._member.leave()
+            finally:
+                await self._cluster.close()
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if error is not None and not isinstance(error, Exception) and self._fetcher and not self._cluster.is_forked:
+            self._fetcher.put_back_all()
+        await (self.close() if error is None else self._shut_down())  # failures are logged, and mustn't hide the error
+
+    async def __aiter__(self) -> AsyncIterator[ShareRecord[K, V]]:
+        while True:
+            yield await self.getone()
+
+    async def getone(self) -> ShareRecord[K, V]:
+        """Wait for a record, and return it. If it can't be read, it is released, and Unreadable is raised."""
+        return (await self._read(1))[0]
+
+    async def getmany(
+        self, *, timeout_ms: float = 0, max_records: int = DEFAULT_MAX_RECORDS
+    ) -> dict[TopicPartition, list[ShareRecord[K, V]]]:
+        """Return up to ``max_records`` records that arrive within ``timeout_ms``. Even with 0, a fetch is sent."""
+        check_positive(max_records=max_records)
+        return _by_partition(await self._read(max_records, timeout_ms / 1000))
+
+    async def batches(
+        self, max_records: int = DEFAULT_MAX_RECORDS, *, idle_timeout_ms: int | None = None
+    ) -> AsyncIterator[list[ShareRecord[K, V]]]:
+        """Yield lists of records. This is the fastest way to read, but all locks in a list expire at the same time.
+
+        With ``idle_timeout_ms``, the loop ends once the brokers have had no records for that long. An outage doesn't
+        count.
+        """
+        check_positive(max_records=max_records)
+        idle_s = _idle_s(idle_timeout_ms)
+        self._running().idle_s = 0
+        while records := await self._read(max_records, idle_s=idle_s):
+            yield records
+
+    async def _read(
+        self, max_records: int, timeout_s: float = math.inf, idle_s: float = math.inf
+    ) -> list[ShareRecord[K, V]]:
+        fetcher = self._running()
+        records: list[ShareRecord[K, V]] = []
+        while not records and (taken := await fetcher.next_records(min(max_records, MAX_RECORDS), timeout_s, idle_s)):
+            if self._deserializers.is_loading:
+                await self._load_schemas(fetcher, taken)
+
+            for record, hold in taken:
+                hold.is_with_caller = True
+                try:
+                    records.append(held(self._deserializers.of_one(record), hold))
+                except Unreadable as error:
+                    fetcher.acknowledge(hold, AcknowledgeType.RELEASE)
+                    fetcher.raise_later(error)
+
+        if self._tracer is not None:
+            for own in _by_partition(records).values():
+                self._tracer.receive(own, self._group)
+        return records
+
+    async def _load_schemas(self, fetcher: ShareFetcher, taken: list[tuple[Record, AcquisitionLock]]) -> None:
+        try:
+            for record, _ in taken:
+                await self._deserializers.load(record, self._running)
+        except BaseException:
+            for _, hold in taken:
+                fetcher.answer(hold, AcknowledgeType.PUT_BACK)
+            raise
+
+    def accept(self, record: ShareRecord[K, V]) -> None:
+        """Mark the record as done. Acknowledgements are sent in the background, and `commit` waits for them."""
+        self._acknowledge(record, AcknowledgeType.ACCEPT)
+
+    def release(self, record: ShareRecord[K, V]) -> None:
+        """Give the record back for another attempt, unless the group's limit on deliveries is reached."""
+        self._acknowledge(record, AcknowledgeType.RELEASE)
+
+    def put_back(self, record: ShareRecord[K, V]) -> None:
+        """Return an unprocessed record without raising its delivery count. With Apache Kafka, this equals `release`."""
+        self._acknowledge(record, AcknowledgeType.PUT_BACK)
+
+    def reject(self, record: ShareRecord[K, V]) -> None:
+        """Give the record up. It goes to the group's dead-letter topic, if there is one."""
+        self._acknowledge(record, AcknowledgeType.REJECT)
+
+    def renew(self, record: ShareRecord[K, V]) -> None:
+        """Restart the timer of the record's lock, for work that would outlast the lock."""
+        self._acknowledge(record, AcknowledgeType.RENEW)
+
+    def _acknowledge(self, record: ShareRecord[K, V], answer: AcknowledgeType) -> None:
+        self._cluster.check_caller()
+        fetcher = self._open()
+        hold: AcquisitionLock | None = getattr(record, "_hold", None)
+        if hold is None or hold.session.member_id != self._member.member_id:
+            raise ValueError(f"{answer.name.lower()}() takes one record, just as this consumer has returned it")
+        if hold.answer is not None:
+            raise ValueError(f"the record of {hold} already has its answer: {hold.answer.name.lower()}")
+        fetcher.acknowledge(hold, answer)
+
+    async def commit(self) -> None:
+        """Wait until the brokers have stored all answers and renewals so far. It doesn't answer any record itself.
+
+        Raises NotAcknowledged, which lists the acknowledgements that have failed since the last commit. Their records
+        may come again.
+        """
+        self._cluster.check_caller()
+        await self._open().flush()
+        self._raise_failures()
+
+    def _record_failures(self, acknowledgements: list[Acknowledgement], error: ClientError) -> None:
+        failures = [
+            FailedAcknowledgement(
+                *hold.where,
+                hold.offset,
+                "release" if answer is AcknowledgeType.PUT_BACK else answer.name.lower(),
+                error,
+            )
+            for hold, answer in acknowledgements
+        ]
+        log.warning("share group %s: %s", self._group, NotAcknowledged(failures, len(failures)))
+        failures = [
+            failure
+            for failure, (hold, answer) in zip(failures, acknowledgements, strict=True)
+            if _is_callers(hold, answer)
+        ]
+        self._failure_count += len(failures)
+        self._failures += failures[: MAX_FAILURES - len(self._failures)]
+
+    def _raise_failures(self) -> None:
+        failures = self._failures
+        count = self._failure_count
+        self._failures = []
+        self._failure_count = 0
+        if failures:
+            raise NotAcknowledged(failures, count)
+
+    async def process(
+        self,
+        handle: Callable[[ShareRecord[K, V]], Awaitable[object]],
+        *,
+        concurrency: int = 1,
+        retry_delay_ms: int = DEFAULT_RETRY_DELAY_MS,
+        idle_timeout_ms: int | None = None,
+        outage_ms: int | None = None,
+        stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
+    ) -> None:
+        """Call ``handle`` for each record, with up to ``concurrency`` calls running at once, in no particular order.
+
+        A record is accepted when ``handle`` returns, unless ``handle`` has already answered it, for example with
+        `reject`. The record's lock is renewed while ``handle`` runs, with a warning every five minutes. A failed
+        acknowledgement is logged, and its record may come again. A record on its last delivery runs alone, after
+        waiting up to five minutes for the other handlers.
+
+        If ``handle`` raises an Exception, the error is logged, and the record is released for a retry while other
+        records go on. The delay is at least ``retry_delay_ms``, and grows with each delivery. Before the last delivery
+        it is at least ``outage_ms``, so that a shorter outage of your database, say, loses no record. ``outage_ms``
+        defaults to a minute, or to 0 if you lower ``retry_delay_ms``. Anything else that ``handle`` raises, such as
+        SystemExit, is raised here, and its record is put back.
+
+        This runs until you call `stop_processing` or cancel it. Cancelling also cancels the handlers, and puts their
+        records back. In both cases, the handlers get up to ``stop_timeout_ms`` to end. With ``idle_timeout_ms``, this
+        also returns after that long without work.
+
+        >>> async def work(job):
+        ...     print("working on", job.value)
+        >>> async with ShareConsumer("localhost:9092", "chores", group="helpers") as consumer:
+        ...     async with Producer("localhost:9092") as producer:
+        ...         sent = await producer.send("chores", b"dishes")
+        ...     await consumer.process(work, concurrency=32, idle_timeout_ms=500)
+        working on b'dishes'
+        """
+        rules = Rules.of(concurrency, retry_delay_ms, outage_ms, stop_timeout_ms)
+        idle_s = _idle_s(idle_timeout_ms)
+        fetcher = self._running()
+        self._cluster.check_caller()
+
+        async def handle_one(record: Record, hold: AcquisitionLock) -> None:
+            if self._deserializers.is_loading:
+                await self._deserializers.load(record, self._running)
+            with self._tracer.process(record, self._group) if self._tracer else contextlib.nullcontext():
+                await _awaitable(handle(held(self._deserializers.of_one(record), hold)))
+
+        self._workers.add(worker := Worker(fetcher, handle_one, rules))
+        if self._is_stop_due:
+            self._is_stop_due = False
+            worker.stop()
+        try:
+            await worker.run(idle_s, self._closing)
+            await fetcher.flush()
+        finally:
+            self._failures = []
+            self._failure_count = 0
+            self._workers.remove(worker)
+            worker.has_ended.set()
+
+    def stop_processing(self) -> None:
+        """Make `process` take no more records, and return once its handlers have finished. This doesn't wait.
+
+        If `process` isn't running, its next call returns at once. Use it for SIGTERM:
+        ``loop.add_signal_handler(signal.SIGTERM, consumer.stop_processing)``.
+        """
+        self._cluster.check_caller()
+        self._is_stop_due = not self._workers
+        for worker in self._workers:
+            worker.stop()
+
+    async def _finish_processing(self) -> None:
+        """Stop `process`, and wait for it. Does nothing inside a handler, which would wait for itself."""
+        if IN_HANDLER.get() not in self._workers:
+            self.stop_processing()
+            for worker in list(self._workers):
+                await worker.has_ended.wait()
+
+    def assignment(self) -> set[TopicPartition]:
+        """The partitions that this consumer takes records from. Other members may have them too."""
+        self._running()
+        return set(self._member.partitions().values())
+
+    def _open(self) -> ShareFetcher:
+        """Return the fetcher even if fetching has failed, because acknowledgements can still be sent."""
+        if self._is_closed:
+            raise Closed("the consumer is closed, and has released its records")
+        if self._fetcher is None:
+            raise Closed("the consumer isn't started: use `async with`, or await start()")
+        return self._fetcher
+
+    def _running(self) -> ShareFetcher:
+        fetcher = self._open()
+        if fetcher.failure is not None:
+            raise fetcher.failure
+        return fetcher
+
+
+def _is_callers(hold: AcquisitionLock, answer: AcknowledgeType) -> bool:
+    """Whether the caller has asked for this acknowledgement. `process` renews the locks of its records by itself."""
+    return hold.is_with_caller if answer is AcknowledgeType.RENEW else not hold.is_automatic
+
+
+def _awaitable(result: object) -> Awaitable[object]:
+    if not inspect.isawaitable(result):
+        raise WrongHandler("process() needs an async def: for a plain function, use walrusmq.blocking.ShareConsumer")
+    return result
+
+
+def _idle_s(idle_timeout_ms: int | None) -> float:
+    if idle_timeout_ms is None:
+        return math.inf
+    check_positive(idle_timeout_ms=idle_timeout_ms)
+    return idle_timeout_ms / 1000
+
+
+def _by_partition(records: list[ShareRecord[Any, Any]]) -> dict[TopicPartition, list[ShareRecord[Any, Any]]]:
+    found: dict[TopicPartition, list[ShareRecord[Any, Any]]] = {}
+    for record in records:
+        found.setdefault(TopicPartition(record.topic, record.partition), []).append(record)
+    return found

@@ -1,0 +1,486 @@
+"""Acquires a share consumer's records from the leaders, and sends its acknowledgements.
+
+A fetched record is locked, so no other consumer can work on it, and Kafka counts it as delivered even if it is never
+used. So nothing is prefetched. We fetch only while a caller waits, only as many records as that caller wants, and from
+one leader at a time. ``share_records`` defines *holds* and *answers*.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+from collections import deque
+from collections.abc import Awaitable, Callable, Container, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from walrusmq.client.consumer.group.consumer_protocol import Assigned
+from walrusmq.client.consumer.outages import Outages
+from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Unreadable
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.network.background_jobs import BackgroundJobs, watched
+from walrusmq.client.network.cluster import SHARING, Cluster
+from walrusmq.client.network.connection import SILENCE_S
+from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
+from walrusmq.client.records import Record
+from walrusmq.client.share.member import HEARTBEATS, ShareMember
+from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Limit, acquired_in
+from walrusmq.client.share.session import OPEN, Report, Sent, ShareSession
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.clock import perf_counter
+
+LEADERS = -1
+"""The `BackgroundJobs` key for looking up leaders. The key for connecting to a node is that node's id."""
+MAX_WAIT_S = 0.25
+"""How long a round of fetches waits for records. It is short, because a fetch holds up acknowledgements and closing."""
+MIN_WAIT_S = 0.02
+LINGER_S = 0.005
+"""How long an acknowledgement waits for a fetch that can carry it."""
+TICK_S = 0.1
+"""How often locks are checked, and the backoff for a leader or a partition after an error."""
+UNCLAIMED_S = 1.0
+"""If a caller is cancelled during a fetch, its records wait this long for another caller, and are then put back."""
+MAX_RECORDS = 10_000
+"""The most records that one fetch asks for. No broker lets a group lock more in one partition."""
+MAX_ACQUIRED = 1_000_000
+"""The most offsets that one response may lock in a partition, so that a wrong range can't fill the memory."""
+
+log = logging.getLogger("walrusmq.client")
+
+Leaders = dict[int, dict[Assigned, TopicPartition]]
+
+
+@dataclass(slots=True, eq=False)
+class Link:
+    """The session with one leader. ``lock`` lets only one request be in flight."""
+
+    node_id: int
+    session: ShareSession
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    fetched_at: float = -math.inf
+    """When its last fetch began."""
+    had_records: bool = False
+    linger: asyncio.TimerHandle | None = None
+
+
+class ShareFetcher:
+    """Keeps a session with each leader. Requests run in separate tasks, so cancelling a caller breaks no session."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        member: ShareMember,
+        report: Report,
+        limit: Callable[[], Awaitable[Limit]],
+        timeout_s: float | None,
+    ) -> None:
+        self.failure: BaseException | None = None
+        """The error that stopped the fetching."""
+        self.outages = Outages(timeout_s, self.end)
+        self.idle_s = 0.0
+        """For how long fetches have waited in vain since the last record or problem."""
+
+        self._cluster = cluster
+        self._member = member
+        self._report = report
+        self._limit = limit
+
+        self._is_closed = False
+        self._unassigned_s = 0.0
+        """For how long callers have waited while the group gave this member no partition."""
+        self._loop = asyncio.get_running_loop()
+        self._links: dict[int, Link] = {}
+        self._arrived: deque[tuple[Record, AcquisitionLock]] = deque()
+        self._arrived_at = 0.0
+        self._error: ClientError | None = None
+        """The error that the next caller gets, once all fetched records have been handed out."""
+
+        self._failing: set[Assigned] = set()
+        """The partitions that have an outage."""
+        self._retry_at: dict[Assigned, float] = {}
+
+        self._jobs = BackgroundJobs("consumer", self.notify, self.end)
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._fetching: asyncio.Task[None] | None = None
+        self._change = asyncio.Event()
+        self._maintenance = watched(self._maintain_locks(), "consumer", self.end)
+
+    def notify(self) -> None:
+        """Wake the callers that wait for partitions or leaders."""
+        self._change.set()
+        self._change.clear()
+
+    async def change(self) -> None:
+        """Wait for `notify`. Raises the error that stopped the fetching."""
+        if self.failure is None:
+            await self._change.wait()
+        if self.failure is not None:
+            raise self.failure
+
+    def end(self, why: BaseException) -> None:
+        """Stop fetching. Callers get the error. Acknowledgements are still sent."""
+        self.outages.clear()
+        self.failure = self.failure or why
+        self.notify()
+
+    def raise_later(self, error: ClientError) -> None:
+        """Keep an error for the next caller. If one is waiting already, this one is logged."""
+        if self._error is None:
+            self._error = error
+        else:
+            log.error("%s", error)
+
+    async def open(self) -> None:
+        """Open a session with each leader by fetching zero records. WalrusMQ then sets a new group's start offsets."""
+        for node_id, partitions in self._leaders().items():
+            await self._connect(node_id)
+            if (link := self._links.get(node_id)) is not None:
+                await asyncio.wait([self._spawn(self._fetch(link, partitions, 0, 0))])
+        self._check()
+
+    async def begin(self, begun: Container[TopicPartition]) -> None:
+        """Fetch once from the partitions that have no start offset yet, because Kafka sets it only in a real fetch."""
+        for node_id, partitions in self._leaders().items():
+            new = {assigned: where for assigned, where in partitions.items() if where not in begun}
+            if new and (link := self._links.get(node_id)) is not None:
+                await asyncio.wait([self._spawn(self._fetch(link, new, 1, MAX_WAIT_S))])
+        self._check()
+
+    async def next_records(
+        self,
+        max_records: int,
+        timeout_s: float = math.inf,
+        idle_s: float = math.inf,
+        *,
+        only: Assigned | None = None,
+        is_wanted: Callable[[], bool] = lambda: True,
+    ) -> list[tuple[Record, AcquisitionLock]]:
+        """Wait for up to ``max_records`` records.
+
+        Every leader is asked at least once, even after the timeout, unless ``is_wanted`` returns False. ``only`` limits
+        the fetch to one partition. Raises a ClientError.
+        """
+        self._cluster.check_caller()
+        began = perf_counter()
+        while True:
+            if self._fetching is not None and not self._fetching.done():
+                await asyncio.wait([self._fetching])
+            if self.failure is None and (records := self._claim(max_records)):
+                return records
+
+            self._check()
+            if self._fetching is not None and not self._fetching.done():  # another caller was quicker
+                continue
+            if not is_wanted():
+                return []
+
+            leaders = self._leaders()
+            left_s = began + timeout_s - perf_counter()
+            if only is not None:
+                leaders = {node_id: {only: own[only]} for node_id, own in leaders.items() if only in own}
+            links = [self._links[node_id] for node_id in leaders if node_id in self._links]
+            link = min(links, key=lambda link: link.fetched_at, default=None)
+
+            is_asking = link is not None and link.fetched_at < began
+            if not is_asking and (left_s <= 0 or self.idle_s >= idle_s):
+                return []
+            if link is None:
+                await self._wait_for_change(left_s)
+                continue
+
+            is_busy = any(other.had_records for other in links if other is not link)
+            wait_s = 0 if is_busy else max(min(max(MAX_WAIT_S / len(links), MIN_WAIT_S), left_s), 0)
+            self._fetching = self._spawn(self._fetch(link, leaders[link.node_id], max_records, wait_s))
+
+    def _claim(self, max_records: int) -> list[tuple[Record, AcquisitionLock]]:
+        taken = [self._arrived.popleft() for _ in range(min(max_records, len(self._arrived)))]
+        return [(record, hold) for record, hold in taken if hold.lost is None]
+
+    def _check(self) -> None:
+        if self.failure is not None:
+            raise self.failure
+        error = self._error
+        self._error = None
+        if error is not None:
+            raise error
+
+    async def _wait_for_change(self, timeout_s: float) -> None:
+        if is_frozen(self._loop):
+            raise cannot_wait("no partition can be read at the moment")
+        began = perf_counter()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(min(timeout_s, TICK_S)):
+                await self._change.wait()
+        if self._member.assigned or HEARTBEATS in self.outages:
+            return
+        waited_s = perf_counter() - began
+        if self._unassigned_s < SILENCE_S <= self._unassigned_s + waited_s:
+            topics = ", ".join(sorted(self._member.topics))
+            log.warning("share group %s has no partition for this consumer: is %s deleted?", self._member.group, topics)
+        self._unassigned_s += waited_s
+        self.idle_s += waited_s
+
+    def _leaders(self) -> Leaders:
+        """Group the fetchable partitions by leader, and start looking up or connecting to any missing leader."""
+        leaders: Leaders = {}
+        partitions = self._member.partitions()
+        now = perf_counter()
+        for gone in self._failing - self._member.assigned:
+            self._recover(gone)
+
+        for assigned in self._member.assigned:
+            where = partitions.get(assigned)
+            leader = None if where is None else self._cluster.metadata.leader(*where)
+            if where is None or leader is None:
+                self.idle_s = 0
+                self._jobs.run(LEADERS, self._find_leaders)
+            elif now >= self._retry_at.get(assigned, now):
+                leaders.setdefault(leader, {})[assigned] = where
+
+        for node_id in leaders:
+            link = self._links.get(node_id)
+            if link is not None and (lost := link.session.connection.lost) is not None:
+                self._drop(link, lost)
+            if node_id not in self._links:
+                self.idle_s = 0
+                self._jobs.run(node_id, partial(self._connect, node_id))
+        return leaders
+
+    async def _find_leaders(self) -> None:
+        await asyncio.sleep(TICK_S)  # the node that refused may not know the new leader yet
+        problem: ClientError | None = None
+        codes: dict[str, int] = {}
+        try:
+            codes = await self._cluster.refresh(self._member.topics)
+        except ClientError as error:
+            problem = error
+        partitions = self._member.partitions()
+        name, code = next(iter(codes.items()), ("", ErrorCode.LEADER_NOT_AVAILABLE))
+        for assigned in self._member.assigned:
+            if (where := partitions.get(assigned)) is None:
+                self._back_off(assigned, problem or BrokerError(code, f"reading {name or 'an assigned topic'}"))
+            elif self._cluster.metadata.leader(*where) is None:
+                self._back_off(assigned, problem or BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"reading {where}"))
+
+    async def _connect(self, node_id: int) -> None:
+        try:
+            connection = await self._cluster.connection(node_id, SHARING)
+        except ConnectError as error:
+            for assigned, where in self._member.partitions().items():
+                if self._cluster.metadata.leader(*where) == node_id:
+                    self._back_off(assigned, error)
+            self._cluster.metadata.forget_node(node_id)
+            return
+        if node_id not in self._links:
+            session = ShareSession(self._member.group, self._member.member_id, connection, self._report)
+            self._links[node_id] = Link(node_id, session)
+
+    def _back_off(self, assigned: Assigned, problem: ClientError) -> None:
+        """Back off from a partition after an error. If the error isn't retriable, the next caller gets it."""
+        self.idle_s = 0
+        self._retry_at[assigned] = perf_counter() + TICK_S
+        self._failing.add(assigned)
+        if _is_retriable(problem):
+            if self.failure is None:
+                self.outages.record(assigned, problem)
+        elif self._error is None:
+            self._error = problem
+
+    def _recover(self, assigned: Assigned) -> None:
+        self._failing.discard(assigned)
+        self._retry_at.pop(assigned, None)
+        self.outages.end(assigned)
+
+    def _spawn(self, work: Any) -> asyncio.Task[None]:
+        task = watched(work, "consumer", self.end)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _fetch(self, link: Link, partitions: Mapping[Assigned, TopicPartition], most: int, wait_s: float) -> None:
+        async with link.lock:
+            if self.failure is not None or self._links.get(link.node_id) is not link:
+                return
+
+            link.fetched_at = perf_counter()
+            link.had_records = False
+            request, sent = link.session.fetch_request(partitions, most, math.ceil(wait_s * 1000))
+            try:
+                response, parts = await self._exchange(link, request, sent, wait_s)
+            except ClientError as error:
+                for assigned in partitions:
+                    self._back_off(assigned, error)
+                return
+
+            self.idle_s = self.idle_s + wait_s
+            self._unassigned_s = 0
+            told = [acquired.delivery_limit for part in parts.values() for acquired in part.acquired_records[:1]]
+            limit = Limit(told[0], is_known=True, can_put_back=True) if told and told[0] > 0 else None
+
+            for assigned, where in partitions.items():
+                part = parts.get(assigned)
+                if part is not None and part.error_code:
+                    if not self._cluster.metadata.follow(*where, part.current_leader, response.node_endpoints):
+                        self._cluster.metadata.lose_leader(*where)
+                    self._back_off(assigned, BrokerError(part.error_code, f"reading {where}", part.error_message))
+                    continue
+                self._recover(assigned)
+                if part is not None and part.acquired_records:
+                    limit = limit or await self._limit()
+                    self._acquire(link, assigned, where, part, limit)
+        self._send_soon(link)
+
+    def _acquire(self, link: Link, assigned: Assigned, where: TopicPartition, part: Any, limit: Limit) -> None:
+        session = link.session
+        ranges = part.acquired_records
+        acquired_count = sum(max(acquired.last_offset + 1 - acquired.first_offset, 0) for acquired in ranges)
+        if not 0 < acquired_count <= MAX_ACQUIRED:
+            raise BrokerError(ErrorCode.UNKNOWN_SERVER_ERROR, f"reading {where}", "the acquired offsets make no sense")
+
+        counts = {
+            at: acquired.delivery_count
+            for acquired in ranges
+            for at in range(acquired.first_offset, acquired.last_offset + 1)
+        }
+        self.idle_s = 0
+        self._arrived_at = perf_counter()
+        link.had_records = True
+        holds = session.acquire(assigned, where, counts, limit, link.fetched_at, self._arrived_at)
+
+        rest = AcknowledgeType.GAP
+        try:
+            for record in acquired_in(memoryview(part.records or b""), where, holds):
+                self._arrived.append((record, holds.pop(record.offset)))
+        except KafkaError as error:  # another worker may be able to read these records, if it has their codec
+            rest = AcknowledgeType.RELEASE
+            self.raise_later(Unreadable(*where, min(holds, default=max(counts)), str(error)))
+        for hold in holds.values():
+            session.acknowledge(hold, rest)
+
+        if self._links.get(link.node_id) is not link:  # its connection was lost while we asked for the limit
+            session.end(session.connection.lost or Closed("the consumer is closed"))
+
+    async def _exchange(self, link: Link, request: Any, sent: Sent, wait_s: float = 0) -> tuple[Any, dict[Any, Any]]:
+        """Send a session's next request. An error of the whole request ends the session, and is raised."""
+        session = link.session
+        sent_at = perf_counter()
+        try:
+            response = await session.connection.send(request, self._cluster.request_timeout_s + wait_s)
+            if response.error_code:
+                what = f"the session of share group {self._member.group} with node {link.node_id}"
+                raise BrokerError(response.error_code, what, response.error_message)
+        except ClientError as error:
+            session.handle_failure(sent, error)
+            self._drop(link, error)
+            raise
+        return response, session.handle_response(response, sent, sent_at, perf_counter())
+
+    def _drop(self, link: Link, why: ClientError) -> None:
+        if self._links.get(link.node_id) is link:
+            del self._links[link.node_id]
+            link.session.connection.close()
+            link.session.end(why)
+
+    def acknowledge(self, hold: AcquisitionLock, answer: AcknowledgeType) -> None:
+        """Send an answer or a renewal within a moment."""
+        hold.session.acknowledge(hold, answer)
+        for link in self._links.values():
+            if link.session is hold.session:
+                self._send_soon(link)
+
+    def answer(self, hold: AcquisitionLock, answer: AcknowledgeType) -> None:
+        """Acknowledge a record on the user's behalf, unless it is already answered or the consumer is closed."""
+        if hold.answer is None and not self._is_closed:
+            hold.is_automatic = True
+            self.acknowledge(hold, answer)
+
+    def put_back_all(self) -> None:
+        """Put back all unanswered records, because the program is exiting for an unrelated reason, such as Ctrl-C."""
+        for link in self._links.values():
+            for hold in list(link.session.holds.values()):
+                self.answer(hold, AcknowledgeType.PUT_BACK)
+
+    def _send_soon(self, link: Link) -> None:
+        def send() -> None:
+            link.linger = None
+            if link.session.has_unsent:
+                self._spawn(self._send(link))
+
+        if link.linger is None and link.session.has_unsent:
+            link.linger = self._loop.call_later(LINGER_S, send)
+
+    async def _send(self, link: Link) -> None:
+        """Wait for the request in flight, and send what is left. The session reports what fails."""
+        async with link.lock:
+            while link.session.has_unsent:
+                request, sent = link.session.acknowledge_request()
+                if sent:
+                    with contextlib.suppress(ClientError):
+                        await self._exchange(link, request, sent)
+
+    async def flush(self) -> None:
+        """Wait until each acknowledgement so far is confirmed, or reported as failed."""
+        if links := [link for link in self._links.values() if link.session.holds or link.session.has_unsent]:
+            await asyncio.wait([self._spawn(self._send(link)) for link in links])
+
+    async def _maintain_locks(self) -> None:
+        while True:
+            try:
+                await asyncio.sleep(TICK_S)
+            except asyncio.CancelledError:
+                holds = (hold for link in self._links.values() for hold in link.session.holds.values())
+                if not self._is_closed and (answered := [hold for hold in holds if hold.answer is not None]):
+                    log.error("the consumer ends without close(), so its answer for %s may be lost", answered[0])
+                raise
+
+            now = perf_counter()
+            while self._arrived and now - self._arrived_at >= UNCLAIMED_S:
+                _, hold = self._arrived.popleft()
+                if hold.lost is None:
+                    self.answer(hold, AcknowledgeType.PUT_BACK)
+
+            for link in list(self._links.values()):
+                if (lost := link.session.connection.lost) is not None:
+                    self._drop(link, lost)
+                else:
+                    link.session.maintain_locks(now)
+                    self._send_soon(link)
+
+    async def close(self, why: Closed) -> None:
+        """Send the last acknowledgements, and end the sessions. Ending a session releases its unanswered records."""
+        self.end(why)
+        self._is_closed = True
+        self._maintenance.cancel()
+        self._jobs.cancel()
+        self._arrived.clear()
+        try:
+            await self._jobs.stopped()
+            await asyncio.gather(*(self._close(link, why) for link in list(self._links.values())))
+        finally:
+            for link in list(self._links.values()):
+                self._drop(link, why)
+            if self._error is not None:
+                log.error("%s", self._error)
+
+    async def _close(self, link: Link, why: Closed) -> None:
+        async with link.lock:
+            for hold in link.session.holds.values():
+                if hold.answer is None and not hold.is_with_caller:
+                    hold.is_automatic = True
+                    link.session.acknowledge(hold, AcknowledgeType.PUT_BACK)
+        await self._send(link)
+        async with link.lock:
+            link.session.abandon(why)
+            if link.session.epoch != OPEN:
+                with contextlib.suppress(ClientError):  # closing the connection ends the session too
+                    await self._exchange(link, link.session.close_request(), {})
+
+
+def _is_retriable(problem: ClientError) -> bool:
+    code = problem.code if isinstance(problem, BrokerError) else None
+    is_temporary = problem.is_retriable or code in (ErrorCode.UNKNOWN_SERVER_ERROR, ErrorCode.FENCED_STATE_EPOCH)
+    return is_temporary and code != ErrorCode.CORRUPT_MESSAGE

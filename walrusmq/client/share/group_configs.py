@@ -1,0 +1,74 @@
+"""Sets a share group's configs from a `ShareConsumer`'s arguments, and looks up the group's delivery limit."""
+
+from __future__ import annotations
+
+import logging
+import math
+
+from walrusmq.client.admin.share_groups import find_positions
+from walrusmq.client.configs import GROUP, configs_in, describe_request, ensure_group_config
+from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.network.cluster import Cluster
+from walrusmq.client.share.records import Limit
+from walrusmq.runtime.clock import perf_counter
+
+RESET = "share.auto.offset.reset"
+ISOLATION = "share.isolation.level"
+LIMIT = "share.delivery.count.limit"
+LIMIT_AGE_S = 60.0
+"""How long the delivery limit is cached."""
+
+log = logging.getLogger("walrusmq.client")
+
+
+class ShareConfigs:
+    """One group's configs. They are set before each join, because deleting the group may have removed them."""
+
+    def __init__(self, cluster: Cluster, group: str, reset: str | None, isolation: str | None) -> None:
+        self._cluster = cluster
+        self._group = group
+        self._reset = reset
+        self._isolation = isolation
+        self._is_creator = False
+        self._limit = Limit()
+        self._ask_at = -math.inf
+
+    async def apply(self) -> None:
+        """Set what the user has chosen. Raises a ClientError."""
+        if self._reset is not None:
+            await ensure_group_config(self._cluster, self._group, RESET, self._reset, "auto_offset_reset")
+        if self._isolation is not None:
+            await ensure_group_config(self._cluster, self._group, ISOLATION, self._isolation, "isolation_level")
+        elif self._is_creator or await self._is_new():
+            self._is_creator = True
+            try:
+                await ensure_group_config(self._cluster, self._group, ISOLATION, "read_committed", None)
+            except BrokerError as error:
+                if error.is_retriable:
+                    raise
+                log.warning("share group %s may get the jobs of aborted transactions: %s", self._group, error)
+
+    async def _is_new(self) -> bool:
+        try:
+            return not await find_positions(self._cluster, self._group)
+        except BrokerError as error:
+            if error.is_retriable:
+                raise
+            return False  # the join will fail too, with a clearer error
+
+    async def limit(self) -> Limit:
+        """Look up the delivery limit, for brokers whose fetch responses lack it. Falls back on Kafka's default."""
+        if perf_counter() >= self._ask_at:
+            self._ask_at = perf_counter() + LIMIT_AGE_S
+            try:
+                response = await self._cluster.ask(describe_request(GROUP, self._group))
+                config = configs_in(response, f"the configs of group {self._group}").get(LIMIT)
+            except ClientError as error:
+                deliveries = self._limit.deliveries
+                log.info("share group %s is taken to allow %d deliveries: %s", self._group, deliveries, error)
+                if not error.is_retriable:
+                    self._ask_at = math.inf
+            else:
+                if config is not None and config.value is not None and config.value.isdecimal():
+                    self._limit = Limit(int(config.value), is_known=True)
+        return self._limit

@@ -1,0 +1,352 @@
+"""A share consumer's session with one leader (KIP-932): its locks, its requests, and what the responses mean. No I/O.
+
+A session lives as long as its connection. When that ends, the leader releases the records that the session holds.
+
+``share_records`` defines *holds* (locked records) and *answers* (final acknowledgements).
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, NamedTuple
+
+from walrusmq.client.consumer.group.consumer_protocol import Assigned
+from walrusmq.client.errors import BrokerError, ClientError, counted
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.network.connection import Connection
+from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Limit
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages import share_acknowledge, share_fetch
+from walrusmq.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
+from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
+
+OPEN = 0
+CLOSE = -1
+"""The session epochs that open and close a session."""
+MAX_EPOCH = 2**31 - 1
+RECORD_LIMIT = 1
+"""With this mode, a leader locks no more records than were asked for, even in the middle of a batch (KIP-1206)."""
+MAX_FETCH_BYTES = 8 << 20
+RENEW_AT = 1 / 3
+"""The fraction of a lock's duration after which it is renewed. That leaves time for a slow request."""
+RETRY_RENEWAL_AT = 1 / 10
+LONG_HOLD_S = 300.0
+"""How often to warn of a handler that still runs. Its lock keeps being renewed, which can stall the partition."""
+EXPIRED = "its lock has expired: renew it, or raise the group's share.record.lock.duration.ms"
+
+log = logging.getLogger("walrusmq.client")
+
+
+class Acknowledgement(NamedTuple):
+    """An answer or a renewal on its way to the leader."""
+
+    hold: AcquisitionLock
+    answer: AcknowledgeType
+
+
+Sent = dict[Assigned, list[Acknowledgement]]
+"""The acknowledgements of one request."""
+Report = Callable[[list[Acknowledgement], ClientError], None]
+
+
+class ShareSession:
+    """A share session. Only one request may be in flight, because each request carries the next session epoch."""
+
+    def __init__(self, group: str, member_id: str, connection: Connection, report: Report) -> None:
+        """``report`` is called with the acknowledgements that have failed."""
+        self.connection = connection
+        self.epoch = OPEN
+        self.lock_s = 0.0
+        """How long a lock lasts, as the leader last said."""
+        self.holds: dict[tuple[Assigned, int], AcquisitionLock] = {}
+
+        self._group = group
+        self.member_id = member_id
+        self._report = report
+
+        self._partitions: frozenset[Assigned] = frozenset()
+        """The partitions that the leader remembers."""
+        self._queued: dict[AcquisitionLock, None] = {}
+        self._suspects: dict[Assigned, deque[list[Acknowledgement]]] = {}
+        """Refused acknowledgements, split into halves for a retry. If one lock has expired, the leader refuses all of
+        the partition's acknowledgements in that request. Repeated halving isolates the expired lock.
+        """
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether acknowledgements are waiting for a request."""
+        return bool(self._queued or self._suspects)
+
+    def acknowledge(self, hold: AcquisitionLock, answer: AcknowledgeType) -> None:
+        """Queue an answer or a renewal. An answer replaces a renewal that hasn't been sent."""
+        if answer is not AcknowledgeType.RENEW:
+            hold.answer = answer
+        if hold.lost is not None:
+            self._fail([Acknowledgement(hold, answer)], hold.lost)
+        elif answer is not AcknowledgeType.RENEW or not hold.is_renewing:
+            hold.is_renewing = answer is AcknowledgeType.RENEW
+            self._queued[hold] = None
+
+    def abandon(self, why: ClientError) -> None:
+        """Forget the unanswered records because the consumer is closing. Log those on their last delivery."""
+        for hold in [hold for hold in self.holds.values() if hold.answer is None]:
+            hold.lost = why
+            self._forget(hold)
+            if hold.is_last:
+                self._report_given_up(hold, "the consumer was closed in its last delivery")
+
+    def maintain_locks(self, now: float) -> None:
+        """Queue the automatic renewals that are due, and forget the locks that have expired."""
+        expired = []
+        for hold in self.holds.values():
+            if hold.answer is not None or hold.is_renewing:
+                continue
+            if now >= hold.expires_at:
+                expired.append(hold)
+            elif hold.is_kept and now >= max(hold.locked_at + hold.lock_s * RENEW_AT, hold.next_renewal_at):
+                hold.next_renewal_at = now + hold.lock_s * RETRY_RENEWAL_AT
+                self.acknowledge(hold, AcknowledgeType.RENEW)
+                if now >= hold.noted_at + LONG_HOLD_S:
+                    hold.noted_at = now
+                    log.warning("share group %s is still waiting for the handler of %s", self._group, hold)
+        self._lose(expired, _lock_expired())
+
+    def end(self, why: ClientError) -> None:
+        """Mark all locks as lost and fail the unsent acknowledgements, because the connection has closed."""
+        self._lose(list(self.holds.values()), why)
+        while self.has_unsent:
+            self._pop_unsent()
+
+    def _lose(self, holds: list[AcquisitionLock], why: ClientError) -> None:
+        for hold in holds:
+            hold.lost = why
+            del self.holds[hold.assigned, hold.offset]
+            if hold.is_last and hold.answer is None:
+                self._report_given_up(hold, f"the lock of its last delivery is lost ({why})", is_sure=False)
+        if unanswered := [hold for hold in holds if hold.answer is None]:
+            what = f"{counted(len(unanswered), 'record')} that had no answer yet, from {unanswered[0]}"
+            log.warning("the consumer of share group %s no longer holds %s: %s", self._group, what, why)
+
+    def _fail(self, acknowledgements: list[Acknowledgement], why: ClientError) -> None:
+        for hold, answer in acknowledgements:
+            if answer is AcknowledgeType.RENEW:
+                hold.is_renewing = False
+                hold.is_doubtful = True
+                hold.is_kept &= why.is_retriable
+            else:
+                self._forget(hold)
+                if answer is AcknowledgeType.REJECT or (hold.is_last and answer is not AcknowledgeType.GAP):
+                    self._report_given_up(hold, f"its last answer wasn't confirmed ({why})", is_sure=False)
+        if failed := [
+            acknowledgement for acknowledgement in acknowledgements if acknowledgement.answer is not AcknowledgeType.GAP
+        ]:
+            self._report(failed, why)
+
+    def _report_given_up(self, hold: AcquisitionLock, why: str, *, is_sure: bool = True) -> None:
+        if not hold.is_reported:
+            hold.is_reported = True
+            is_rejected = hold.answer is AcknowledgeType.REJECT
+            verb = "has" if is_sure and (is_rejected or hold.limit.is_known) else "may have"
+            level = logging.WARNING if is_rejected else logging.ERROR
+            what = f"{hold} in delivery {hold.delivery_count}"
+            log.log(level, "share group %s %s given up %s: %s", self._group, verb, what, why)
+
+    def _forget(self, hold: AcquisitionLock) -> None:
+        if self.holds.get((hold.assigned, hold.offset)) is hold:
+            del self.holds[hold.assigned, hold.offset]
+
+    def _pop_unsent(self) -> Sent:
+        """The acknowledgements for the next request. Those whose locks are known to be gone fail here."""
+        sent: Sent = {assigned: halves.popleft() for assigned, halves in self._suspects.items()}
+        searched = set(sent)
+        self._suspects = {assigned: halves for assigned, halves in self._suspects.items() if halves}
+
+        for hold in [hold for hold in self._queued if hold.assigned not in searched]:
+            del self._queued[hold]
+            answer = AcknowledgeType.RENEW if hold.answer is None else hold.answer
+            sent.setdefault(hold.assigned, []).append(Acknowledgement(hold, answer))
+
+        lost: dict[ClientError, list[Acknowledgement]] = {}
+        for own in sent.values():
+            for acknowledgement in own:
+                if acknowledgement.hold.lost is not None:
+                    lost.setdefault(acknowledgement.hold.lost, []).append(acknowledgement)
+            own[:] = sorted(
+                (acknowledgement for acknowledgement in own if acknowledgement.hold.lost is None),
+                key=lambda acknowledgement: acknowledgement.hold.offset,
+            )
+        for why, failed in lost.items():
+            self._fail(failed, why)
+
+        return {assigned: own for assigned, own in sent.items() if own}
+
+    def fetch_request(
+        self, partitions: Collection[Assigned], max_records: int, wait_ms: int
+    ) -> tuple[ShareFetchRequest, Sent]:
+        """A fetch from exactly these partitions. It carries the acknowledgements, if it can."""
+        wanted = frozenset(partitions)
+        can_carry = not self._suspects and all(
+            hold.answer is not None and hold.assigned in wanted for hold in self._queued
+        )
+        sent = self._pop_unsent() if can_carry else {}
+
+        topics = [
+            share_fetch.FetchTopic(
+                topic_id=topic_id,
+                partitions=[
+                    share_fetch.FetchPartition(
+                        partition_index=number,
+                        acknowledgement_batches=_ranges(sent.get((topic_id, number), ())),
+                    )
+                    for number in numbers
+                ],
+            )
+            for topic_id, numbers in _by_topic(wanted).items()
+        ]
+
+        forgotten = [
+            share_fetch.ForgottenTopic(topic_id=topic_id, partitions=numbers)
+            for topic_id, numbers in _by_topic(self._partitions - wanted).items()
+        ]
+        self._partitions = wanted
+
+        request = ShareFetchRequest(
+            group_id=self._group,
+            member_id=self.member_id,
+            share_session_epoch=self.epoch,
+            max_wait_ms=wait_ms,
+            min_bytes=1,
+            max_bytes=MAX_FETCH_BYTES,
+            max_records=max_records,
+            batch_size=max(max_records, 1),
+            share_acquire_mode=RECORD_LIMIT,
+            topics=topics,
+            include_limit=True,
+            forgotten_topics_data=forgotten,
+        )
+        return request, sent
+
+    def acknowledge_request(self) -> tuple[ShareAcknowledgeRequest, Sent]:
+        """A request with the acknowledgements that are next."""
+        sent = self._pop_unsent()
+        request = self.close_request()
+        request.share_session_epoch = self.epoch
+        request.is_renew_ack = any(
+            acknowledgement.answer is AcknowledgeType.RENEW for own in sent.values() for acknowledgement in own
+        )
+        for topic_id, numbers in _by_topic(sent).items():
+            partitions = [
+                share_acknowledge.AcknowledgePartition(
+                    partition_index=number, acknowledgement_batches=_ranges(sent[topic_id, number])
+                )
+                for number in numbers
+            ]
+            request.topics.append(share_acknowledge.AcknowledgeTopic(topic_id=topic_id, partitions=partitions))
+        return request, sent
+
+    def close_request(self) -> ShareAcknowledgeRequest:
+        """A request that ends the session."""
+        return ShareAcknowledgeRequest(group_id=self._group, member_id=self.member_id, share_session_epoch=CLOSE)
+
+    def handle_failure(self, sent: Sent, why: ClientError) -> None:
+        """Fail all acknowledgements of a request that has failed as a whole."""
+        self._fail([acknowledgement for own in sent.values() for acknowledgement in own], why)
+
+    def handle_response(self, response: Any, sent: Sent, sent_at: float, now: float) -> dict[Assigned, Any]:
+        """Confirm or fail the sent acknowledgements. Returns the response's result for each partition."""
+        self.epoch = self.epoch % MAX_EPOCH + 1
+        if response.acquisition_lock_timeout_ms > 0:
+            self.lock_s = response.acquisition_lock_timeout_ms / 1000
+        parts = {
+            (topic.topic_id, partition.partition_index): partition
+            for topic in response.responses
+            for partition in topic.partitions
+        }
+        for assigned, own in sent.items():
+            code, message = _outcome(parts.get(assigned))
+            if code == ErrorCode.INVALID_RECORD_STATE and len(own) > 1:
+                self._suspects.setdefault(assigned, deque()).extendleft((own[len(own) // 2 :], own[: len(own) // 2]))
+            elif code:
+                self._fail(own, BrokerError(code, f"acknowledging in {own[0].hold.where}", message))
+            else:
+                self._confirm(own, sent_at, now)
+        return parts
+
+    def _confirm(self, acknowledgements: list[Acknowledgement], sent_at: float, now: float) -> None:
+        for hold, answer in acknowledgements:
+            if answer is AcknowledgeType.RENEW:
+                hold.is_renewing = hold.is_doubtful = False
+                hold.locked_at = sent_at
+                hold.expires_at = now + self.lock_s
+                hold.lock_s = self.lock_s
+                continue
+            self._forget(hold)
+            is_spent = answer is AcknowledgeType.RELEASE or (
+                answer is AcknowledgeType.PUT_BACK and not hold.limit.can_put_back
+            )
+            if answer is AcknowledgeType.REJECT:
+                self._report_given_up(hold, "it was rejected")
+            elif is_spent and hold.is_last:
+                self._report_given_up(hold, "it has no delivery left")
+
+    def acquire(
+        self,
+        assigned: Assigned,
+        where: TopicPartition,
+        counts: Mapping[int, int],
+        limit: Limit,
+        sent_at: float,
+        now: float,
+    ) -> dict[int, AcquisitionLock]:
+        """Hold these offsets, each with its delivery count. If one was held already, that lock has expired."""
+        self._lose(
+            [self.holds[assigned, offset] for offset in counts if (assigned, offset) in self.holds], _lock_expired()
+        )
+        holds = {
+            offset: AcquisitionLock(
+                self, assigned, where, offset, count, limit, self.lock_s, sent_at, now + self.lock_s, noted_at=now
+            )
+            for offset, count in counts.items()
+        }
+        self.holds.update(((assigned, offset), hold) for offset, hold in holds.items())
+        return holds
+
+
+def _lock_expired() -> BrokerError:
+    return BrokerError(ErrorCode.INVALID_RECORD_STATE, "holding a record", EXPIRED)
+
+
+def _outcome(part: Any) -> tuple[int, str | None]:
+    if part is None:
+        return ErrorCode.UNKNOWN_SERVER_ERROR, "the broker's response leaves the partition out"
+    if isinstance(part, share_fetch.PartitionData):
+        return part.acknowledge_error_code, part.acknowledge_error_message
+    return part.error_code, part.error_message
+
+
+def _by_topic(partitions: Iterable[Assigned]) -> dict[bytes, list[int]]:
+    topics: dict[bytes, list[int]] = {}
+    for topic_id, number in partitions:
+        topics.setdefault(topic_id, []).append(number)
+    return topics
+
+
+def _ranges(acknowledgements: Iterable[Acknowledgement]) -> list[share_fetch.AcknowledgementBatch]:
+    """Merge consecutive offsets that have the same answer into ranges."""
+    ranges: list[share_fetch.AcknowledgementBatch] = []
+    before = None
+    for hold, answer in acknowledgements:
+        if answer is before and ranges[-1].last_offset + 1 == hold.offset:
+            ranges[-1].last_offset = hold.offset
+        else:
+            is_put_back = answer is AcknowledgeType.PUT_BACK
+            before = answer
+            kinds = [int(AcknowledgeType.RELEASE if is_put_back else answer)]
+            ranges.append(
+                share_fetch.AcknowledgementBatch(
+                    first_offset=hold.offset, last_offset=hold.offset, acknowledge_types=kinds, is_put_back=is_put_back
+                )
+            )
+    return ranges

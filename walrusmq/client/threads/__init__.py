@@ -1,0 +1,1 @@
+"""The threads behind ``walrusmq.blocking``, and what they do when the program ends."""

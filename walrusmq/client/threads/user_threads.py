@@ -1,0 +1,80 @@
+"""Runs the handlers and the iterators of the blocking consumers in the user's threads."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+import threading
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from typing import Any, TypeVar
+
+from walrusmq.client.errors import Closed, WrongHandler
+from walrusmq.client.share.consumer import ShareConsumer
+from walrusmq.client.share.records import ShareRecord
+from walrusmq.runtime.tasks import shielded
+
+R = TypeVar("R")
+
+
+def call_in_thread(call: Callable[[R], object], argument: R) -> None:
+    """Call a handler or a listener."""
+    try:
+        result = call(argument)
+    except StopIteration as error:  # an asyncio future can't hold StopIteration, and would never complete
+        raise RuntimeError("a handler or listener raised StopIteration") from error
+    if inspect.iscoroutine(result):  # none of its work is done, so its record must not count as handled
+        result.close()
+        raise WrongHandler("a blocking client can't await: give it a plain function, or use the async client")
+
+
+def iterate(iterator: AsyncIterator[R], read: Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any]) -> Iterator[R]:
+    """Go through an asynchronous iterator. ``read`` runs each step in the client's event loop."""
+
+    async def advance() -> tuple[R] | None:
+        async for item in iterator:
+            return (item,)
+        return None
+
+    while (found := read(advance)) is not None:
+        yield found[0]
+
+
+def process_in_threads(
+    consumer: ShareConsumer[Any, Any],
+    run: Callable[[Coroutine[Any, Any, None]], None],
+    handle: Callable[[ShareRecord[Any, Any]], object],
+    **rules: Any,
+) -> None:
+    """Run a share consumer's ``process`` with handlers in threads. After Ctrl-C, running handlers may finish."""
+    is_running = threading.Lock()
+    calls: set[Future[None]] = set()
+
+    async def in_thread(record: ShareRecord[Any, Any]) -> None:
+        context = contextvars.copy_context()
+        calls.add(future := threads.submit(lambda: context.run(call_in_thread, handle, record)))
+        future.add_done_callback(calls.discard)
+        call = asyncio.wrap_future(future)
+        try:
+            await shielded(call)
+        except asyncio.CancelledError:
+            if consumer._is_closed:
+                raise
+            await call
+
+    async def work() -> None:
+        with is_running:
+            await consumer.process(in_thread, **rules)
+
+    threads = ThreadPoolExecutor(max(rules["concurrency"], 1))
+    try:
+        run(work())
+    except Closed:  # a handler has closed the consumer
+        wait(calls.copy(), rules["stop_timeout_ms"] / 1000)
+        raise
+    except BaseException:
+        with is_running:  # the last answers must come before the program closes the consumer
+            raise
+    finally:
+        threads.shutdown(wait=not calls)

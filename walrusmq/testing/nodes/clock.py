@@ -1,0 +1,41 @@
+"""The broker's clock. It shows the real time, whatever a test does to Python's clock, until the test advances it."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Callable
+
+from walrusmq.runtime.clock import SystemClock
+from walrusmq.runtime.system import system
+from walrusmq.testing.process.unpatched import patched_now_ms
+
+
+class Clock(SystemClock):
+    """The broker's wall clock. It keeps running after it is advanced, and ignores freezegun and time-machine.
+
+    Advancing it ages records, for example for retention. Timeouts and sessions still use real time.
+    """
+
+    def __init__(self, tests_now_ms: Callable[[], int | None] = patched_now_ms) -> None:
+        """``tests_now_ms`` reads the test's clock, and gives None if it can't."""
+        self._tests_now_ms = tests_now_ms
+        self._ahead_ms = 0
+
+    def now_ms(self) -> int:
+        """Milliseconds since 1970."""
+        return system.real_now_ms() + self._ahead_ms
+
+    def _clients_now_ms(self) -> int:
+        """The time by the test's clock, which may be mocked.
+
+        A node checks it before it refuses a record's timestamp.
+        """
+        tests_ms = self._tests_now_ms()
+        return self.now_ms() if tests_ms is None else tests_ms + self._ahead_ms
+
+    def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
+        """Move the broker's time forward."""
+        by = datetime.timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
+        if by < datetime.timedelta(0):
+            raise ValueError("the broker's time only moves forward")
+        self._ahead_ms += round(by.total_seconds() * 1000)
