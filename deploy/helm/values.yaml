@@ -55,7 +55,8 @@ objectStore:
   url: "" # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
   endpoint: ""
   region: ""
-  existingSecret: "" # has the keys access-key (not for gs://) and secret-key. Empty: the pod's own identity is used
+  account: "" # for az://: the name of the storage account
+  existingSecret: "" # has the keys access-key (not for gs://, or with account) and secret-key. Empty: the pod's own identity is used
 
 # One Service in front of the gateways, for clients outside Kubernetes.
 externalAccess:
@@ -100,7 +101,7 @@ podSecurityContext:
 nodeSelector: {}
 tolerations: []
 affinity: {}
-minZones: 0 # with 3, a pod waits rather than crowd a zone, where its volume would keep it for good
+minZones: 0 # with 3, the first three pods wait rather than share a zone, where their volumes would keep them for good
 topologySpreadConstraints: [] # empty: pods spread over machines and zones
 priorityClassName: ""
 

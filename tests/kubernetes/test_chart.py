@@ -37,9 +37,14 @@ EVERYTHING = IMAGE | {
 }
 
 
-def render(values: dict[str, Any], name: str = "walrusmq", chart: Path = CHART) -> dict[tuple[str, str], Any]:
+def render(
+    values: dict[str, Any],
+    name: str = "walrusmq",
+    chart: Path = CHART,
+    flags: tuple[str, ...] = ("--kube-version", "1.34.0"),
+) -> dict[tuple[str, str], Any]:
     """The objects by kind and name."""
-    command = ["helm", "template", name, chart, "-n", "shop", "--kube-version", "1.34.0", "-f", "-"]
+    command = ["helm", "template", name, chart, "-n", "shop", *flags, "-f", "-"]
     done = subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
     if done.returncode:
         raise CommandFailed(done.stderr)
@@ -164,6 +169,7 @@ def test_two_subcharts_get_valid_names_and_select_only_their_own_pods(name: str,
         ({"image": {"repository": "walrusmq", "tag": None}}, "tag"),
         ({"image": {"repository": "walrusmq", "tag": 1.0}}, "Put the tag in quotes"),
         ({"objectStore": ON}, "needs objectStore.url"),
+        ({"objectStore": ON | {"url": "s3://records", "account": "shopdata"}}, "only for az://"),
         ({"provisioning": {"topics": [{"name": "t", "replicationFactor": 4}]}}, "above replicaCount"),
     ],
 )
@@ -172,8 +178,40 @@ def test_a_wrong_value_is_refused_by_name(values: dict[str, Any], message: str) 
         render(IMAGE | values)
 
 
-@pytest.mark.parametrize(("zones", "rule"), [(0, "ScheduleAnyway"), (3, "DoNotSchedule")])
-def test_different_zones_can_be_required(zones: int, rule: str) -> None:
-    pod = render(IMAGE | {"minZones": zones})["StatefulSet", "walrusmq"]["spec"]["template"]["spec"]
-    by_zone = pod["topologySpreadConstraints"][1]
-    assert (by_zone["whenUnsatisfiable"], by_zone.get("minDomains", 0)) == (rule, zones)
+def test_only_the_first_pods_must_be_in_different_zones() -> None:
+    """A hard rule that counts two pods of a zone keeps one of them out while another zone is down."""
+
+    def rules_by_zone(**values: int) -> list[dict[str, Any]]:
+        pod = render(IMAGE | values)["StatefulSet", "walrusmq"]["spec"]["template"]["spec"]
+        return [rule for rule in pod["topologySpreadConstraints"] if rule["topologyKey"].endswith("/zone")]
+
+    hard, soft = rules_by_zone(minZones=3, replicaCount=5)
+    first_pods = ["walrusmq-0", "walrusmq-1", "walrusmq-2"]
+    counted = {"key": "statefulset.kubernetes.io/pod-name", "operator": "In", "values": first_pods}
+
+    assert (hard["whenUnsatisfiable"], hard["maxSkew"], hard["minDomains"]) == ("DoNotSchedule", 1, 3)
+    assert hard["labelSelector"] == {"matchExpressions": [counted]}
+    assert soft["whenUnsatisfiable"] == "ScheduleAnyway"
+    assert rules_by_zone() == [soft]
+    assert rules_by_zone(minZones=3) == [hard, soft]
+
+
+@pytest.mark.parametrize(
+    ("flags", "looks_up"),
+    [
+        ((), True),
+        (("--kube-version", "1.34.0", "--api-versions", "apps/v1/StatefulSet"), True),
+        (("--kube-version", "1.35.0", "--api-versions", "apps/v1/StatefulSet"), False),
+    ],
+)
+def test_pods_look_up_their_zone_unless_kubernetes_is_known_to_pass_it(flags: tuple[str, ...], looks_up: bool) -> None:
+    objects = render(IMAGE, flags=flags)
+    assert (("ClusterRole", "walrusmq.shop.zones") in objects) == looks_up
+    assert ("POD_MACHINE" in repr(objects["StatefulSet", "walrusmq"])) == looks_up
+
+
+def test_a_pod_identity_on_azure_needs_no_secret() -> None:
+    objects = render(IMAGE | {"objectStore": ON | {"url": "az://records/shop", "account": "shopdata"}})
+    settings = Settings.load(environ=objects["ConfigMap", "walrusmq"]["data"])
+    assert (settings.remote_storage_access_key.text, settings.remote_storage_secret_key) == ("shopdata", None)
+    assert "REMOTE_STORAGE" not in repr(objects["StatefulSet", "walrusmq"])

@@ -67,7 +67,15 @@ metadata:
 {{ .Values.serviceAccount.name | default (.Values.serviceAccount.create | ternary (include "walrusmq.fullname" .) "default") }}
 {{- end }}
 
-{{/* Not empty if pods ask the API server for their zone. From 1.35 on, Kubernetes copies it into a label of the pod. */}}
+{{/*
+Not empty if pods ask the API server for their zone. From 1.35 on, Kubernetes copies it into a label of the pod.
+Without a cluster, Helm knows no kinds, and assumes the Kubernetes version that it was built with. The real one may be older.
+*/}}
 {{- define "walrusmq.readsZone" -}}
-{{- if and .Values.rbac.create (ne (include "walrusmq.serviceAccount" .) "default") (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}true{{ end }}
+{{- $version := .Capabilities.KubeVersion }}
+{{- $builtWith := get (toJson .Capabilities.HelmVersion | fromJson) "kube_client_version" }}
+{{- $mayBeDefault := has $builtWith (list "" (printf "v%s.%s" $version.Major $version.Minor)) }}
+{{- $isGuess := and $mayBeDefault (not (.Capabilities.APIVersions.Has "apps/v1/StatefulSet")) }}
+{{- $mayBeOld := or $isGuess (semverCompare "<1.35.0-0" $version.Version) }}
+{{- if and .Values.rbac.create (ne (include "walrusmq.serviceAccount" .) "default") $mayBeOld }}true{{ end }}
 {{- end }}

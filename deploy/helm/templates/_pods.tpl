@@ -87,14 +87,24 @@ spec:
       whenUnsatisfiable: DoNotSchedule
       nodeTaintsPolicy: Honor
       labelSelector: {matchLabels: {{ toJson $selector }}}
+    {{- with $.Values.minZones }}
+    {{- /* A failed zone counts as empty. If this rule counted all pods, it would then keep the second pod of any other zone out. */}}
+    - topologyKey: topology.kubernetes.io/zone # each of the first pods gets a different zone
+      maxSkew: 1
+      minDomains: {{ . }}
+      whenUnsatisfiable: DoNotSchedule
+      labelSelector:
+        matchExpressions:
+          - key: statefulset.kubernetes.io/pod-name
+            operator: In
+            values:
+              {{- range until (int .) }}
+              - {{ printf "%s-%d" $name . | quote }}
+              {{- end }}
+    {{- end }}
     - topologyKey: topology.kubernetes.io/zone
       maxSkew: 1
-      {{- if $.Values.minZones }}
-      minDomains: {{ $.Values.minZones }}
-      whenUnsatisfiable: DoNotSchedule
-      {{- else }}
       whenUnsatisfiable: ScheduleAnyway
-      {{- end }}
       labelSelector: {matchLabels: {{ toJson $selector }}}
     {{- end }}
   containers:

@@ -19,6 +19,10 @@
 {{- range $key, $value := pick .Values.objectStore "url" "endpoint" "region" }}
 {{- if $value }}{{ $_ = set $settings (print "remote.storage." $key) $value }}{{ end }}
 {{- end }}
+{{- with .Values.objectStore.account }}
+{{- if not (hasPrefix "az://" $.Values.objectStore.url) }}{{ fail "objectStore.account is only for az://. Remove it." }}{{ end }}
+{{- $_ = set $settings "remote.storage.access.key" . }}
+{{- end }}
 {{- end }}
 {{- if and .Values.externalAccess.enabled .Values.externalAccess.host }}
 {{- $_ := set $settings "gateway.advertised.listener" (include "walrusmq.externalAddress" .) }}
@@ -71,7 +75,7 @@
 {{- end }}
 {{- end }}
 {{- with and .Values.objectStore.enabled .Values.objectStore.existingSecret }}
-{{- if not (hasPrefix "gs://" $.Values.objectStore.url) }}
+{{- if not (or (hasPrefix "gs://" $.Values.objectStore.url) $.Values.objectStore.account) }}
 - name: WALRUS_REMOTE_STORAGE_ACCESS_KEY
   valueFrom: {secretKeyRef: {name: {{ quote . }}, key: access-key}}
 {{- end }}
