@@ -436,20 +436,38 @@ class CompactionRounds:
             await changes.record(current, [], new=new)
             return
 
-        unstored = replace(current.segment, stored_key="")  # the store has only the old generation
-        wanted = wanted_holders(image, image.partition(partition.topic_id, partition.index), unstored, partition.config)
-        asked = [node_id for node_id in wanted if node_id not in answers and image.is_live(node_id)]
-        answers |= await changes.ask(current, asked, new, merged=merged)
+        answers |= await self._ask_holders(partition, current, new, answers, merged)
 
         holders = [node_id for node_id, answer in answers.items() if isinstance(answer, Confirmation)]
         if partition.is_gone or find_sealed(image, name_of(current)) != current:
             raise StaleMove("the segment has changed")
-        if len(holders) < self._needed(partition):
+        if len(holders) < self._needed(partition) or not changes.is_safe(current, holders, answers):
             # Raise the segment's version, so that all nodes discard their replicas of the new generation.
             await changes.record(current, current.segment.holders)
             raise NotEnoughReplicas(f"too few nodes have copied the compacted segment {new.id}: {refusals(answers)}")
 
-        await changes.record(current, holders, answers, new, is_compaction=True, merged=merged)
+        await changes.record_move(current, holders, answers, new, merged=merged)
+
+    async def _ask_holders(
+        self,
+        partition: Partition,
+        current: LocalSegment,
+        new: SealedSegment,
+        answers: Answers,
+        merged: Sequence[SealedSegment],
+    ) -> Answers:
+        """Ask the wanted holders to copy a new generation. If a new holder refuses, an old one keeps its place."""
+        image = self._image
+        unstored = replace(current.segment, stored_key="")  # the store has only the old generation
+        while not partition.is_gone and find_sealed(image, name_of(current)) == current:
+            known = image.partition(partition.topic_id, partition.index)
+            refusing = [node_id for node_id, answer in answers.items() if isinstance(answer, KafkaError)]
+            wanted = wanted_holders(image, known, unstored, partition.config, passed_over=refusing, is_settled=False)
+            unasked = [node_id for node_id in wanted if node_id not in answers and image.is_live(node_id)]
+            if not unasked:
+                break
+            answers = answers | await self._changes.ask(current, unasked, new, merged=merged)
+        return answers
 
     def _needed(self, partition: Partition) -> int:
         """How many nodes must have a new generation before it counts."""

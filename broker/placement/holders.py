@@ -14,6 +14,7 @@ from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.metadata.members import is_draining, min_insync, possible_replicas
 from walrusmq.broker.placement.layout import Layout, layout_of, ring_after
 from walrusmq.broker.placement.members import members_without_move
+from walrusmq.broker.placement.safety import Safety
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import SealedSegment
 
@@ -32,7 +33,7 @@ def wanted_holders(
     """The nodes that should hold the segment. Each is live, or holds it already.
 
     ``given_up`` are the nodes that have been dead for ``repair.delay.ms``, and ``passed_over`` can't accept a replica
-    now. A present holder is dropped only if enough holders remain. Only local retention drops them all.
+    now. A present holder is dropped only as far as `Safety` allows. Only local retention drops them all.
 
     Replicas move to a missing rack only if the cluster ``is_settled``. Otherwise the first node of a returning rack
     would get them all. The ``draw`` picks among equal nodes, and never decides whether anything changes.
@@ -70,14 +71,19 @@ def wanted_holders(
     takers = expected_takers + [node_id for node_id in usual if node_id in willing] + layout.in_turn(willing, draw)
     for candidates in (expected_takers, takers, able):
         chosen = layout.extend(chosen, candidates, count)
-    if is_settled and not required and layout.has_shared_racks:
-        chosen = _spread(layout, chosen, takers, allowed_crowding(image, partition, config, len(chosen)))
+    if is_settled and layout.has_shared_racks:
+        allowed = allowed_crowding(image, partition, config, len(chosen))
+        preferred = [*required, *live, *(node_id for node_id in awaited if node_id in present)] if required else []
+        chosen = _spread(layout, chosen, [*preferred, *takers], allowed)
 
     # A holder that is no longer wanted stays until another node has taken its place.
     holders = [node_id for node_id in chosen if node_id in present or image.is_live(node_id)]
     spare = [node_id for node_id in present if node_id not in holders]
     spare.sort(key=lambda node_id: not image.is_live(node_id))
-    return holders + spare[: count - len(holders)]
+    holders += spare[: count - len(holders)]
+
+    safety = Safety(image, partition, config)
+    return safety.amend(present, holders, takers=[*takers, *able], awaited=awaited, given_up=given_up)
 
 
 def placement_key(partition: PartitionImage, segment: SealedSegment) -> Hashable:
@@ -85,6 +91,7 @@ def placement_key(partition: PartitionImage, segment: SealedSegment) -> Hashable
     return (
         partition.assigned,
         partition.former_assigned,
+        partition.is_automatic,
         partition.copies,
         partition.open.members,
         segment.leader,

@@ -39,7 +39,7 @@ class RepairServices:
         replica_reads = ReplicaReads(store, call_peer)
         self.transfers = Transfers(parts, store, replica_reads, RepairSpace(parts, store, log_config).check)
         self._before_replication = BeforeReplication(parts, store, self.transfers, call_peer)
-        self.changes = HolderChanges(parts, self.transfers, self._before_replication, call_peer)
+        self.changes = HolderChanges(parts, self.transfers, self._before_replication, call_peer, log_config)
         self.reconciler = Reconciler(parts, self.changes, log_config)
         self.inventory = Inventory(parts, store, self.changes, replica_reads, log_config)
         self._was_started = False

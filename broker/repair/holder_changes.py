@@ -1,21 +1,22 @@
 """Changes a sealed segment's *holders* (the nodes with a replica) or its *generation* (the version of its log file).
 
 Repair, moves and compaction all use the same two steps. First, `HolderChanges.ask` has nodes copy the segment and
-confirm that. Then `HolderChanges.record` writes the result to the metadata log.
+confirm that. Then `HolderChanges.record_move` checks that the result is safe, and writes it to the metadata log.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import Confirmation, MergedPiece, SetHolders
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.metadata.image import StaleMove
+from walrusmq.broker.metadata.image import StaleMove, TopicImage
 from walrusmq.broker.metadata.transaction_facts import command_aborts
+from walrusmq.broker.placement.safety import Safety
 from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, ReplicaNotAvailable, RequestTimedOut
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.placement.relief import ReplicaMove
     from walrusmq.broker.repair.before_replication import BeforeReplication
     from walrusmq.broker.repair.transfers import Transfers
+    from walrusmq.segments.log_config import LogConfig
     from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import SealedSegment
 
@@ -41,8 +43,14 @@ class HolderChanges:
     """
 
     def __init__(
-        self, parts: NodeParts, transfers: Transfers, before_replication: BeforeReplication, call_peer: CallPeer
+        self,
+        parts: NodeParts,
+        transfers: Transfers,
+        before_replication: BeforeReplication,
+        call_peer: CallPeer,
+        log_config: Callable[[TopicImage], LogConfig],
     ) -> None:
+        self._log_config = log_config
         self._me = parts.me
         self._image = parts.image
         self._proposer = parts.proposer
@@ -110,12 +118,44 @@ class HolderChanges:
             return
 
         holders = [move.target if node_id == move.source else node_id for node_id in current.segment.holders]
+        if not self.is_safe(current, holders, answers={}):
+            return
+
         answers = await self.ask(current, holders)
         if find_sealed(self._image, name_of(current)) != current:
             return
         if reasons := refusals(answers):
             raise ReplicaNotAvailable(reasons)
-        await self.record(current, holders, answers)
+        await self.record_move(current, holders, answers)
+
+    def is_safe(self, current: LocalSegment, holders: Sequence[int], answers: Answers) -> bool:
+        """Whether `Safety` allows these holders. A present holder that has refused doesn't count."""
+        topic = self._image.topics[current.topic_id]
+        safety = Safety(self._image, topic.partitions[current.index], self._log_config(topic))
+        old = [node_id for node_id in current.segment.holders if not isinstance(answers.get(node_id), KafkaError)]
+        return not current.segment.size_bytes or safety.allows(old, holders)
+
+    async def record_move(
+        self,
+        current: LocalSegment,
+        holders: Sequence[int],
+        answers: Answers,
+        new: SealedSegment | None = None,
+        *,
+        stored_key: str | None = None,
+        merged: Sequence[SealedSegment] = (),
+    ) -> None:
+        """Like `record`, for every change that may drop a good replica. ``new`` is a compacted generation.
+
+        Raises ReplicaNotAvailable if the segment would be less safe, as when a node has died during the copy.
+        """
+        if not self.is_safe(current, holders, answers):
+            raise ReplicaNotAvailable(f"on the nodes {list(holders)} it would have fewer replicas or racks than now")
+
+        is_compaction = new is not None
+        await self.record(
+            current, holders, answers, new, stored_key=stored_key, is_compaction=is_compaction, merged=merged
+        )
 
     async def begin_generation(self, current: LocalSegment) -> tuple[LocalSegment, int]:
         """Reserve a generation number for a new log. Returns the updated segment and that number. Raises KafkaError.

@@ -289,11 +289,11 @@ class Reconciler:
             wanted += [node_id for node_id in present if node_id not in wanted and node_id in image.nodes]
 
         if leaves_store and len(set(wanted).intersection(confirmed)) >= self._min_insync(current):
-            await self._changes.record(current, wanted, answers, stored_key="")
+            await self._changes.record_move(current, wanted, answers, stored_key="")
             return
         if set(wanted) == set(present) or not (image.supports(Feature.REPLICATION) or wanted[0] in confirmed):
             raise ReplicaNotAvailable(refusals(answers) or "too few nodes are live")
-        await self._changes.record(current, wanted, answers)
+        await self._changes.record_move(current, wanted, answers)
 
     async def _can_all_transfer(self, current: LocalSegment) -> bool:
         """Whether the nodes concerned have been upgraded far enough to copy a segment."""

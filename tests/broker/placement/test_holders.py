@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from random import Random
 
 import pytest
+from support.seeds import seeds
 
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL
 from walrusmq.broker.metadata.holders import Shortage, in_sync_nodes, shortage
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage, PartitionImage
 from walrusmq.broker.placement.holders import wanted_holders
+from walrusmq.broker.placement.layout import DRAWS
 from walrusmq.segments.log_config import Compaction, LogConfig
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
@@ -85,3 +89,69 @@ def test_the_isr_is_full_only_if_every_sealed_segment_has_its_replicas(holders, 
     partition.sealed[0] = replace(segment, stored_key="stored")
     partition.segments_changed()
     assert set(in_sync_nodes(image, partition)) == set(members) - set(dead)
+
+
+COMPACTED = LogConfig(compaction=Compaction())
+
+
+@pytest.mark.parametrize(
+    ("holders", "facts", "passed_over", "wanted"),
+    [
+        pytest.param((1, 2), {"dead": [5]}, (), {4, 2}, id="a new node fails"),
+        pytest.param((1, 2), {}, (5,), {4, 2}, id="or refuses"),
+        pytest.param((1, 2), {"dead": [2, 5]}, (), {4, 2}, id="or fails with the old one"),
+        pytest.param((1, 2), {"leader": 1}, (), {1, 5}, id="the leader has yet to move"),
+        pytest.param((4, 1), {"dead": [5]}, (), {4, 2}, id="a lost rack is regained"),
+        pytest.param((1, 2), {"assigned": (4, 1)}, (), {4, 1}, id="an operator may choose one rack"),
+    ],
+)
+def test_a_partition_that_moves_keeps_its_racks(holders, facts, passed_over, wanted):
+    facts = {"nodes": 6, "racks": "abcabc", "copies": 2, "leader": 4, "assigned": (4, 5)} | facts
+    image, partition, segment = world(holders, **facts)
+    image.feature_level = FEATURE_LEVEL
+
+    assert set(wanted_holders(image, partition, segment, COMPACTED, passed_over=passed_over)) == wanted
+
+
+def test_a_leaving_node_waits_for_the_other_node_of_its_rack_until_that_is_given_up():
+    situation = world((1, 2, 3), nodes=6, racks="abcabc", leaving=[3], dead=[6])
+
+    assert set(wanted_holders(*situation, LogConfig())) == {1, 2, 3}
+    assert 3 not in wanted_holders(*situation, LogConfig(), given_up=[6])
+
+
+@pytest.mark.parametrize("seed", seeds(2, 50))
+def test_no_move_costs_a_live_replica_or_a_rack_and_the_moves_end(seed):
+    chance = Random(seed)
+    for _ in range(400):
+        racks = chance.choice(["abcabc", "aabb", "aabc", "aaabbbccc", "aabcd", "aaaab"])
+        nodes = range(1, len(racks) + 1)
+        copies = chance.randint(1, 3)
+        dead, leaving, refusing = (chance.sample(nodes, chance.randint(0, most)) for most in (2, 1, 1))
+        image, partition, segment = world(
+            tuple(chance.sample(nodes, chance.randint(1, copies + 1))),
+            nodes=len(racks),
+            copies=copies,
+            dead=dead,
+            leaving=leaving,
+            racks=racks,
+            leader=chance.choice(nodes),
+            assigned=tuple(chance.sample(nodes, copies)),
+        )
+        image.feature_level = FEATURE_LEVEL
+        partition.is_automatic = True
+        config = chance.choice([LogConfig(), COMPACTED])
+        given_up = dead[: chance.randint(0, 2)]
+        usable_racks = {racks[node - 1] for node in nodes if node not in dead + leaving}
+
+        for _ in range(4):
+            wanted = wanted_holders(image, partition, segment, config, given_up, refusing, draw=chance.randrange(DRAWS))
+            if set(wanted) == set(segment.holders):
+                break
+
+            old, new = ([racks[node - 1] for node in each if node not in dead] for each in (segment.holders, wanted))
+            assert len(new) >= min(len(old), copies)
+            assert len(set(new)) >= min(len(set(old)), copies, len(usable_racks))
+            segment = replace(segment, holders=tuple(wanted))
+        else:
+            pytest.fail(f"{segment} of {partition} keeps moving")
