@@ -1,7 +1,7 @@
 """Tiered storage: keeps sealed segments in an object store. Only a node with ``remote.storage.url`` loads this.
 
 ``assembly`` builds it all. ``bucket`` talks to the store, with a ``part_feed`` for each multipart upload. ``objects``
-is the format of a stored segment.
+is the format of a stored segment. ``store_options`` chooses between the settings and the cloud's variables.
 
 - ``claim`` finds the folder in which this cluster may write, and ``turns`` keeps clones out. ``health`` tells what
   fails. ``scans`` walks through the metadata's segments.

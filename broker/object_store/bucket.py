@@ -13,14 +13,13 @@ import threading
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
-from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
-from urllib.parse import urlsplit
 
 from walrusmq._extras import the_extra
 from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS
 from walrusmq.broker.object_store.part_feed import PartFeed
+from walrusmq.broker.object_store.store_options import open_cloud_store, report_overruled
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.value_types import HIDDEN
 from walrusmq.protocol.errors import KafkaStorageError
@@ -41,12 +40,6 @@ SLOWEST_BYTES_PER_S = 1 << 18
 PART_BYTES = 5 << 20
 """S3 takes up to 10,000 parts of at least 5 MiB, and Azure 50,000. So this is enough for 50 GB."""
 PARTS_AT_ONCE = 2
-RETRIES: Any = {
-    "max_retries": 3,
-    "retry_timeout": timedelta(seconds=10),
-    "backoff": {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=2), "base": 3},
-}
-"""obstore's own retries, for lost connections and throttling. Callers also retry later."""
 LISTED_AT_ONCE = 500
 LIST_TIMEOUT_S = 60.0
 LONG_LIST_TIMEOUT_S = 900.0
@@ -55,8 +48,6 @@ MAX_ERROR_CHARACTERS = 400
 MIN_SECRET_CHARACTERS = 4
 """Shorter secrets aren't masked in errors, because they would match ordinary text."""
 SECRET_VARIABLE = r"(AWS|AZURE|GOOGLE)_.*(KEY|KEY_ID|TOKEN|SECRET)"
-HEADER_VARIABLES = ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION")
-"""obstore panics if one of these variables contains a line ending, as values from files often do."""
 NO_BUCKET = "NoSuchBucket|ContainerNotFound"
 ARCHIVED = "InvalidObjectState|BlobArchived"
 THROTTLED = r"\b(429 Too Many|503 Service)|SlowDown|ServerBusy"
@@ -66,12 +57,6 @@ CAUSE = r'message: "([^"]*)"|error: "(failed to lookup[^"]*)"|(Invalid(?:Certifi
 """Finds the reason for a failed connection in the details of obstore's error."""
 EXIT_POLL_S = 0.02
 EXIT_POLLS = 100
-KEY_OPTIONS = {
-    "s3": ("access_key_id", "secret_access_key"),
-    "az": ("account_name", "account_key"),
-    "gs": (None, "service_account_key"),
-}
-"""obstore's names for ``remote.storage.access.key`` and ``remote.storage.secret.key``."""
 
 
 class StoreError(KafkaStorageError):
@@ -141,6 +126,8 @@ def open_bucket(url: str, settings: Settings) -> Bucket:
         raise SettingError(f"an object store needs {the_extra('store')}") from None
     atexit.unregister(_await_obstore_threads)
     atexit.register(_await_obstore_threads)
+
+    report_overruled(url, settings)
     return _Obstore(url, settings)
 
 
@@ -295,7 +282,7 @@ class _Obstore:
             raise _kind_of(error)(without_secrets(str(error), self._secrets)) from None
 
     def _open(self) -> Any:
-        from obstore.store import LocalStore, from_url
+        from obstore.store import LocalStore
 
         if self._folder is not None:
             try:
@@ -304,42 +291,12 @@ class _Obstore:
                 raise ValueError(f"the folder {self._folder} can't be made: {error.strerror}") from None
             return LocalStore(self._folder, automatic_cleanup=False)
 
-        settings = self._settings
-        scheme = urlsplit(self._url).scheme
-        if scheme == "s3":
-            for name in HEADER_VARIABLES:
-                if not re.fullmatch(r"[!-~]*", os.environ.get(name, "")):
-                    raise ValueError(f"the variable {name} has a line ending, or another character that can't be sent")
-
-        endpoint = settings.remote_storage_endpoint
-        keys = zip(
-            KEY_OPTIONS[scheme], (settings.remote_storage_access_key, settings.remote_storage_secret_key), strict=True
-        )
-        config: Any = {name: key.text for name, key in keys if name and key}
-        if endpoint is not None:
-            config["base_url" if scheme == "gs" else "endpoint"] = endpoint.rstrip("/")
-        if settings.remote_storage_region is not None and scheme == "s3":
-            config["region"] = settings.remote_storage_region
-        if scheme == "s3":
-            config |= _s3_defaults(endpoint)
-        client: Any = {"connect_timeout": timedelta(seconds=5), "timeout": timedelta(days=1)}
-        if endpoint is not None and endpoint.startswith("http://"):
-            client["allow_http"] = True
-        return from_url(self._url, config=config, client_options=client, retry_config=RETRIES)
+        return open_cloud_store(self._url, self._settings)
 
     async def _sync(self, key: str) -> None:
         """Sync an object in a local folder, which obstore doesn't do."""
         if self._folder is not None:
             await self._thread.run(partial(_sync_up_to, os.path.dirname(self._folder), f"{self._folder}/{key}"))
-
-
-def _s3_defaults(endpoint: str | None) -> dict[str, str]:
-    """The options that differ from obstore's defaults. Its variables, such as AWS_CHECKSUM_ALGORITHM, still win."""
-    options = {"disable_bulk_delete": "true"}  # some stores lack that call, and objects are deleted one by one anyway
-    url = endpoint or next((value for name, value in os.environ.items() if name.startswith("AWS_ENDPOINT")), "")
-    if not url or ".amazonaws.com" in url:  # Object Lock demands a checksum, but not every other store accepts one
-        options["checksum_algorithm"] = "sha256"
-    return {name: value for name, value in options.items() if f"AWS_{name.upper()}" not in os.environ}
 
 
 def _time_for(size_bytes: int) -> float:

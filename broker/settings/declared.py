@@ -500,7 +500,7 @@ class LimitSettings:
         Integer(1, MAX_INT64),
         268_435_456,
         "The maximum number of bytes held in memory for all connections. Above this the node stops reading, and "
-        "disconnects clients that don't read their responses. The default shrinks to fit a container's memory limit.",
+        "disconnects clients that don't read their responses. The default shrinks to fit a cgroup's memory limit.",
     )
     max_incremental_fetch_session_cache_slots: int = kafkas(
         Integer(0), 1000, "The number of fetch sessions that are kept (KIP-227)."

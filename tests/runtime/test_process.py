@@ -102,9 +102,35 @@ print(new < 100, was_left, gone() is None, len(gc.get_objects()) < 100)
 def test_buffers_fit_the_memory_limit_of_a_container(
     limit: object, room_mb: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (tmp_path / "limit").write_text(f"{limit}\n")
-    monkeypatch.setattr("walrusmq.runtime.system.linux.MEMORY_LIMIT_FILES", (tmp_path / "missing", tmp_path / "limit"))
+    imitate_cgroups(tmp_path, monkeypatch, "0::/", {"memory.max": limit})
     assert process.room_for_buffers(256 << 20) == room_mb << 20
+
+
+@pytest.mark.parametrize(
+    ("own", "limits"),
+    [
+        ("0::/a.slice/w.service", {"a.slice/w.service/memory.max": 100, "a.slice/memory.max": "max"}),
+        ("0::/a.slice/w.service", {"a.slice/w.service/memory.max": 200, "a.slice/memory.max": 100}),
+        ("0::/a.slice/w.service", {"a.slice/other.service/memory.max": 50, "memory.max": 100}),
+        ("4:memory:/w\n0::/", {"memory/w/memory.limit_in_bytes": 100, "memory/memory.limit_in_bytes": 1 << 62}),
+        ("4:memory:/docker/0a1b", {"memory/memory.limit_in_bytes": 100}),
+    ],
+)
+@pytest.mark.linux("it has cgroups")
+def test_the_memory_limit_is_the_lowest_of_the_own_cgroup_and_those_above_it(
+    own: str, limits: dict[str, object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    imitate_cgroups(tmp_path, monkeypatch, own, limits)
+    assert process.system.memory_limit_bytes() == 100
+
+
+def imitate_cgroups(folder: Path, monkeypatch: pytest.MonkeyPatch, own: str, limits: dict[str, object]) -> None:
+    for name, text in {"own": own, **limits}.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(f"{text}\n")
+
+    monkeypatch.setattr("walrusmq.runtime.system.linux.OWN_CGROUPS_FILE", folder / "own")
+    monkeypatch.setattr("walrusmq.runtime.system.linux.CGROUPS_FOLDER", folder)
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")

@@ -35,7 +35,7 @@ MIN_BUFFERED_BYTES = 4 << 20
 
 
 def room_for_buffers(wanted_bytes: int) -> int:
-    """As much of ``wanted_bytes`` as this container can afford.
+    """As much of ``wanted_bytes`` as this container or service can afford.
 
     That is a third of its spare memory, because requests, responses and batches that wait for the disk may each take
     that much.

@@ -21,6 +21,7 @@ from support.processes.broker_process import BrokerProcess, StartBroker, free_po
 from support.waiting import PROCESS_PATIENCE_S, eventually, until
 
 from walrusmq.broker.object_store import bucket as buckets
+from walrusmq.broker.object_store import store_options
 from walrusmq.broker.object_store.bucket import ObjectMissing, StoreError, open_bucket
 from walrusmq.broker.settings import SettingError
 from walrusmq.broker.settings.topic_configs import describe
@@ -256,12 +257,13 @@ async def test_errors_name_their_cause(tmp_path: Path, monkeypatch: pytest.Monke
         await bucket.close()
         return str(raised.value)
 
-    monkeypatch.setitem(buckets.RETRIES, "max_retries", 0)
+    monkeypatch.setitem(store_options.RETRIES, "max_retries", 0)
     assert (await error_of(s3_settings(free_port()))).endswith("Connection refused")
     assert f"{__file__} can't be made" in await error_of({"remote.storage.url": f"file://{__file__}"})
     async with await asyncio.start_server(not_found, "127.0.0.1", 0) as server:
         given = s3_settings(server.sockets[0].getsockname()[1])
         assert "check the bucket and endpoint" in await error_of(given)
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", given["remote.storage.access.key"])
         monkeypatch.setenv("AWS_SESSION_TOKEN", "made-up\n")
         assert "AWS_SESSION_TOKEN has a line ending" in await error_of(given)
 

@@ -7,11 +7,10 @@ import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-import pytest
 from support.external.buckets import s3_settings
 from support.nodes.embedded import settings
 
-from walrusmq.broker.object_store.bucket import _s3_defaults, open_bucket
+from walrusmq.broker.object_store.bucket import open_bucket
 from walrusmq.certificates import make_certificates
 
 
@@ -44,11 +43,3 @@ async def test_a_store_with_a_private_ca_gets_checksums_and_plain_deletes(tmp_pa
             server.shutdown()
             await bucket.close()
     assert requests == [("PUT", "/records/cluster/one", True), ("DELETE", "/records/cluster/one", False)]
-
-
-def test_only_aws_itself_gets_checksums_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("os.environ", {})
-    assert _s3_defaults(None)["checksum_algorithm"] == "sha256"
-    assert "checksum_algorithm" not in _s3_defaults("http://127.0.0.1:8333")
-    monkeypatch.setattr("os.environ", {"AWS_ENDPOINT_URL": "http://127.0.0.1:8333", "AWS_DISABLE_BULK_DELETE": "0"})
-    assert _s3_defaults(None) == {}

@@ -40,8 +40,11 @@ MMAP_THRESHOLD_BYTES = 32 << 20
 #: Free memory at the heap's top that is kept rather than given back and faulted in again.
 TRIM_THRESHOLD_BYTES = 64 << 20
 
-#: A container's memory limit, with cgroups v2 and v1.
-MEMORY_LIMIT_FILES = ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes")
+#: This process's control groups: see cgroups(7).
+OWN_CGROUPS_FILE = "/proc/self/cgroup"
+CGROUPS_FOLDER = "/sys/fs/cgroup"
+#: The subfolder and the file of the memory limit, with cgroups v2 and v1. The keys are as in `OWN_CGROUPS_FILE`.
+MEMORY_LIMIT_FILES = {"": "memory.max", "memory": "memory.limit_in_bytes"}
 
 
 class Linux(Posix):
@@ -131,10 +134,11 @@ class Linux(Posix):
         return parents
 
     def memory_limit_bytes(self) -> int | None:
-        for path in MEMORY_LIMIT_FILES:
-            with contextlib.suppress(OSError, ValueError), open(path, "rb") as limit:  # no such file, or it says "max"
-                return int(limit.read())
-        return None
+        limits = []
+        for path in _list_memory_limit_files():
+            with contextlib.suppress(OSError, ValueError):  # no such file, or it says "max"
+                limits.append(int(path.read_bytes()))
+        return min(limits, default=None)
 
     def keep_freed_memory(self) -> bool:
         try:
@@ -153,3 +157,21 @@ class Linux(Posix):
         import ctypes
 
         ctypes.pythonapi.malloc_trim(ctypes.c_size_t(0))  # pythonapi finds any symbol of this process
+
+
+def _list_memory_limit_files() -> list[Path]:
+    """The files that may limit this process: in its own cgroup, as systemd's MemoryMax= does, and in those above it.
+
+    A container usually sees its own cgroup as the root.
+    """
+    groups = dict.fromkeys(MEMORY_LIMIT_FILES, "")
+    with contextlib.suppress(OSError):  # this system has no /proc
+        for line in os.fsdecode(Path(OWN_CGROUPS_FILE).read_bytes()).splitlines():
+            _, controllers, group = line.split(":", 2)
+            groups |= dict.fromkeys(controllers.split(","), group)
+
+    files = []
+    for controller, name in MEMORY_LIMIT_FILES.items():
+        own = Path(groups[controller].lstrip("/"))
+        files += [Path(CGROUPS_FOLDER, controller, folder, name) for folder in (own, *own.parents)]
+    return files
