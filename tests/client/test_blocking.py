@@ -133,9 +133,28 @@ def in_a_child(work):
 is_late = False
 {}
 """
+NO_THREADS_AT_EXIT = """
+import asyncio, socket, threading
+from walrusmq.runtime.resolver import resolve
+
+def refuse(thread):
+    raise RuntimeError("can't create new thread at interpreter shutdown")
+
+def look_up_again(producer):
+    threading.Thread.start = refuse
+    socket.getaddrinfo = lambda *_, **__: [(0, 0, 0, "", ("127.0.0.1", 0))]
+    print(asyncio.run_coroutine_threadsafe(resolve("broker.test"), producer._thread.loop).result())
+"""
+"""Early releases of Python 3.12 refuse in this way."""
 SITUATIONS = {
     "the program ends": ("", "unclosed()", "", 1),
     "a later exit hook sends": ("", "producer, is_late = unclosed(), True", "", 2),
+    "the end needs a lookup, and Python starts no more threads": (
+        NO_THREADS_AT_EXIT,
+        "is_late = True; producer = unclosed(); atexit.register(lambda: look_up_again(producer))",
+        "['127.0.0.1']",
+        2,
+    ),
     "a child process ends": ("", "in_a_child(unclosed)", "", 1),
     "a record fails at the end": ("", "unclosed().enqueue('no/slashes')", "records were lost", 1),
     "after a fork": (

@@ -26,6 +26,8 @@ Fields = tuple[int, bytes | None, bytes | None, bytes]
 """One record's timestamp in ms, key, value and packed headers."""
 FIELDS = 4
 NO_HEADERS = b"\0"
+MAX_UNPACKED_BYTES = 256 << 20
+"""Consumers unpack no more of a compressed batch, so producers refuse a larger one."""
 RECORD_OVERHEAD_BYTES = 24
 """The maximum size of a record, excluding its key, value and headers."""
 ONE_BYTE_NUMBERS = 64

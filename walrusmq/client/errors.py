@@ -216,6 +216,18 @@ _HINTS = {
     ErrorCode.INVALID_TRANSACTION_TIMEOUT: "transaction_timeout_ms is above the broker's transaction.max.timeout.ms",
     ErrorCode.UNRELEASED_INSTANCE_ID: "another member has this group_instance_id, or its session hasn't expired yet",
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "the broker's ACLs don't allow this",
+    ErrorCode.INVALID_SESSION_TIMEOUT: (
+        "it must lie between the broker's group.min.session.timeout.ms and group.max.session.timeout.ms"
+    ),
+    ErrorCode.OFFSET_METADATA_TOO_LARGE: "a commit's metadata is longer than the broker's offset.metadata.max.bytes",
+    ErrorCode.INVALID_COMMIT_OFFSET_SIZE: "the broker's max.groups.bytes is used up, or the commit is too large",
+    ErrorCode.INVALID_GROUP_ID: "a group's id has 1 to 255 characters",
+    ErrorCode.GROUP_MAX_SIZE_REACHED: (
+        "the broker's group.max.size, group.consumer.max.size, group.share.max.size or max.groups.bytes is reached"
+    ),
+    ErrorCode.SHARE_SESSION_LIMIT_REACHED: "the broker's group.share.max.share.sessions is reached",
+    ErrorCode.RECORD_LIST_TOO_LARGE: "send less at once, or raise the topic's segment.bytes",
+    ErrorCode.INVALID_TIMESTAMP: "see the topic's message.timestamp.before.max.ms and message.timestamp.after.max.ms",
 }
 """Advice for errors that the broker sends without a message."""
 

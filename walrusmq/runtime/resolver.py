@@ -6,10 +6,11 @@ import asyncio
 import ipaddress
 import os
 import socket
-import threading
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from typing import Any, TypeVar
+
+from walrusmq.runtime.daemon_threads import start_or_run
 
 LOOKUP_TIMEOUT_S = 12.0
 """glibc waits 5 s for each name server, so this lets a lookup get past two dead ones."""
@@ -71,7 +72,7 @@ def _join_or_start(ask: Callable[[str], T], host: str) -> Future[T]:
 
     answer.add_done_callback(lambda _: _running.pop(key))
     try:
-        threading.Thread(target=run, name="lookup", daemon=True).start()
+        start_or_run(run, "lookup")
     except RuntimeError as error:  # the process is out of threads
         answer.set_exception(OSError(f"can't look up {host}: {error}"))
     return answer

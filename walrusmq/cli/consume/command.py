@@ -155,7 +155,15 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
     is_flag=True,
     help="Also print the records of open and aborted transactions.",
 )
-@click.option("--json", "line", cls=Option, section=OUTPUT, flag_value=json_line, help="One JSON object per line.")
+@click.option(
+    "--json",
+    "line",
+    cls=Option,
+    section=OUTPUT,
+    flag_value=json_line,
+    type=click.UNPROCESSED,
+    help="One JSON object per line.",
+)
 @click.option(
     "--format",
     "template",

@@ -15,8 +15,9 @@ from walrusmq.client.admin.admin import Admin
 from walrusmq.client.consumer.fetch_session import LAST_VERSION_WITH_NAMES
 from walrusmq.client.consumer.fetcher import FETCH
 from walrusmq.client.consumer.isolation import Aborts
-from walrusmq.client.consumer.positions import MAX_UNPACKED_BYTES, PARTITION_BYTES, whole_batches
+from walrusmq.client.consumer.positions import PARTITION_BYTES, whole_batches
 from walrusmq.client.decoding import decode_records
+from walrusmq.client.encoding import MAX_UNPACKED_BYTES
 from walrusmq.client.errors import BrokerError, ClientError, Unreadable, check, the_one
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff

@@ -14,6 +14,7 @@ from struct import Struct
 from walrusmq.client.consumer.isolation import Aborts
 from walrusmq.client.consumer.uncommitted import Uncommitted
 from walrusmq.client.decoding import MAX_RUN, decode_records
+from walrusmq.client.encoding import MAX_UNPACKED_BYTES
 from walrusmq.client.errors import ClientError, Unreadable
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.records import Record
@@ -25,8 +26,6 @@ from walrusmq.protocol.records.record_bytes import unpack
 
 PARTITION_BYTES = 1 << 20
 """A partition isn't fetched while this much of it is unread."""
-MAX_UNPACKED_BYTES = 256 << 20
-"""The size limit for a compressed batch after decompression."""
 MAX_JOINED_BATCHES = 500
 MAX_JOINED_BYTES = 4 << 20
 """Limits on what `Position.hand_out` unpacks in one call, so that it doesn't hold up the event loop."""

@@ -61,6 +61,7 @@ WRONG_NAME = frozenset({62, 64})
 WRONG_TIME = frozenset({9, 10})
 """OpenSSL's codes for a certificate that isn't valid yet, or has expired."""
 CLIENT_CERTIFICATE = "it may expect a client certificate, or reject this one (ssl_context.load_cert_chain)"
+AT_A_LIMIT = "have too many connections (max.connections, max.connections.per.ip)"
 WAIT_FOR_OTHERS = frozenset({11, 14})
 """JoinGroup and SyncGroup are only answered when the other members have joined."""
 RENEW_AT = 0.8
@@ -227,10 +228,10 @@ class Connection(asyncio.BufferedProtocol):
                 raise
             message = (
                 "closed the connection at once: it may expect TLS (ssl_context=...), not be a port for clients, "
-                "or have just stopped"
+                f"have just stopped, or {AT_A_LIMIT}"
             )
             if has_tls:  # with TLS 1.3, a broker checks the client's certificate only after the handshake
-                message = f"closed the connection after the TLS handshake: {CLIENT_CERTIFICATE}"
+                message = f"closed the connection after the TLS handshake: {CLIENT_CERTIFICATE}, or {AT_A_LIMIT}"
             raise ConnectError(ConnectError.TLS, self.address, message) from None
         self._versions = {api.api_key: (api.min_version, api.max_version) for api in response.api_keys}
         self.features = {feature.name: feature.max_version_level for feature in response.finalized_features}
@@ -350,10 +351,29 @@ class Connection(asyncio.BufferedProtocol):
 
         if expects_response:
             self._unanswered.append(request)
+        elif self._transport.get_extra_info("sslcontext") is not None:
+            self._confirm(request)
         elif self._is_congested:
             self._unwritten.append(request)
         else:
             request.answer.set_result(None)
+
+    def _confirm(self, request: InFlightRequest) -> None:
+        """Complete a request without a response once the broker has answered a later one.
+
+        A TLS transport doesn't tell when its bytes have left the process: the transport below it has its own buffer.
+        """
+
+        def complete(later: asyncio.Future[Any]) -> None:
+            if request.answer.done():  # the caller has given up
+                return
+            if (error := later.exception()) is not None:
+                request.answer.set_exception(error)
+            else:
+                request.answer.set_result(None)
+
+        later = self.send(MetadataRequest(topics=[]), request.timeout_s, limit_s=request.limit_s)
+        later.add_done_callback(complete)
 
     def probe(self, timeout_s: float) -> None:
         """Send a request that has no effect, so that the connection times out if it is dead."""

@@ -11,6 +11,7 @@ import asyncio
 from collections import Counter
 from itertools import islice
 
+from walrusmq.client.encoding import MAX_UNPACKED_BYTES
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout, counted
 from walrusmq.client.network.background_jobs import guarded
 from walrusmq.client.network.backoff import FIRST_BACKOFF_S, LAST_BACKOFF_S
@@ -225,6 +226,9 @@ class Sender:
             batch = self._accumulator.pop_batch(queue)
             if batch.deadline <= now:
                 self._fail(batch, batch.problem or self._too_late(f"the leader of {queue} didn't take the records"))
+            elif batch.size_bytes > MAX_UNPACKED_BYTES and self._codec is not Codec.NONE:
+                why = f"it has over {MAX_UNPACKED_BYTES >> 20} MiB before compression, which consumers can't unpack"
+                self._refuse(batch, BrokerError(ErrorCode.MESSAGE_TOO_LARGE, f"a record for {queue}", why), {})
             else:
                 requests.setdefault(connection, []).append(batch)
         for connection, batches in requests.items():

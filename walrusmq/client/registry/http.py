@@ -18,6 +18,7 @@ from urllib.parse import quote, unquote, urlsplit
 from walrusmq.client.errors import ClientError, check_positive
 from walrusmq.client.network.failed_paths import FailedPaths
 from walrusmq.runtime.address import address_text
+from walrusmq.runtime.daemon_threads import is_exiting
 from walrusmq.runtime.dialing import dial_blocking, most_telling
 from walrusmq.runtime.resolver import resolve_blocking
 
@@ -153,7 +154,11 @@ class RegistryHttp:
             is_late = threading.Event()
             timer = threading.Timer(self._timeout_s, _cut_off, (connection.sock, is_late))
             timer.daemon = True
-            timer.start()
+            try:
+                timer.start()
+            except RuntimeError:
+                if not is_exiting():  # at exit, there may be no new threads, so the socket's timeout has to do
+                    raise
 
             try:
                 connection.request(request.method, endpoint.prefix + request.path, request.content, headers)

@@ -11,8 +11,8 @@ from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
 
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
-from walrusmq.client.consumer.positions import MAX_UNPACKED_BYTES
 from walrusmq.client.decoding import decode_records
+from walrusmq.client.encoding import MAX_UNPACKED_BYTES
 from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.connection import Connection

@@ -14,6 +14,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from walrusmq.client.errors import FORKED, ClientError, Closed
+from walrusmq.runtime.daemon_threads import start_or_run
 from walrusmq.runtime.loop_thread import LoopThread
 
 WIND_DOWN_S = 5.0
@@ -26,7 +27,7 @@ R = TypeVar("R")
 
 
 class ThreadPerJob(ThreadPoolExecutor):
-    """An executor for DNS lookups and rebalance callbacks, which starts a thread for each job.
+    """An executor for requests to a registry and for rebalance callbacks, which starts a thread for each job.
 
     A real pool refuses work once the program is exiting, but clients still need to flush and close then.
     """
@@ -41,10 +42,7 @@ class ThreadPerJob(ThreadPoolExecutor):
             except BaseException as error:
                 future.set_exception(error)
 
-        try:
-            threading.Thread(target=run, name="walrusmq job", daemon=True).start()
-        except RuntimeError:  # some versions of Python start no threads in an exit hook
-            run()
+        start_or_run(run, "walrusmq job")
         return future
 
 
