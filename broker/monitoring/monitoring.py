@@ -222,6 +222,7 @@ class Monitoring:
             object_store=self._object_store,
             groups=self._coordinator(),
             transactions=self._transactions(),
+            listeners=self._listeners(),
         )
         return own_health(subject)
 
@@ -234,8 +235,10 @@ class Monitoring:
         """Answer a DescribeClients request for this node."""
         from walrusmq.broker.monitoring.clients import Clients
 
-        listeners = [self._listener, *filter(None, [self._gateway()])]
-        return await Clients(self._services, listeners, self._coordinator(), self.load).describe(request)
+        return await Clients(self._services, self._listeners(), self._coordinator(), self.load).describe(request)
+
+    def _listeners(self) -> list[Listener]:
+        return [self._listener, *filter(None, [self._gateway()])]
 
     def _client_handlers(self) -> dict[type, PeerHandler]:
         from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest

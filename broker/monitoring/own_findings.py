@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata.feature_levels import highest_level
 from walrusmq.broker.server.encryption import EXPIRY_WARNING_S, Encryption
 from walrusmq.findings.finding import Finding, to_wire, warning
-from walrusmq.findings.wording import roughly
+from walrusmq.findings.wording import count, roughly
 from walrusmq.protocol.messages.internal.describe_activity import NodeHealth
 
 if TYPE_CHECKING:
@@ -23,9 +23,11 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.object_store.assembly import ObjectStore
     from walrusmq.broker.partition_services import PartitionServices
+    from walrusmq.broker.server.listener import Listener
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
 
 MAX_STALE_PARTITIONS = 5
+MAX_REFUSED_CLIENTS = 5
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,6 +41,7 @@ class Subject:
     object_store: ObjectStore | None
     groups: GroupCoordinator | None
     transactions: TransactionCoordinator | None
+    listeners: list[Listener]
 
 
 def certificates(node: Subject) -> Iterator[Finding]:
@@ -105,12 +108,28 @@ def stale_partitions(node: Subject) -> Iterator[Finding]:
         )
 
 
+def refused_clients(node: Subject) -> Iterator[Finding]:
+    """Report the clients that can't get in. Those with the most attempts come first."""
+    refused = [client for port in node.listeners for client in port.refused.find_lasting(port.clock.monotonic())]
+    for logins in {listener.logins for listener in node.listeners if listener.logins is not None}:
+        refused += logins.refused.find_lasting(time.perf_counter())
+
+    refused.sort(key=lambda client: (client.attempts, -client.count))
+    for client in refused[:MAX_REFUSED_CLIENTS]:
+        what = f"node {node.node_id} refuses a client at {client.host} ({count(client.count, 'time')}): {client.why}"
+        yield warning(what, "correct that client. This warning ends five minutes after its last attempt")
+
+    if others := refused[MAX_REFUSED_CLIENTS:]:
+        yield warning(f"node {node.node_id} refuses {count(len(others), 'more client')}", "its log names them")
+
+
 CHECKS: tuple[Callable[[Subject], Iterator[Finding]], ...] = (
     certificates,
     clock_jump,
     held_back_level,
     data_folder,
     stale_partitions,
+    refused_clients,
 )
 
 

@@ -18,6 +18,9 @@ from walrusmq.runtime.tls import channel_binding
 from walrusmq.runtime.vicinity import Vicinity, locate_client
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, sender_id
 
+LINGER_S = 0.5
+"""kafka-python drops the bytes that it reads together with the end of the stream, such as why its login has failed."""
+
 logger = logging.getLogger("walrusmq.connection")
 
 
@@ -37,6 +40,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         "is_closing",
         "is_from_gateway",
         "is_librdkafka",
+        "linger_s",
         "listener_name",
         "local_host",
         "local_port",
@@ -89,6 +93,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         #: Whether no further request is handled: the connection is closed, or will be once earlier answers are sent.
         self._is_ending = False
         self._is_reading = True
+        self.linger_s = LINGER_S
 
     def _attach(self, transport: asyncio.Transport) -> None:
         self._transport = transport
@@ -141,6 +146,15 @@ class ClientSocket(asyncio.BufferedProtocol):
             self.is_closing = self._is_ending = True
             if self._transport is not None:
                 self._transport.close()
+
+    def close_after_pause(self) -> None:
+        """Like `close`, but the end of the stream follows the last answer only after ``linger_s``."""
+        if self.is_closing:
+            return
+
+        self.is_closing = self._is_ending = True
+        if self._transport is not None:
+            asyncio.get_running_loop().call_later(self.linger_s, self._transport.close)
 
     def report(self, what: str) -> None:
         """Log that the client asked for something that isn't supported. The number of such lines is limited."""

@@ -27,6 +27,7 @@ from walrusmq.broker.server.client_activity import OneRecordConnection
 from walrusmq.broker.server.client_socket import ClientSocket
 from walrusmq.broker.server.handling import PRODUCE_KEY, FastPath, RequestContext
 from walrusmq.broker.server.ports import Port
+from walrusmq.broker.server.refused_clients import RefusedClients
 from walrusmq.broker.server.request_memory import (
     FIRST_BUFFER_BYTES,
     LARGEST_POOLED_BYTES,
@@ -40,7 +41,7 @@ from walrusmq.broker.server.response_writer import ResponseWriter, Slot
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.foreign import foreign_protocol
 from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.log_budget import LogBudget, LogInterval
 from walrusmq.runtime.sockets import set_low_water
 from walrusmq.runtime.system import system
 
@@ -88,6 +89,8 @@ class ConnectionOwner(Protocol):
     metrics: Metrics
     memory: RequestMemory
     closing_lines: LogBudget
+    outdated_lines: LogInterval
+    refused: RefusedClients
 
     def opened(self, connection: Connection) -> None: ...
     def closed(self, connection: Connection) -> None: ...
@@ -217,6 +220,7 @@ class Connection(ClientSocket):
                 self.principal = self.port.principal_of(transport)
             except ValueError as error:
                 self._metrics.count_refusal("tls")
+                self._listener.refused.add(self.peer_host, str(error), self.opened_at)
                 self.cut_off(str(error))
 
     def admit(self, principal: str) -> None:
@@ -599,7 +603,18 @@ class Connection(ClientSocket):
         """Log ``why`` this request can't be served, and close the connection without a response."""
         self._log_close(logging.WARNING, "closed", why)
         self._metrics.count_refusal("bad_request")
+        self._listener.refused.add(self.client_host, why, self._clock.monotonic())
         self.close_in_order(slot)
+
+    def refuse_version(self, why: str) -> None:
+        """Like `refuse`, for a request's version. One is enough for a warning, since some clients hide the failure."""
+        now_s = self._clock.monotonic()
+        if self._listener.outdated_lines.admit(now_s, (self.client_host, why)):
+            self._log_close(logging.WARNING, "closed", why)
+
+        self._metrics.count_refusal("bad_request")
+        self._listener.refused.add(self.client_host, why, now_s, attempts=1)
+        self.close_in_order(None)
 
     def cut_off(self, why: str) -> None:
         """Close the connection at once, to protect other clients, and log ``why``."""

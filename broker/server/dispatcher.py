@@ -42,6 +42,10 @@ from walrusmq.runtime.log_budget import shortened
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deferred
 
+VERSION_SETTINGS = "api_version in kafka-python, api.version.request in librdkafka, Version in sarama"
+OUTDATED_ADVICE = f"update the client, and remove its setting for the broker's version ({VERSION_SETTINGS})"
+TOO_NEW_ADVICE = f"remove the client's setting for the broker's version ({VERSION_SETTINGS})"
+
 logger = logging.getLogger("walrusmq.dispatcher")
 
 #: How every request begins: API key and version together, correlation id, length of the client id.
@@ -275,10 +279,9 @@ class Dispatcher:
             if api_key == API_VERSIONS_KEY:
                 self._answer_unknown_version(connection, correlation_id)
             else:
-                connection.refuse(
-                    f"{api.name} v{version} isn't served here, only v{api.min_version} to v{api.max_version}: update "
-                    "the client, and remove its setting for the broker's version if it has one"
-                )
+                served = f"v{api.min_version} to v{api.max_version}"
+                advice = OUTDATED_ADVICE if version < api.min_version else TOO_NEW_ADVICE
+                connection.refuse_version(f"{api.name} v{version} isn't served here, only {served}: {advice}")
             return None
 
         key = api_key << 16 | version

@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.server.client_activity import OneRecordConnection
 from walrusmq.broker.server.connection import Connection, RequestReceiver
 from walrusmq.broker.server.ports import Port
+from walrusmq.broker.server.refused_clients import RefusedClients
 from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemory
 from walrusmq.metrics.counters import Metrics
 from walrusmq.runtime.awake_clock import AwakeClock
 from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.log_budget import LogBudget, LogInterval
 from walrusmq.runtime.sockets import has_closed
 from walrusmq.runtime.tasks import aligned_delay_s, end_task
 from walrusmq.runtime.time_slicer import FIRST_S, TimeSlicer
@@ -53,6 +54,8 @@ TURN_S = 0.01
 READS_PER_CHECK = 32
 #: How often connections are searched for idle ones that could make room for new ones.
 IDLE_SEARCH_S = 0.1
+#: An outdated client retries ten times a second. Its line is repeated only this often.
+OUTDATED_LINE_S = 10.0
 #: The rate limit for log lines about connections that exceed a limit or are closed for another reason.
 REFUSAL_LINES_PER_S = 1
 CLOSING_LINES_PER_S = 20
@@ -124,6 +127,8 @@ class Listener:
 
         self._refusal_lines = LogBudget(REFUSAL_LINES_PER_S)
         self.closing_lines = LogBudget(CLOSING_LINES_PER_S)
+        self.refused = RefusedClients()
+        self.outdated_lines = LogInterval(OUTDATED_LINE_S)
 
     def change_limits(self, limits: ConnectionLimits) -> None:
         """Apply new limits."""
@@ -166,6 +171,9 @@ class Listener:
 
     def _handshake_failed(self, peer: str, why: str) -> None:
         self.metrics.count_refusal("tls")
+        host = peer.rpartition(":")[0].strip("[]")
+        self.refused.add(host, why, self.clock.monotonic())
+
         more = self._refusal_lines.admit(self.clock.monotonic())
         if more is not None:
             logger.warning("refused the connection from %s: %s%s", peer, why, more)
@@ -196,6 +204,7 @@ class Listener:
         await end_task(self._idle_task)
 
         for connection in list(self.connections):
+            connection.linger_s = 0  # a shutdown doesn't wait for that
             connection.close_in_order(None)
         self._is_empty.clear()
         if self.connections:
@@ -367,6 +376,7 @@ class Listener:
 
     def _reject(self, connection: Connection, reason: str, reported: str) -> None:
         self.metrics.count_refusal(reason)
+        self.refused.add(connection.peer_host, reported, self.clock.monotonic())
         more = self._refusal_lines.admit(self.clock.monotonic())
         if more is not None:
             logger.warning("refused the connection from %s: %s%s", connection.peer, reported, more)

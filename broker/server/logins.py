@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 from walrusmq.broker.server.login_rules import KnownUsers, LoginRules
 from walrusmq.broker.server.mechanisms import OAUTHBEARER, PLAIN, Refused, ScramExchange
+from walrusmq.broker.server.refused_clients import RefusedClients
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.errors import SaslAuthenticationFailed
 from walrusmq.protocol.scram import Credential, ScramMechanism
@@ -113,6 +114,7 @@ class Logins:
         self._recognized: dict[str, tuple[Credential, bytes]] = {}
         self._recognizing_key = secrets.token_bytes(32)
         self._lines = LogBudget(LINES_PER_S)
+        self.refused = RefusedClients()
         #: By user: the one kind of credential that has just been changed, and the timer that warns about the other
         #: kind.
         self._half_changed: dict[str, tuple[int, asyncio.TimerHandle]] = {}
@@ -192,6 +194,7 @@ class Logins:
     def report_failure(self, mechanism: str, host: str, why: str) -> None:
         """Count and log a failed login. ``mechanism`` is one of a fixed set of words."""
         self.metrics.failed_logins[mechanism,] += 1
+        self.refused.add(host, f"its login failed ({mechanism}): {why}", perf_counter())
         self.log(f"a login from {host} failed ({mechanism}): {why}")
 
     def log(self, line: str) -> None:

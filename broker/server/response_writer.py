@@ -54,6 +54,10 @@ class Client(Protocol):
         """Close the connection once everything handed to the socket has been sent."""
         ...
 
+    def close_after_pause(self) -> None:
+        """Like `close`, but first give the client time to read the last answer."""
+        ...
+
     def abort(self) -> None:
         """Close the connection at once."""
         ...
@@ -222,8 +226,7 @@ class ResponseWriter:
         while slots and slots[0].is_ready:
             slot = slots.popleft()
             if slot.closes:
-                self.flush()
-                self._client.close()
+                self._close_behind_answers()
                 return
             self.unanswered_bytes -= slot.request_bytes
             self.parts.extend(slot.parts)
@@ -233,6 +236,15 @@ class ResponseWriter:
         self._client.answered()
         if self.traces is not None:
             self.traces.mark_sent()
+
+    def _close_behind_answers(self) -> None:
+        has_answers = bool(self.parts)
+        self.flush()
+
+        if has_answers:
+            self._client.close_after_pause()
+        else:
+            self._client.close()
 
     def flush(self) -> None:
         """Send what is ready, as far as the socket takes it."""

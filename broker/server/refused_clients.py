@@ -1,0 +1,53 @@
+"""Remembers the clients that a node has lately refused, so that ``walrusmq doctor`` can name them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+MAX_CLIENTS = 100
+"""Beyond this number, the client that was refused longest ago is forgotten."""
+MAX_REASON_LENGTH = 500
+REMEMBERED_S = 300.0
+"""A client is forgotten this long after its last refusal."""
+USUAL_ATTEMPTS = 3
+"""A mistyped password or a stray probe isn't worth a warning. A client that can't get in keeps trying."""
+
+
+@dataclass(slots=True)
+class RefusedClient:
+    """The refusals of one host for one reason."""
+
+    host: str
+    why: str
+    """The reason, with advice if there is any."""
+    attempts: int
+    """It is reported from this many refusals on."""
+    count: int = 0
+    last_s: float = 0.0
+
+
+class RefusedClients:
+    """The recent refusals. All times are monotonic."""
+
+    def __init__(self) -> None:
+        self._clients: dict[tuple[str, str], RefusedClient] = {}
+        """By host and reason. The one that was refused longest ago comes first."""
+
+    def add(self, host: str, why: str, now_s: float, *, attempts: int = USUAL_ATTEMPTS) -> None:
+        """Count a refusal."""
+        key = host, why[:MAX_REASON_LENGTH]
+        client = self._clients.pop(key, None)
+        if client is None or now_s - client.last_s > REMEMBERED_S:
+            client = RefusedClient(*key, attempts)
+
+        client.count += 1
+        client.last_s = now_s
+
+        self._clients[key] = client
+        if len(self._clients) > MAX_CLIENTS:
+            del self._clients[next(iter(self._clients))]
+
+    def find_lasting(self, now_s: float) -> list[RefusedClient]:
+        """The clients that seem unable to get in."""
+        recent = (client for client in self._clients.values() if now_s - client.last_s <= REMEMBERED_S)
+        return [client for client in recent if client.count >= client.attempts]
