@@ -223,6 +223,7 @@ class Node:
             store=self.store,
             disk=self.disk,
             led=self.led,
+            followed=lambda: partitions.replication.followed,
             appends=self.store.appends,
             deadlines=self.deadlines,
             slicer=self.slicer,

@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.replication.assembly import ReplicationServices
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.log.partition_folder import PartitionFolder
+    from walrusmq.segments.reads.readable_partition import ReadablePartition
     from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.node")
@@ -178,7 +179,7 @@ class PartitionServices:
         is_advancing = followers.are_advancing() and not self._parts.disk.fault
         return not (has_pending_batches and is_advancing)
 
-    def _nearest_holders(self, partition: Partition, segment: SealedSegment) -> list[int]:
+    def _nearest_holders(self, partition: ReadablePartition, segment: SealedSegment) -> list[int]:
         return nearest_first(
             self._parts.image, self._parts.me.node_id, segment.holders, turn=partition.index + segment.id
         )

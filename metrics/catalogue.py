@@ -206,6 +206,12 @@ ENTRIES_APPENDED = Metric(
 BYTES_APPENDED = Metric(
     "walrus_bytes_appended_total", Kind.COUNTER, "Bytes of batches appended to the segments that this node leads."
 )
+BYTES_FETCHED = Metric(
+    "walrus_bytes_fetched_total",
+    Kind.COUNTER,
+    "Bytes of batches that consumers have fetched from this node, by their rack: same, other, or unknown.",
+    ("rack",),
+)
 FORWARDED = Metric(
     "walrus_forwarded_total",
     Kind.COUNTER,

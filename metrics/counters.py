@@ -35,6 +35,7 @@ ROLLOVER_REASONS = (
     "reassigned",
 )
 LEASE_KINDS = ("granted", "revoked", "expired")
+RACK_KINDS = ("same", "other", "unknown")
 
 PRODUCE_KEY = 0
 
@@ -129,6 +130,9 @@ class Metrics:
     lease_transitions: dict[str, int] = field(default_factory=dict)
     """Leases granted, revoked and expired; use ``count_leases``."""
 
+    bytes_fetched: dict[str, int] = field(default_factory=lambda: dict.fromkeys(RACK_KINDS, 0))
+    """The bytes of fetched batches, by where the consumer is."""
+
     logins: dict[LabelValues, int] = _value_of(catalogue.LOGINS)
     failed_logins: dict[LabelValues, int] = _value_of(catalogue.FAILED_LOGINS)
 
@@ -148,6 +152,7 @@ class Metrics:
             catalogue.REQUESTS: self._requests_by_api,
             catalogue.REQUEST_ERRORS: self._errors_by_api,
             catalogue.CONNECTIONS_REFUSED: lambda: by_one_label(self.connections_refused),
+            catalogue.BYTES_FETCHED: lambda: by_one_label(self.bytes_fetched),
             catalogue.ROLLOVERS: lambda: by_one_label(dict.fromkeys(ROLLOVER_REASONS, 0) | self.rollovers),
             catalogue.LEASE_TRANSITIONS: lambda: by_one_label(dict.fromkeys(LEASE_KINDS, 0) | self.lease_transitions),
         }

@@ -16,6 +16,7 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.folders import PartitionFolders
+from walrusmq.segments.follower.followed_partition import FollowedPartition
 from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.follower.follower_logs import FollowerLogs
 from walrusmq.segments.follower.offers import Offers
@@ -238,6 +239,26 @@ class SegmentStore:
         """Create this node's replica of a new segment. The node must not have restarted since the segment opened."""
         return self.followed.begin(key, segment, self.opener.stored_replica(topic, key, (), segment), config)
 
+    def open_followed(
+        self,
+        topic: str,
+        key: PartitionKey,
+        config: LogConfig,
+        sealed: Sequence[SealedSegment],
+        segment: OpenSegment,
+        log_start_offset: int,
+    ) -> FollowedPartition:
+        """Open a partition for the consumers of a follower, without touching any file. The caller closes it."""
+        folder = self.folder_of(topic, *key)
+        return FollowedPartition(
+            resources=self.resources,
+            config=config,
+            chain=Chain(sealed, partial(self.resources.make_sealed_log, folder), self.holds),
+            empty_log=self.resources.make_log(folder, segment),
+            log_start_offset=log_start_offset,
+            verify=partial(self.verify_replica, key, segment.id),
+        )
+
     async def recover_replica(
         self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment, config: LogConfig
     ) -> FollowerLog:
@@ -254,7 +275,7 @@ class SegmentStore:
         return follower
 
     def verify_replica(self, key: PartitionKey, segment_id: int) -> None:
-        """Verify this node's replica of a replicated open segment, because another node got bad bytes from it."""
+        """Verify this node's replica of a replicated open segment, because a reader got bad bytes from it."""
         replica = self._partitions.get(key) or self.followed.get(key)
         if replica is not None and replica.log.segment.id == segment_id and replica.log.segment.is_replicated:
             self.followed.verify(key, replica.log)

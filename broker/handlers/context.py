@@ -42,6 +42,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.groups.share_store import ShareStore
     from walrusmq.broker.handlers.records.fetch_progress import FetchProgress
     from walrusmq.broker.handlers.records.forwarded_rate import ForwardedRate
+    from walrusmq.broker.handlers.records.referrals import Referrals
+    from walrusmq.broker.replication.followed_partitions import FollowedPartitions
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.handling import EncodedResponse, FastPath
     from walrusmq.broker.server.logins import Logins
@@ -141,6 +143,8 @@ class Services:
     store: SegmentStore
     disk: DiskHealth
     led: LedPartitions
+    followed: Callable[[], FollowedPartitions]
+    """Returns the partitions that consumers read on this follower. Only a node of a cluster may call it."""
     appends: AppendQueue
     deadlines: Deadlines
     cluster: Cluster
@@ -254,6 +258,8 @@ class Context:
     """Detects a stuck consumer. None until a fetch has returned records."""
     forwarded_rate: ForwardedRate | None = None
     """How fast records are forwarded for this client. None until any have been forwarded."""
+    referrals: Referrals | None = None
+    """Where this consumer was told to read. None until it has been referred to another node."""
     access: Access = field(init=False)
     """The client's permissions."""
     is_gateway: ClassVar[bool] = False

@@ -8,8 +8,9 @@ Every fetch goes through the same steps, with or without a session:
 4. Respond (``records/fetch_responses.py``). If a partition has moved and the client wouldn't follow it, forward the
    request to the leaders instead (``records/stale_clients.py``).
 
-Versions 4 to 18 are served. Version 7 adds sessions (KIP-227), 9 the leader epoch (KIP-320), 12 the detection of
-diverged logs (KIP-595), 13 topic ids (KIP-516), and 16 the address of a new leader (KIP-951).
+Versions 4 to 18 are served. Version 7 adds sessions (KIP-227), 9 the leader epoch (KIP-320), 11 the consumer's rack
+(KIP-392, ``records/rack_reads.py``), 12 the detection of diverged logs (KIP-595), 13 topic ids (KIP-516), and 16 the
+address of a new leader (KIP-951).
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ from walrusmq.protocol.messages.fetch import (
 )
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.runtime.waits import Deferred
-from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.reads.readable_partition import ReadablePartition
 
 #: The longest that a fetch waits, whatever the client asks for.
 MAX_WAIT_MS = 300_000
@@ -258,7 +259,7 @@ class Fetch:
             self._timer.cancel()
             self._timer = loop.call_at(ends_s, self.end)
 
-    def _partition_changed(self, wanted: WantedPartition, partition: Partition) -> None:
+    def _partition_changed(self, wanted: WantedPartition, partition: ReadablePartition) -> None:
         """This runs on the append path, so it only counts, and leaves the reading to a later callback."""
         assert self._reader is not None, "only an attached fetch hears of changes"
         if not self._is_woken and self._reader.may_have_enough(wanted, partition):

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
     from walrusmq.runtime.files import Buffer
-    from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.reads.readable_partition import ReadablePartition
     from walrusmq.segments.resources import StoreResources
     from walrusmq.segments.segment import SealedSegment
 
@@ -73,7 +73,7 @@ class StoredReads:
             await work.end()
 
     def read(
-        self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
+        self, partition: ReadablePartition, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
     ) -> FileRegion | bytes | None:
         """See `RemoteReader.read`."""
         table = self._downloads.known_table(segment)
@@ -117,7 +117,7 @@ class StoredReads:
         return None
 
     async def first_since(
-        self, partition: Partition, segment: SealedSegment, timestamp: int, start_offset: int
+        self, partition: ReadablePartition, segment: SealedSegment, timestamp: int, start_offset: int
     ) -> tuple[int, int] | None:
         """See `RemoteReader.first_since`."""
         shared = self._shared
@@ -141,13 +141,13 @@ class StoredReads:
             raise
         return None
 
-    async def written_ms(self, partition: Partition, segment: SealedSegment) -> int:
+    async def written_ms(self, partition: ReadablePartition, segment: SealedSegment) -> int:
         """See `RemoteReader.written_ms`."""
         return await self._downloads.written_ms(segment)
 
     def _cut(
         self,
-        partition: Partition,
+        partition: ReadablePartition,
         segment: SealedSegment,
         table: Table,
         number: int,
@@ -257,7 +257,9 @@ class StoredReads:
         else:
             self._health.worked(CACHING)
 
-    def _read_ahead(self, partition: Partition, segment: SealedSegment, table: Table, number: int, so_far: int) -> None:
+    def _read_ahead(
+        self, partition: ReadablePartition, segment: SealedSegment, table: Table, number: int, so_far: int
+    ) -> None:
         """Prefetch what follows a block, at its first read. The distance doubles each time, up to `MAX_AHEAD_BYTES`."""
         ahead = min(max(2 * so_far, BLOCK_BYTES), MAX_AHEAD_BYTES)
         left = self._prefetch(segment, table, number + 1, ahead, ahead)

@@ -12,7 +12,7 @@ from collections.abc import Hashable
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.reads.readable_partition import ReadablePartition
 
 MAX_KEPT_BYTES = 1 << 25
 """The limit on chunks that are kept or on their way, not counting the largest. Prefetches get only half of it."""
@@ -44,7 +44,7 @@ class FetchedChunks:
         self._reserved_bytes = 0
         self._owed_chunks: Counter[tuple[int, ...]] = Counter()
         """How many chunks are on their way from each set of holders."""
-        self._waiting: dict[Partition, None] = {}
+        self._waiting: dict[ReadablePartition, None] = {}
         """The partitions with a read that has found no room."""
         self._check: asyncio.TimerHandle | None = None
         self._has_refused = False
@@ -69,7 +69,7 @@ class FetchedChunks:
         """Whether there is room for a chunk that nobody has asked for yet."""
         return self._kept_bytes + self._reserved_bytes + size_bytes <= MAX_KEPT_BYTES // 2
 
-    def admits(self, partition: Partition, holders: tuple[int, ...]) -> bool:
+    def admits(self, partition: ReadablePartition, holders: tuple[int, ...]) -> bool:
         """Whether there is room for a chunk that a consumer waits for. If not, the partition is notified later."""
         reserved_bytes = self._reserved_bytes
         if holders not in self._owed_chunks:

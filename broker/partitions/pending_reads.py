@@ -18,7 +18,7 @@ from walrusmq.segments.leader.partition_reads import read_records
 
 if TYPE_CHECKING:
     from walrusmq.protocol.frames import FileRegion
-    from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.reads.readable_partition import ReadablePartition
 
 Key = TypeVar("Key", bound=Hashable)
 
@@ -37,8 +37,8 @@ class PendingReads(Generic[Key]):
     """
 
     def __init__(self, logger: logging.Logger) -> None:
-        self._waiting: dict[Key, set[Partition]] = {}
-        self._unfinished: Counter[Partition] = Counter()
+        self._waiting: dict[Key, set[ReadablePartition]] = {}
+        self._unfinished: Counter[ReadablePartition] = Counter()
         self._errors: dict[Key, str] = {}
         self._tasks = Tasks(logger)
 
@@ -56,7 +56,7 @@ class PendingReads(Generic[Key]):
         """Why this key's read has failed, if that was within `RETRY_S`."""
         return self._errors.get(key)
 
-    def begin(self, partition: Partition, key: Key, load: Callable[[], Awaitable[None]]) -> bool:
+    def begin(self, partition: ReadablePartition, key: Key, load: Callable[[], Awaitable[None]]) -> bool:
         """Start a read or join it, unless it has just failed or the partition is at its limit.
 
         ``load`` puts the records where the reader will find them, or raises KafkaStorageError. Returns whether it runs.
@@ -70,7 +70,7 @@ class PendingReads(Generic[Key]):
             return True
         return False
 
-    async def _read(self, reader: Partition, key: Key, load: Callable[[], Awaitable[None]]) -> None:
+    async def _read(self, reader: ReadablePartition, key: Key, load: Callable[[], Awaitable[None]]) -> None:
         try:
             await load()
         except KafkaStorageError as error:
@@ -86,7 +86,7 @@ class PendingReads(Generic[Key]):
             partition.notify()
 
 
-async def read_when_ready(partition: Partition, offset: int, max_bytes: int) -> FileRegion | bytes | None:
+async def read_when_ready(partition: ReadablePartition, offset: int, max_bytes: int) -> FileRegion | bytes | None:
     """Like `read_records`, but wait for at least one batch. None if the partition goes away meanwhile.
 
     The caller limits the time.
@@ -98,11 +98,11 @@ async def read_when_ready(partition: Partition, offset: int, max_bytes: int) -> 
     return None
 
 
-async def wait_for_change(partition: Partition) -> None:
+async def wait_for_change(partition: ReadablePartition) -> None:
     """Wait until a read that has found nothing is worth another try."""
     changed = asyncio.Event()
 
-    def wake(_: Partition) -> None:
+    def wake(_: ReadablePartition) -> None:
         changed.set()
 
     partition.watch(wake)

@@ -1,4 +1,4 @@
-"""Reads of sealed segments that other nodes hold, for the partitions that this node leads.
+"""Reads of sealed segments that other nodes hold, for the partitions that this node serves.
 
 Leadership moves from segment to segment, so a leader often lacks older segments. It asks a *holder*, which is a node
 with a replica. Whenever a consumer gets a chunk, the next is prefetched if it fits. An uploaded segment is read from
@@ -19,10 +19,10 @@ from walrusmq.broker.partitions.pending_reads import PendingReads
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
-from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import small_segments_after
 from walrusmq.segments.log.verification import KEEP_FOR_CONSUMER_S
 from walrusmq.segments.reads.committed_reads import RecordsWithAborts
+from walrusmq.segments.reads.readable_partition import ReadablePartition
 from walrusmq.segments.segment import Abort, SealedSegment
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ class RemoteReads:
         self,
         call_peer: CallPeer,
         is_live: Callable[[int], bool] = lambda node_id: True,
-        nearest_first: Callable[[Partition, SealedSegment], Sequence[int]] = lambda _, segment: segment.holders,
+        nearest_first: Callable[[ReadablePartition, SealedSegment], Sequence[int]] = lambda _, segment: segment.holders,
     ) -> None:
         self._is_live = is_live
         self._nearest_first = nearest_first
@@ -78,7 +78,7 @@ class RemoteReads:
         self._chunks.stop()
 
     def read(
-        self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
+        self, partition: ReadablePartition, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
     ) -> FileRegion | bytes | None:
         """See `RemoteReader.read`."""
         if self._is_only_stored(segment):
@@ -107,7 +107,7 @@ class RemoteReads:
         return chunk.records
 
     async def first_since(
-        self, partition: Partition, segment: SealedSegment, timestamp: int, start_offset: int
+        self, partition: ReadablePartition, segment: SealedSegment, timestamp: int, start_offset: int
     ) -> tuple[int, int] | None:
         """See `RemoteReader.first_since`."""
         response = await self._search(partition, segment, timestamp, start_offset)
@@ -115,7 +115,7 @@ class RemoteReads:
             return await self._store().first_since(partition, segment, timestamp, start_offset)
         return None if response.offset < 0 else (response.timestamp, response.offset)
 
-    async def written_ms(self, partition: Partition, segment: SealedSegment) -> int:
+    async def written_ms(self, partition: ReadablePartition, segment: SealedSegment) -> int:
         """See `RemoteReader.written_ms`."""
         response = await self._search(partition, segment, END_OF_TIME, segment.end_offset)
         if response is None:
@@ -133,7 +133,7 @@ class RemoteReads:
         return self.stored
 
     async def _search(
-        self, partition: Partition, segment: SealedSegment, timestamp: int, start_offset: int
+        self, partition: ReadablePartition, segment: SealedSegment, timestamp: int, start_offset: int
     ) -> FindTimestampResponse | None:
         """Ask the segment's holders to find a timestamp.
 
@@ -159,11 +159,13 @@ class RemoteReads:
             raise type(error)(f"segment {segment.id} of {partition} can't be searched: {error}") from error
         return response
 
-    def _prefetch(self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int) -> None:
+    def _prefetch(self, partition: ReadablePartition, segment: SealedSegment, offset: int, max_bytes: int) -> None:
         if self._chunks.admits_prefetch(_expected_bytes(partition, segment, max_bytes)):
             self._begin(partition, segment, offset, max_bytes, KEEP_S)
 
-    def _begin(self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int, keep_s: float) -> None:
+    def _begin(
+        self, partition: ReadablePartition, segment: SealedSegment, offset: int, max_bytes: int, keep_s: float
+    ) -> None:
         key = partition.topic_id, partition.index, segment.id, segment.generation, offset
         if self._chunks.get(key) is not None:
             return
@@ -179,7 +181,7 @@ class RemoteReads:
             self._chunks.reserve(segment.holders, reserved_bytes)
 
     async def _load(
-        self, key: Key, partition: Partition, segment: SealedSegment, max_bytes: int, keep_s: float
+        self, key: Key, partition: ReadablePartition, segment: SealedSegment, max_bytes: int, keep_s: float
     ) -> None:
         topic_id, index, segment_id, generation, offset = key
         largest_bytes = min(segment.size_bytes, partition.config.max_message_bytes)
@@ -200,7 +202,7 @@ class RemoteReads:
         self._chunks.keep(key, _records_of(response), response.next_offset, keep_s)
 
 
-def _expected_bytes(partition: Partition, segment: SealedSegment, max_bytes: int) -> int:
+def _expected_bytes(partition: ReadablePartition, segment: SealedSegment, max_bytes: int) -> int:
     """The room to reserve for a read. A holder sends at least one batch, however little the consumer asks for."""
     return min(max(max_bytes, partition.config.max_message_bytes), MAX_RANGE_BYTES, segment.size_bytes)
 

@@ -5,6 +5,7 @@ with other members.
 
 - Replication: ``stream`` sends the leader's batches, ``progress`` tracks them, and ``followers`` stores them.
   ``replica_timeout`` says how long to wait for another node's disk.
+- Reads from followers: ``watermarks`` tells them how far consumers may read, and ``followed_partitions`` serves those.
 - Membership: ``member_changes`` seals a segment that needs other members. ``rejoins`` says when a failed node may be a
   member again.
 - Failover: ``failover`` asks the members how much they have, and ``failover_end`` picks the segment's end. ``warm_up``

@@ -30,6 +30,7 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.repair.replica_reads import ReplicaReads
 from walrusmq.broker.replication.close_requests import CloseHandler, CloseRequests
 from walrusmq.broker.replication.failover import Failover
+from walrusmq.broker.replication.followed_partitions import FollowedPartitions
 from walrusmq.broker.replication.followers import Followers
 from walrusmq.broker.replication.member_changes import MemberChanges
 from walrusmq.broker.replication.rejoins import Rejoins
@@ -37,7 +38,9 @@ from walrusmq.broker.replication.replica_timeout import ReplicaTimeout
 from walrusmq.broker.replication.seals import Seals
 from walrusmq.broker.replication.stream import Stream
 from walrusmq.broker.replication.warm_up import compile_codecs
+from walrusmq.broker.replication.watermarks import Watermarks
 from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest
+from walrusmq.protocol.messages.internal.watch_watermarks import WatchWatermarksRequest
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -70,7 +73,9 @@ class ReplicationServices:
             on_lost=self._lost,
             on_failed_sync=self.report_failed_sync,
         )
-        self._followers = Followers(parts, store, led.log_config, has_opened)
+        self._watermarks = Watermarks(led, cluster, parts.slicer)
+        self.followed = FollowedPartitions(parts, store, cluster.call, led.log_config)
+        self._followers = Followers(parts, store, led.log_config, has_opened, self.followed.raise_high_watermarks)
 
         self.close_handler = CloseHandler(parts, store, ReplicaReads(store, cluster.call), led.log_config, has_opened)
         requests = CloseRequests(parts, cluster.call, self.close_handler, replica_timeout)
@@ -91,13 +96,14 @@ class ReplicationServices:
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
-        return {CloseSegmentsRequest: self.close_handler.answer_all}
+        return {CloseSegmentsRequest: self.close_handler.answer_all, WatchWatermarksRequest: self._watermarks.answer}
 
     def start(self) -> None:
         """Start reacting to metadata changes. Call this after the node has registered and opened its partitions."""
         if not self._has_opened.is_set():
             self._has_opened.set()
             self._parts.image.subscribe(self._follow)
+            self.followed.start()
             self._member_changes.start()
             self.failover.check_soon()
             self._warming_up.run(self._warm_up(), "compiling a failover's codecs")
@@ -111,12 +117,15 @@ class ReplicationServices:
             self._has_opened.clear()
             self._parts.image.unsubscribe(self._follow)
         self.stream.stop()
+        await self.followed.stop()
         for part in (self.failover, self._member_changes, self._followers, self.close_handler, self._store.followed):
             await part.stop()
         await self._tasks.end()
         await self._warming_up.end()
 
     def _follow(self, change: MetadataChange) -> None:
+        self.followed.follow(change)
+
         command = change.command
         match command:
             case RolloverSegment():

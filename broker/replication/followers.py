@@ -17,7 +17,12 @@ from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, KafkaError
-from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest, StreamBatchesResponse
+from walrusmq.protocol.messages.internal.stream_batches import (
+    Chunk,
+    StreamBatchesRequest,
+    StreamBatchesResponse,
+    Watermark,
+)
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.log_config import LogConfig
@@ -71,8 +76,10 @@ class Followers:
         store: SegmentStore,
         log_config: Callable[[TopicImage], LogConfig],
         has_opened: asyncio.Event,
+        on_watermarks: Callable[[list[Watermark]], None],
     ) -> None:
         """``has_opened`` is set once the node has registered and checked its files."""
+        self._on_watermarks = on_watermarks
         self._me = parts.me
         self._awake = parts.awake
         self._disk = parts.disk
@@ -139,6 +146,9 @@ class Followers:
             del self._backlogs[leader]
 
     def _store_frame(self, request: StreamBatchesRequest, leader: int, answer: Answer) -> None:
+        if request.watermarks:
+            self._on_watermarks(request.watermarks)
+
         reply = _Reply(answer)
         for at, chunk in enumerate(request.chunks):
             follower = self._follower(chunk, leader)

@@ -61,6 +61,12 @@ class IdentitySettings:
     broker_rack: str | None = kafkas(
         Text(), None, "The rack or zone of this node. Replicas and voters are spread over the racks."
     )
+    replica_selector_class: str | None = kafkas(
+        AnyText(ConfigType.STRING),
+        None,
+        "`org.apache.kafka.common.replica.LeaderSelector` keeps all consumers at the leader. Unset, or any other "
+        "class: a consumer that names its rack reads there.",
+    )
     ready_file: str | None = ours(
         PathText("a file"),
         None,

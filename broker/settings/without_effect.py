@@ -140,7 +140,7 @@ _ACCEPTED: dict[ValueType, str] = {
     remote.log.metadata.manager.class.name=org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager
     remote.log.metadata.manager.class.path remote.log.metadata.manager.impl.prefix=rlmm.config.
     remote.log.metadata.manager.listener.name remote.log.storage.manager.class.name
-    remote.log.storage.manager.class.path remote.log.storage.manager.impl.prefix=rsm.config. replica.selector.class
+    remote.log.storage.manager.class.path remote.log.storage.manager.impl.prefix=rsm.config.
     sasl.kerberos.kinit.cmd*=/usr/bin/kinit sasl.kerberos.service.name* sasl.mechanism.controller.protocol=GSSAPI
     sasl.mechanism.inter.broker.protocol*=GSSAPI sasl.oauthbearer.assertion.algorithm=RS256
     sasl.oauthbearer.assertion.claim.aud sasl.oauthbearer.assertion.claim.iss sasl.oauthbearer.assertion.claim.sub

@@ -22,15 +22,13 @@ import logging
 from collections.abc import Callable
 from enum import Enum
 from functools import partial
-from typing import Any, Protocol
+from typing import Protocol
 
 from walrusmq.protocol.errors import (
-    FencedLeaderEpoch,
     KafkaError,
     KafkaStorageError,
     NotEnoughReplicasAfterAppend,
     NotLeaderOrFollower,
-    UnknownLeaderEpoch,
     UnknownTopicOrPartition,
 )
 from walrusmq.protocol.records.header import (
@@ -54,7 +52,8 @@ from walrusmq.segments.log.producers import UNKNOWN_SENDER, ProducerBatch, Produ
 from walrusmq.segments.log.recovery import LogRecovery, Recovery
 from walrusmq.segments.log.verification import FreshOffsets
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, TimestampType
-from walrusmq.segments.reads.reading import ReadEnds, UnreadableRanges
+from walrusmq.segments.reads.readable_partition import ReadablePartition
+from walrusmq.segments.reads.reading import ReadEnds
 from walrusmq.segments.resources import StoreResources
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, SealedSegment
@@ -118,7 +117,7 @@ class Followers(Protocol):
         """Stop replicating, because the segment was sealed or has lost its leader."""
 
 
-class Partition:
+class Partition(ReadablePartition):
     """Appends batches to the open segment, and decides when they are acknowledged and visible to consumers.
 
     These invariants always hold:
@@ -131,47 +130,31 @@ class Partition:
     """
 
     __slots__ = (
-        "_config",
         "_for_followers",
         "_never_syncs",
         "_syncs_each",
-        "_watchers",
         "_why_gone",
         "acknowledgements",
         "after_max_ms",
         "before_max_ms",
         "cannot_load",
-        "chain",
         "followers",
-        "fresh_offsets",
-        "high_position",
         "high_timestamp",
-        "high_watermark",
-        "index",
         "is_held",
         "is_reserved",
-        "leader_epoch",
         "lease",
-        "log",
-        "log_start_offset",
         "max_message_bytes",
-        "may_have_moved",
         "next_producers",
         "on_full",
         "producers",
-        "read_ends",
         "recovery",
-        "resources",
         "sealed",
         "share_groups",
         "stamps",
         "state",
         "takes_directly",
         "thresholds",
-        "topic",
-        "topic_id",
         "unloaded",
-        "unreadable",
     )
 
     def __init__(
@@ -191,29 +174,9 @@ class Partition:
         unloaded: RecoveryPoint | None,
         cannot_load: bool,
     ) -> None:
-        self.resources = resources
-        """The files, threads and lease that all partitions of this node use."""
-        self.topic = topic
-        self.topic_id = topic_id
-        self.index = index
-        """The partition's number within its topic."""
-        self._config = config
-
-        self.chain = chain
-        """The sealed segments. All of them end at or before the open segment's first offset."""
-        self.log = log
-        """The open segment's log. Each rollover replaces it, so a callback must check that its log is still current."""
+        super().__init__(resources, topic, topic_id, index, config, chain, log, log_start_offset)
         self.producers = producers
         """The sequence numbers of idempotent producers at the log's end, including unacknowledged batches."""
-        self.log_start_offset = log_start_offset
-        """The first offset that consumers may read. It never decreases."""
-        self.leader_epoch = log.segment.leader_epoch
-        """The open segment's epoch, which is written into each batch. It never decreases."""
-
-        self.high_watermark = log.end_offset
-        """Consumers see only the offsets below it. It decreases only when a failed sync rewinds an unreplicated log."""
-        self.high_position = log.position
-        """The byte position of the high watermark in the open log. The two always change together."""
         self.high_timestamp = log.indexes.max_timestamp
         """The open log's largest timestamp below the high watermark.
 
@@ -228,14 +191,6 @@ class Partition:
         """
         self.cannot_load = cannot_load
         """Whether the open segment's files were found missing or unreadable, so that it couldn't be loaded."""
-        self.unreadable: UnreadableRanges | None = None
-        """The offsets of malformed batches, which consumers skip. Usually None."""
-
-        self.read_ends = ReadEnds()
-        """Caches the positions in the open log at which recent reads ended."""
-        self.fresh_offsets = FreshOffsets()
-        """Tracks which records were written so recently that a read needn't verify them."""
-        self._watchers: dict[Callable[[Any], None], None] = {}
 
         self.state = OPEN
         self.takes_directly = False
@@ -250,11 +205,6 @@ class Partition:
         """The open segment's followers. None if the segment has a single member, or the partition is gone."""
         self.is_held = False
         """Whether batches must wait, because a follower is far behind. See `hold`."""
-        self.may_have_moved = False
-        """Whether this node has proposed another leader for the next segment.
-
-        The new leader may already be appending, so this node's end offsets may be stale.
-        """
 
         self.acknowledgements = Acknowledgements()
         """The callbacks that wait for this node's own sync."""
@@ -278,9 +228,6 @@ class Partition:
         self.share_groups = 0
         """How many share groups are reading this partition."""
         self.config = config
-
-    def __str__(self) -> str:
-        return f"{self.topic}-{self.index}"
 
     @property
     def rotates_leader(self) -> bool:
@@ -766,16 +713,8 @@ class Partition:
         self._ask_for_rollover(RolloverReason.RECOVERY)
 
     @property
-    def log_end_offset(self) -> int:
-        """The offset that the next entry gets."""
-        return self.log.end_offset
-
-    @property
     def last_stable_offset(self) -> int:
-        """The first offset of the oldest open transaction, or else the high watermark.
-
-        read_committed consumers see only the offsets below it.
-        """
+        """See `ReadablePartition.last_stable_offset`."""
         stable = self.log.transactions.first_unstable(self.high_watermark)
         return stable if stable == self.high_watermark else max(stable, self.log_start_offset)
 
@@ -785,39 +724,6 @@ class Partition:
         Coordinators do this when they load their state.
         """
         self.fresh_offsets = FreshOffsets()
-
-    def skip_unreadable(self, start: int, end: int) -> None:
-        """Make consumers skip the offsets from `start` up to `end`, whose records no client can decode."""
-        self.unreadable = self.unreadable or UnreadableRanges()
-        self.unreadable.add(start, end)
-
-    def mark_suspect(self, offset: int) -> None:
-        """Start the repair of the segment that contains this corrupt offset, if this node has a replica of it."""
-        if offset >= self.log.segment.first_offset:
-            self.mark_open_log_suspect()
-        elif (place := self.chain.at_offset(offset)) >= 0 and self.chain.holds(self.chain.sealed[place]):
-            self.chain.log(place).mark_suspect()
-
-    def watch(self, callback: Callable[[Any], None]) -> None:
-        """Call `callback` with the partition each time the high watermark moves, and when the partition goes away."""
-        self._watchers[callback] = None
-
-    def unwatch(self, callback: Callable[[Any], None]) -> None:
-        self._watchers.pop(callback, None)
-
-    def notify(self) -> None:
-        """Notify all watchers."""
-        for callback in tuple(self._watchers):
-            callback(self)
-
-    def check_leader_epoch(self, current_leader_epoch: int) -> None:
-        """Check a client's leader epoch against the partition's (KIP-320). -1 skips the check.
-
-        Raises FencedLeaderEpoch for an older one, UnknownLeaderEpoch for a newer one.
-        """
-        if current_leader_epoch >= 0 and current_leader_epoch != self.leader_epoch:
-            text = f"epoch {current_leader_epoch} for {self}, whose leader epoch is {self.leader_epoch}"
-            raise FencedLeaderEpoch(text) if current_leader_epoch < self.leader_epoch else UnknownLeaderEpoch(text)
 
     def load(self) -> None:
         """Load the open segment's indexes and producer state, if they are still `unloaded`.

@@ -16,6 +16,7 @@ from walrusmq.runtime.clock import is_dated
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.reads.lookups import first_in_chain, first_in_log
+from walrusmq.segments.reads.readable_partition import ReadablePartition
 from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 
 
@@ -63,7 +64,7 @@ async def offset_of_max_timestamp(partition: Partition) -> tuple[int, int] | Non
     return None if latest == NO_TIMESTAMP else await offset_for_timestamp(partition, latest)
 
 
-def end_offset_for_epoch(partition: Partition, epoch: int) -> tuple[int, int] | None:
+def end_offset_for_epoch(partition: ReadablePartition, epoch: int) -> tuple[int, int] | None:
     """Return the largest known epoch up to `epoch`, and its end offset, for OffsetForLeaderEpoch.
 
     An epoch that is older than all segments ends at the start of the log. Returns None for a future or negative epoch.

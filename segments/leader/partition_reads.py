@@ -1,8 +1,8 @@
-"""Reads records from a partition that this node leads, for Fetch, share groups and the coordinators.
+"""Reads records from a partition that this node leads or follows, for Fetch, share groups and the coordinators.
 
 A read never waits. It usually returns a *region*: a range of a log file, which the caller can send without copying it.
 The region's file is *pinned*, so it stays open until the caller unpins it. Records that come from another node are
-returned as bytes. If the records aren't available yet, the caller can wait for them with `Partition.watch`.
+returned as bytes. If the records aren't available yet, the caller can wait for them with `ReadablePartition.watch`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.whole_files import read_exactly
-from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.sealed_log import IndexBeingRebuilt
 from walrusmq.segments.log.transactions import Aborts
 from walrusmq.segments.reads.committed_reads import (
@@ -31,6 +30,7 @@ from walrusmq.segments.reads.committed_reads import (
     cut_sealed_committed,
     empty_batch,
 )
+from walrusmq.segments.reads.readable_partition import ReadablePartition
 from walrusmq.segments.reads.reading import OffsetInGap, cut_region, read_sealed
 from walrusmq.segments.segment import Abort, SealedSegment
 
@@ -44,7 +44,9 @@ MAX_JOINED_SEGMENTS = 32
 _NOTHING = CommittedRead(None)
 
 
-def read_records(partition: Partition, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | bytes | None:
+def read_records(
+    partition: ReadablePartition, offset: int, max_bytes: int, minimum_one: bool
+) -> FileRegion | bytes | None:
     """Read whole batches below the high watermark, from the one that holds `offset`, up to `max_bytes`.
 
     Returns None if there is nothing yet. Without `minimum_one`, it also returns None if the first batch exceeds
@@ -79,7 +81,7 @@ def read_records(partition: Partition, offset: int, max_bytes: int, minimum_one:
         raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}") from error
 
 
-def may_have_uncommitted(partition: Partition, offset: int, stable_offset: int) -> bool:
+def may_have_uncommitted(partition: ReadablePartition, offset: int, stable_offset: int) -> bool:
     """Whether a read from this offset may include open or aborted transactions.
 
     If not, the faster `read_records` can replace `read_committed`.
@@ -92,7 +94,7 @@ def may_have_uncommitted(partition: Partition, offset: int, stable_offset: int) 
     )
 
 
-def read_committed(partition: Partition, offset: int, max_bytes: int, minimum_one: bool) -> CommittedRead:
+def read_committed(partition: ReadablePartition, offset: int, max_bytes: int, minimum_one: bool) -> CommittedRead:
     """Like `read_records`, but below the last stable offset, and with the aborted transactions among the records."""
     stable = partition.last_stable_offset
     if partition.unreadable is not None:
@@ -116,7 +118,7 @@ def read_committed(partition: Partition, offset: int, max_bytes: int, minimum_on
         raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}") from error
 
 
-def small_segments_after(partition: Partition, offset: int, max_bytes: int) -> Iterator[SealedSegment]:
+def small_segments_after(partition: ReadablePartition, offset: int, max_bytes: int) -> Iterator[SealedSegment]:
     """The small sealed segments that directly follow the one with `offset`, and fit into `max_bytes` together."""
     start = partition.chain.at_offset(offset) + 1
     for segment in partition.chain.sealed[start : start + MAX_JOINED_SEGMENTS - 1]:
@@ -128,7 +130,7 @@ def small_segments_after(partition: Partition, offset: int, max_bytes: int) -> I
 
 
 def read_on(
-    partition: Partition, first: CommittedRead, offset: int, max_bytes: int, *, is_committed_only: bool
+    partition: ReadablePartition, first: CommittedRead, offset: int, max_bytes: int, *, is_committed_only: bool
 ) -> CommittedRead:
     """If the read from `offset` has returned all of a small sealed segment, add the next small ones.
 
@@ -174,7 +176,7 @@ def read_on(
     return CommittedRead(b"".join(parts), aborts)
 
 
-def _copied(partition: Partition, records: FileRegion | bytes) -> bytes:
+def _copied(partition: ReadablePartition, records: FileRegion | bytes) -> bytes:
     """Read and unpin a region. Raises KafkaStorageError."""
     if isinstance(records, bytes):
         return records
@@ -189,12 +191,12 @@ def _copied(partition: Partition, records: FileRegion | bytes) -> bytes:
     return data
 
 
-def crossing_aborts(partition: Partition) -> Aborts:
+def crossing_aborts(partition: ReadablePartition) -> Aborts:
     """A copy of all aborted transactions that span segments."""
     return Aborts([*partition.chain.crossing_aborts(), *partition.log.transactions.crossing])
 
 
-def _aborts_after(partition: Partition, segment: SealedSegment, end_offset: int) -> list[Abort]:
+def _aborts_after(partition: ReadablePartition, segment: SealedSegment, end_offset: int) -> list[Abort]:
     """The aborted transactions that began before `end_offset`, and whose marker is in a later segment."""
     sealed = partition.chain.crossing_aborts()
     opened = partition.log.transactions.crossing
@@ -202,7 +204,7 @@ def _aborts_after(partition: Partition, segment: SealedSegment, end_offset: int)
 
 
 def _read_sealed_committed(
-    partition: Partition, offset: int, stable: int, max_bytes: int, minimum_one: bool
+    partition: ReadablePartition, offset: int, stable: int, max_bytes: int, minimum_one: bool
 ) -> CommittedRead:
     place, records = _read_sealed(partition, offset, max_bytes, minimum_one)
     segment = partition.chain.sealed[place]
@@ -223,7 +225,7 @@ def _read_sealed_committed(
 
 
 def _read_open_committed(
-    partition: Partition, offset: int, stable: int, max_bytes: int, minimum_one: bool
+    partition: ReadablePartition, offset: int, stable: int, max_bytes: int, minimum_one: bool
 ) -> CommittedRead:
     region = _read_open(partition, offset, max_bytes, minimum_one)
     if region is None:
@@ -254,7 +256,7 @@ def _read_open_committed(
 
 
 def _read_sealed(
-    partition: Partition, offset: int, max_bytes: int, minimum_one: bool
+    partition: ReadablePartition, offset: int, max_bytes: int, minimum_one: bool
 ) -> tuple[int, FileRegion | bytes | None]:
     verifier = partition.resources.verifier
     return read_sealed(
@@ -262,9 +264,8 @@ def _read_sealed(
     )
 
 
-def _read_open(partition: Partition, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | None:
-    if partition.unloaded is not None:
-        partition.load()
+def _read_open(partition: ReadablePartition, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | None:
+    partition.load()
 
     log = partition.log
     ends = partition.read_ends
@@ -304,6 +305,6 @@ def _read_open(partition: Partition, offset: int, max_bytes: int, minimum_one: b
 
 
 def _read_remote(
-    partition: Partition, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
+    partition: ReadablePartition, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
 ) -> FileRegion | bytes | None:
     return partition.resources.elsewhere.read(partition, segment, offset, max_bytes, minimum_one)

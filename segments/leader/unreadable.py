@@ -21,8 +21,8 @@ from walrusmq.protocol.records.record_bytes import InvalidOffsetDeltas, Pause, w
 from walrusmq.protocol.records.scan import CorruptLog, Read, scan_verified
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.clock import perf_counter
-from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import read_records
+from walrusmq.segments.reads.readable_partition import ReadablePartition
 from walrusmq.segments.reads.reading import UnreadableRanges
 
 logger = logging.getLogger("walrusmq.segments")
@@ -44,7 +44,7 @@ class Unreadable(NamedTuple):
     reason: str
 
 
-def check_for_unreadable(partition: Partition, offset: int) -> None:
+def check_for_unreadable(partition: ReadablePartition, offset: int) -> None:
     """Check whether the records at `offset` are readable, because a consumer is stuck there. Raises KafkaError.
 
     Only one check runs at a time, so that clients can't flood the search thread. A stuck consumer fetches again.
@@ -78,7 +78,7 @@ def _from(records: bytes, size: int, position: int) -> bytes:
 
 
 def _check_ended(
-    partition: Partition, offset: int, region: FileRegion | bytes, check: Future[Unreadable | None]
+    partition: ReadablePartition, offset: int, region: FileRegion | bytes, check: Future[Unreadable | None]
 ) -> None:
     if not isinstance(region, bytes):
         region.handle.unpin()

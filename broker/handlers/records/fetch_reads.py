@@ -10,6 +10,7 @@ from functools import cache
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.fetch_errors import FetchErrors, read_refusal
 from walrusmq.broker.handlers.records.fetch_sessions import FetchPlan
+from walrusmq.broker.handlers.records.rack_reads import NO_REPLICA, classify_rack, find_followed, reads_by_rack, refer
 from walrusmq.broker.handlers.records.stale_clients import (
     epoch_to_check,
     fetches_from_both_leaders,
@@ -32,12 +33,15 @@ from walrusmq.protocol.messages.fetch import (
 )
 from walrusmq.protocol.packed import EncodedElement
 from walrusmq.runtime.time_slicer import Steps
-from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.follower.followed_partition import FollowedPartition
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
 from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed, read_on, read_records
 from walrusmq.segments.reads.committed_reads import CommittedRead
+from walrusmq.segments.reads.readable_partition import ReadablePartition
 
 READ_COMMITTED = 1
+#: A follower never sends these errors. Some clients would reset their position, or keep asking a damaged replica.
+LEFT_TO_LEADER = (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.KAFKA_STORAGE_ERROR)
 
 
 class FetchReader:
@@ -50,16 +54,18 @@ class FetchReader:
     __slots__ = (
         "_arrived_bytes",
         "_context",
-        "_found_bytes",
         "_is_committed_only",
         "_is_replica",
         "_max_bytes",
         "_min_bytes",
+        "_rack",
         "errors",
         "found",
+        "found_bytes",
         "is_enough",
         "must_forward",
         "plan",
+        "rack_kind",
     )
 
     def __init__(self, request: FetchRequest, plan: FetchPlan, context: Context) -> None:
@@ -76,21 +82,24 @@ class FetchReader:
         self._max_bytes = min(request.max_bytes, context.node.settings.fetch_max_bytes)
         self._is_committed_only = request.isolation_level == READ_COMMITTED
         self._is_replica = request.replica_id >= 0 or request.replica_state.replica_id >= 0
-        self._found_bytes = 0
+        self._rack = request.rack_id if request.rack_id and not self._is_replica and reads_by_rack(context) else ""
+        """The consumer's rack, if that decides which node serves it."""
+        self.rack_kind = classify_rack(request.rack_id, context)
+        self.found_bytes = 0
         self._arrived_bytes = 0
         """How much has become readable since the last read, judging by file positions."""
 
     def read(self) -> Steps[None]:
         """Read each partition that is due. It either becomes idle, or gets an entry in `found`."""
         assert not self.found, "the records of the last read were released"
-        self._found_bytes = self._arrived_bytes = 0
+        self.found_bytes = self._arrived_bytes = 0
         self.is_enough = False
         if self.errors is not None:
             self.errors.read_again()
 
         for wanted in self.plan.subscription.due_under(self._conditions()):
             data = self._read_partition(wanted)
-            if data.diverging_epoch.epoch >= 0:
+            if data.diverging_epoch.epoch >= 0 or data.preferred_read_replica >= 0:
                 self.is_enough = True
             elif data.error_code or self.errors is not None:
                 if data.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER and self._is_forwarded(wanted):
@@ -105,7 +114,7 @@ class FetchReader:
                 self.found.append((wanted, data))
             yield
 
-        if self._found_bytes >= self._min_bytes or (self.errors is not None and not self.errors.hold_ms):
+        if self.found_bytes >= self._min_bytes or (self.errors is not None and not self.errors.hold_ms):
             self.is_enough = True
 
     def release(self) -> None:
@@ -121,8 +130,10 @@ class FetchReader:
             yield
         self.release()
 
-    def may_have_enough(self, wanted: WantedPartition, partition: Partition) -> bool:
+    def may_have_enough(self, wanted: WantedPartition, partition: ReadablePartition) -> bool:
         """Count a partition's change, and return whether another read is worthwhile. This touches no file."""
+        if self._rack and isinstance(partition, FollowedPartition) and partition.is_doubted:
+            return True
         if partition.is_gone or partition.log.segment.id != wanted.segment_id:
             return True
 
@@ -143,22 +154,22 @@ class FetchReader:
     @property
     def has_enough_arrived(self) -> bool:
         """Whether records have arrived since the last read, and complete ``min_bytes``."""
-        missing_bytes = min(self._min_bytes, self._max_bytes) - self._found_bytes
+        missing_bytes = min(self._min_bytes, self._max_bytes) - self.found_bytes
         return self._arrived_bytes >= max(1, missing_bytes)
 
     def _conditions(self) -> object:
         """Everything that an idle partition's answer depends on, and that its watcher isn't told about."""
         node = self._context.node
-        client = self._context.access.identity, self._is_committed_only, self._is_replica
+        client = self._context.access.identity, self._is_committed_only, self._is_replica, self._rack
         return node.image.applied_index, node.store.resources.lease.is_valid, client
 
-    def _end_of(self, partition: Partition) -> int:
+    def _end_of(self, partition: ReadablePartition) -> int:
         return partition.last_stable_offset if self._is_committed_only else partition.high_watermark
 
     def _is_idle(self, wanted: WantedPartition, data: PartitionData) -> bool:
         """Whether the consumer is at the end in the current epoch, and its session has nothing left to report."""
         end = data.last_stable_offset if self._is_committed_only else data.high_watermark
-        if data.error_code or not data.log_start_offset <= end <= wanted.fetch_offset <= data.high_watermark:
+        if data.error_code or not 0 <= data.log_start_offset <= end <= wanted.fetch_offset <= data.high_watermark:
             return False
         assert wanted.watched is not None, "a partition that was read is watched"
         epochs = -1, wanted.watched.leader_epoch
@@ -174,19 +185,50 @@ class FetchReader:
             wanted.answer = encode_partition(data, self._context.api_version)
 
     def _read_partition(self, wanted: WantedPartition) -> PartitionData:
-        """Check the client's right, find the partition, watch it, and read it. An error becomes part of the result."""
+        """Check the client's right, and read the partition. An error becomes part of the result."""
+        if refusal := read_refusal(wanted.topic, self._context, self._is_replica):
+            return self._refuse(wanted, refusal)
+        if self._rack and (data := self._read_in_rack(wanted)) is not None:
+            return data
+
         led = self._context.node.led
-        refusal = read_refusal(wanted.topic, self._context, self._is_replica)
-        partition = None if refusal else led.get(wanted.topic, wanted.index)
+        partition = led.get(wanted.topic, wanted.index)
+        if partition is None:
+            return self._refuse(wanted, led.why_not_led(wanted.topic, wanted.index).code)
+        return self._read_from(partition, wanted)
+
+    def _refuse(self, wanted: WantedPartition, error_code: ErrorCode) -> PartitionData:
+        self.plan.subscription.watch(wanted, None)
+        return PartitionData(partition_index=wanted.index, error_code=int(error_code), high_watermark=-1, records=b"")
+
+    def _read_in_rack(self, wanted: WantedPartition) -> PartitionData | None:
+        """Serve the consumer as a follower, or refer it to another node. Returns None if neither applies."""
+        partition = find_followed(wanted, self._rack, self._context)
+        if partition is not None and not partition.is_told:
+            self.plan.subscription.watch(wanted, partition)
+            wanted.segment_id = -1
+            return _without_records(wanted)
+
+        if partition is not None:
+            data = self._read_from(partition, wanted)
+            if data.error_code not in LEFT_TO_LEADER and data.diverging_epoch.epoch < 0:
+                return data
+
+        preferred = refer(wanted, self._rack, self._context)
+        if preferred == NO_REPLICA:
+            return None
+
+        self.plan.subscription.watch(wanted, None)
+        data = _without_records(wanted)
+        data.preferred_read_replica = preferred
+        return data
+
+    def _read_from(self, partition: ReadablePartition, wanted: WantedPartition) -> PartitionData:
+        """Watch a partition, and read it."""
         if partition is not wanted.watched:
             self.plan.subscription.watch(wanted, partition)
 
-        data = PartitionData(partition_index=wanted.index, high_watermark=-1, records=b"", aborted_transactions=None)
-        if partition is None:
-            data.error_code = int(refusal or led.why_not_led(wanted.topic, wanted.index).code)
-            data.aborted_transactions = []
-            return data
-
+        data = _without_records(wanted)
         try:
             if self._is_replica:
                 raise NotLeaderOrFollower("followers don't fetch: their leader streams to them")
@@ -196,9 +238,9 @@ class FetchReader:
         self._count(wanted, partition, len(data.records))
         return data
 
-    def _count(self, wanted: WantedPartition, partition: Partition, size: int) -> None:
+    def _count(self, wanted: WantedPartition, partition: ReadablePartition, size: int) -> None:
         """Count the bytes that were read, and record where `may_have_enough` continues counting."""
-        self._found_bytes += size
+        self.found_bytes += size
         end = self._end_of(partition)
         segment = partition.log.segment
         # such a read may wait for another node or a thread, and then succeeds although no position has moved
@@ -208,18 +250,19 @@ class FetchReader:
         wanted.counted_bytes = size
         wanted.stable_offset = end if end < partition.high_watermark else None
 
-    def _read_records(self, partition: Partition, wanted: WantedPartition, data: PartitionData) -> bool:
+    def _read_records(self, partition: ReadablePartition, wanted: WantedPartition, data: PartitionData) -> bool:
         """Read one partition into ``data``. Returns True if it had more than fits, so the fetch needn't wait.
 
         Kafka also stops waiting at a limit that whole batches don't quite fill, and at the end of a segment.
         """
-        left = self._max_bytes - self._found_bytes
-        minimum_one = not self._found_bytes
+        left = self._max_bytes - self.found_bytes
+        minimum_one = not self.found_bytes
 
         epoch = wanted.current_leader_epoch
         last_epoch = wanted.last_fetched_epoch
         if epoch >= 0 and epoch != partition.leader_epoch:
-            if not is_fetch_redirected(self._context, epoch):
+            is_followed = isinstance(partition, FollowedPartition)  # its readers needn't know who leads
+            if is_followed or not is_fetch_redirected(self._context, epoch):
                 epoch = epoch_to_check(self._context, wanted.topic, wanted.index, epoch)
             partition.check_leader_epoch(epoch)
             # @platformatic/kafka sends the epoch from its metadata here, instead of the epoch of its last record
@@ -267,7 +310,7 @@ class FetchReader:
         return has_more
 
     @staticmethod
-    def _diverges(partition: Partition, wanted: WantedPartition, data: PartitionData) -> bool:
+    def _diverges(partition: ReadablePartition, wanted: WantedPartition, data: PartitionData) -> bool:
         """Whether the client's log has diverged from this one. If so, report where in ``data`` (KIP-595)."""
         end = end_offset_for_epoch(partition, wanted.last_fetched_epoch)
         if end is None:
@@ -291,6 +334,10 @@ class FetchReader:
             return False
         refusal = read_refusal_here(context, wanted.topic, wanted.index, epoch)
         return refusal is None and context.node.reads().has_room(context)
+
+
+def _without_records(wanted: WantedPartition) -> PartitionData:
+    return PartitionData(partition_index=wanted.index, high_watermark=-1, records=b"", aborted_transactions=None)
 
 
 def encode_partition(data: PartitionData, version: int) -> EncodedElement:

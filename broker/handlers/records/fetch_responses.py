@@ -43,6 +43,8 @@ def build_response(reader: FetchReader, context: Context) -> Steps[FetchResponse
     if reader.errors is not None:
         response.node_endpoints = yield from _report_errors(reader, reader.errors, context)
 
+    context.node.metrics.bytes_fetched[reader.rack_kind] += reader.found_bytes
+
     reported = subscription.by_topic if session is None else {}
     for wanted, data in reader.found:
         wanted.answer = data

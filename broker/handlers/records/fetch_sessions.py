@@ -58,6 +58,7 @@ class FetchSession:
             or data.error_code != 0
             or bool(data.records)
             or data.diverging_epoch.epoch >= 0
+            or data.preferred_read_replica >= 0
             or data.high_watermark != requested.sent_high_watermark
             or data.log_start_offset != requested.sent_log_start_offset
         )

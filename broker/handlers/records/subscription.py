@@ -24,7 +24,7 @@ from walrusmq.runtime.time_slicer import Steps, TimeSlicer, batches
 
 if TYPE_CHECKING:
     from walrusmq.protocol.messages.fetch import FetchPartition, FetchTopic
-    from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.reads.readable_partition import ReadablePartition
 
 #: The first version of Fetch that names topics by id (KIP-516).
 FIRST_VERSION_WITH_IDS = 13
@@ -55,8 +55,8 @@ class WantedPartition:
     answer: Any = None
     """The partition's element of a response. Without a session, an idle partition keeps an `EncodedElement` here."""
 
-    watched: Partition | None = None
-    """The `Partition` whose changes the subscription watches. It is always set while this entry is idle."""
+    watched: ReadablePartition | None = None
+    """The partition whose changes the subscription watches. It is always set while this entry is idle."""
     segment_id: int = -1
     """The open segment at the last read. It is -1 if positions in that segment can't tell what a new read would get."""
     position: int = 0
@@ -106,9 +106,9 @@ class Subscription:
         self._by_row: dict[TopicKey, dict[bytes, WantedPartition]] = {}
         self._due: dict[WantedPartition, Any] = {}
         """Only the keys matter."""
-        self._watched: dict[Partition, WantedPartition] = {}
+        self._watched: dict[ReadablePartition, WantedPartition] = {}
         self._conditions: object = None
-        self._on_change: Callable[[WantedPartition, Partition], None] | None = None
+        self._on_change: Callable[[WantedPartition, ReadablePartition], None] | None = None
         self._is_closed = False
 
     def __len__(self) -> int:
@@ -240,7 +240,7 @@ class Subscription:
         assert wanted.watched is not None, "an idle partition is watched, or its next records would go unnoticed"
         del self._due[wanted]
 
-    def watch(self, wanted: WantedPartition, partition: Partition | None) -> None:
+    def watch(self, wanted: WantedPartition, partition: ReadablePartition | None) -> None:
         """Follow the changes of ``partition``, in place of any that was watched for ``wanted`` before."""
         if wanted.watched is not None:
             wanted.watched.unwatch(self._changed)
@@ -250,7 +250,7 @@ class Subscription:
             partition.watch(self._changed)
             self._watched[partition] = wanted
 
-    def _changed(self, partition: Partition) -> None:
+    def _changed(self, partition: ReadablePartition) -> None:
         """Mark a changed partition as due.
 
         This runs on the append path. If no fetch is in progress, it also stops watching the partition, so an abandoned
@@ -270,7 +270,7 @@ class Subscription:
         """Whether a fetch is in progress."""
         return self._on_change is not None
 
-    def attach(self, on_change: Callable[[WantedPartition, Partition], None]) -> None:
+    def attach(self, on_change: Callable[[WantedPartition, ReadablePartition], None]) -> None:
         """Begin a fetch. ``on_change`` is called for each change of a watched partition, until `detach`."""
         assert not self.is_in_use, "a subscription serves one fetch at a time"
         self._on_change = on_change
