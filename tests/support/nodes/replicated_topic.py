@@ -33,8 +33,9 @@ PATIENT = {**LONG_LEASES, "auto_leader_rebalance_enable": "false"}
 class Nodes(dict[int, Node]):
     """The running nodes by id. The first is the controller."""
 
-    def __init__(self, folder: Path, given: dict[str, Any]) -> None:
+    def __init__(self, folder: Path, given: dict[str, Any], racks: str = "") -> None:
         self.folder = folder
+        self._racks = racks
         self.disks: dict[int, CrashDisk] = {}
         self._given = given
         self._addresses: dict[int, str] = {}
@@ -46,6 +47,8 @@ class Nodes(dict[int, Node]):
     async def _start(self, node_id: int) -> None:
         folder = self.folder / str(node_id)
         own = {"internal_listen": self._addresses.setdefault(node_id, free_address())}
+        if self._racks:
+            own["broker_rack"] = self._racks[node_id - 1]
         if node_id not in self.disks:
             folder.mkdir()
             self.disks[node_id] = CrashDisk(folder)
@@ -131,9 +134,9 @@ class Nodes(dict[int, Node]):
 
 
 @asynccontextmanager
-async def replicated_topic(folder: Path, count: int = 3, **given: Any) -> AsyncIterator[Nodes]:
-    """Nodes 1 to ``count``, without the topic yet."""
-    nodes = Nodes(folder, PATIENT | given)
+async def replicated_topic(folder: Path, count: int = 3, *, racks: str = "", **given: Any) -> AsyncIterator[Nodes]:
+    """Nodes 1 to ``count``, without the topic yet. ``racks`` has a letter for each."""
+    nodes = Nodes(folder, PATIENT | given, racks)
     try:
         for node_id in range(1, count + 1):
             with nobody_calls(node_id == 1):
