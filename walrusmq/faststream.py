@@ -90,7 +90,7 @@ class WalrusBroker(KafkaBroker):
             await config.admin.connect(**connection)
         if MarkHandled not in config.broker_middlewares:
             self.insert_middleware(MarkHandled)
-        builder = config.builder = partial(ConsumerDriver, connection)
+        builder = config.builder = partial(ConsumerDriver, connection, client_rack=getattr(config, "client_rack", None))
         return builder
 
 
@@ -187,6 +187,7 @@ class ConsumerDriver:
             | _pick(options, CONSUMER)
             | {
                 "group": options["group_id"],
+                "rack": options["client_rack"],
                 "auto_offset_reset": options["auto_offset_reset"],
                 "assignors": [assignor.name for assignor in options["partition_assignment_strategy"]],
                 "rebalance_timeout_ms": options["rebalance_timeout_ms"] or options["max_poll_interval_ms"],

@@ -71,6 +71,17 @@ async def test_a_subscriber_without_a_handler_is_read_by_hand(bootstrap: str, to
         assert (await anext(aiter(subscriber))).body == b"b"
 
 
+async def test_a_subscribers_rack_overrides_the_brokers(bootstrap: str, topic: str) -> None:
+    async with WalrusBroker(bootstrap, client_rack="a") as broker:
+        partitions = [TopicPartition(topic, 0)]
+        subscribers = (
+            broker.subscriber(partitions=partitions),
+            broker.subscriber(partitions=partitions, client_rack="b"),
+        )
+        await broker.start()
+        assert [subscriber.consumer._consumer._rack for subscriber in subscribers] == ["a", "b"]
+
+
 async def test_unsupported_options_are_rejected(bootstrap: str, topic: str) -> None:
     async with WalrusBroker(bootstrap) as broker:
         with pytest.raises(SetupError, match="doesn't support auto_offset_reset"):

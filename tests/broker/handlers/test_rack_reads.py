@@ -81,8 +81,7 @@ async def test_each_node_names_the_replica_in_the_consumers_rack_which_serves_it
 
 async def test_a_follower_shows_nothing_that_another_member_lacks(nodes: Nodes) -> None:
     held = []
-    streamed = nodes[FAR].cluster.streamed
-    nodes[FAR].cluster.streamed = lambda *frame: held.append(frame)
+    nodes[FAR].cluster.streamed = lambda request, peer, answer: held.append(answer)
     leader = nodes.leader.led.find("t", 0, -1)
 
     async with await Wire.to(nodes[NEAR]) as wire:
@@ -92,11 +91,8 @@ async def test_a_follower_shows_nothing_that_another_member_lacks(nodes: Nodes) 
         data = await ask(nodes, NEAR, 0)
         assert (found_in(data), data.high_watermark) == ([(0, b"first")], 1)
 
-        for frame, _, _ in held:
-            frame.chunks[0].batches = bytes(frame.chunks[0].batches)
-        held[0][2](StreamBatchesResponse())
+        held[0](StreamBatchesResponse())
         assert found_in(only_partition(await wire.receive(request, 12))) == [(1, b"unacknowledged")]
-    nodes[FAR].cluster.streamed = streamed
 
 
 async def test_a_marker_above_the_high_watermark_ends_no_transaction_on_a_follower(nodes: Nodes) -> None:
@@ -115,7 +111,7 @@ async def test_a_marker_above_the_high_watermark_ends_no_transaction_on_a_follow
     assert (data.last_stable_offset, data.high_watermark) == (3, 4)
 
 
-async def test_a_reader_stays_through_rotations_and_reads_old_segments_from_their_holders(tmp_path: Path) -> None:
+async def test_a_reader_stays_through_rollovers_until_its_follower_is_replaced(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path, 4, racks="abcb", fsync="never") as nodes:
         await nodes.create(LEADER, NEAR, FAR, retention_ms="-1")
         await nodes.put(b"first")
@@ -131,9 +127,20 @@ async def test_a_reader_stays_through_rotations_and_reads_old_segments_from_thei
             assert NEAR not in nodes.partition().open.members
             assert referral_of(only_partition(await wire.receive(request, 12))) == 4
 
-        (follower,) = (node_id for node_id in nodes.partition().open.members if node_id == FAR)
-        assert found_in(await ask(nodes, follower, 0, epoch=0, rack_id="c"))[0] == (0, b"first")
-        assert found_in(await ask(nodes, 4, 0))[0] == (0, b"first")
+        assert found_in(await ask(nodes, FAR, 0, epoch=0, rack_id="c"))[0] == (0, b"first")
+
+
+async def test_a_follower_reads_a_segment_that_it_lacks_from_a_holder(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, 4, racks="abcb", fsync="never", repair_delay_ms=10 * PATIENCE_MS) as nodes:
+        await nodes.create(LEADER, NEAR, FAR, retention_ms="-1")
+        await nodes.put(b"first")
+        await roll(list(nodes.values()), "t", LEADER)
+        await nodes.pop(NEAR).stop()
+        await nodes.has_members(LEADER, FAR, 4)
+
+        assert referral_of(await ask(nodes, LEADER, 0)) == 4
+        assert found_in(await ask(nodes, 4, 0)) == [(0, b"first")]
+        assert 4 not in nodes.partition().sealed[0].holders
 
 
 async def test_only_the_leader_says_that_an_offset_is_out_of_range(nodes: Nodes) -> None:

@@ -2,6 +2,7 @@
 
 See ``rotation.py``. A consumer fails at the record "bad". Options follow in the variable PIPE_OPTIONS: ``consumer``
 chooses that group protocol, and ``commits`` makes the clients use the group's offsets that otherwise wouldn't.
+With ``rack``, a consumer is in the rack ``b``, and reads only committed records.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ import sys
 from collections.abc import Iterator
 
 bootstrap, mode, topic, client = sys.argv[1:]
+IS_IN_RACK = "rack" in os.environ.get("PIPE_OPTIONS", "")
+IN_RACK = {"client_rack": "b", "isolation_level": "read_committed"} if IS_IN_RACK else {}
 
 
 def lines() -> Iterator[bytes]:
@@ -40,6 +43,8 @@ def consume_with_confluent_kafka() -> None:
     config = {"bootstrap.servers": bootstrap, "group.id": topic, "auto.offset.reset": "earliest"}
     if "consumer" in os.environ.get("PIPE_OPTIONS", ""):
         config["group.protocol"] = "consumer"
+    if IS_IN_RACK:
+        config["client.rack"] = "b"
 
     consumer = Consumer(config)
     consumer.subscribe([topic])
@@ -61,7 +66,9 @@ def produce_with_kafka_python() -> None:
 def consume_with_kafka_python() -> None:
     from kafka import KafkaConsumer
 
-    for record in KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=topic, auto_offset_reset="earliest"):
+    for record in KafkaConsumer(
+        topic, bootstrap_servers=bootstrap, group_id=topic, auto_offset_reset="earliest", **IN_RACK
+    ):
         show(record.value)
 
 
@@ -78,8 +85,16 @@ async def consume_with_aiokafka() -> None:
     from aiokafka import AIOKafkaConsumer
 
     async with AIOKafkaConsumer(
-        topic, bootstrap_servers=bootstrap, group_id=topic, auto_offset_reset="earliest"
+        topic, bootstrap_servers=bootstrap, group_id=topic, auto_offset_reset="earliest", **IN_RACK
     ) as consumer:
+        async for record in consumer:
+            show(record.value)
+
+
+async def consume_with_walrusmq() -> None:
+    from walrusmq.client import Consumer
+
+    async with Consumer(bootstrap, topic, group=topic, rack="b" if IS_IN_RACK else None) as consumer:
         async for record in consumer:
             show(record.value)
 

@@ -20,6 +20,7 @@ from walrusmq.client.consumer.group.consumer_protocol import CONSUMER, choose_pr
 from walrusmq.client.consumer.group.membership import Group, GroupSettings
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
 from walrusmq.client.consumer.positions import USER, Position
+from walrusmq.client.consumer.preferred_replicas import check_rack
 from walrusmq.client.consumer.processing import ORDERS, Processor
 from walrusmq.client.consumer.progress import Holder, current_holder
 from walrusmq.client.consumer.reader import Reader
@@ -101,6 +102,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             means no limit.
         request_timeout_ms: How long to wait for a broker's response. It also limits the retries of a lookup or a
             commit.
+        rack: The rack or zone that this program runs in, like Kafka's ``client.rack``. Partitions are read from a
+            replica there if they have one, which avoids traffic between zones.
         client_id: The client's name in the brokers' logs, metrics and quotas.
         ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
         sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
@@ -136,6 +139,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         rebalance_timeout_ms: int = 60_000,
         unreachable_timeout_ms: int | None = 300_000,
         request_timeout_ms: int = 10_000,
+        rack: str | None = None,
         client_id: str = "walrusmq",
         ssl_context: ssl.SSLContext | None = None,
         sasl_mechanism: str = "PLAIN",
@@ -152,6 +156,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         self._group_id = group
         self._commits_last_record = commit_last_record
         self._isolation = isolation_of(isolation_level)
+        self._rack = check_rack(rack)
         self._is_plain = key_deserializer is None and value_deserializer is None and tracer is None
         self._reset_to = None if auto_offset_reset == "error" else timestamp_of(auto_offset_reset)
 
@@ -210,7 +215,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
         try:
             await self._cluster.start()
-            fetcher = Fetcher(self._cluster, self._reset_to, self._isolation, self._unreachable_timeout_s)
+            fetcher = Fetcher(self._cluster, self._reset_to, self._isolation, self._unreachable_timeout_s, self._rack)
             first_timestamp = EARLIEST if self._reset_to is None else self._reset_to
             self._reader = reader = Reader(self._cluster, fetcher, self._subscription, first_timestamp)
 

@@ -1,7 +1,7 @@
 """A consumer's fetch session with one node (KIP-227). No I/O.
 
 The node remembers the session's partitions, so a request lists only those that have changed. Idle partitions therefore
-cost nothing. The `Fetcher` has one session for each leader.
+cost nothing. The `Fetcher` has one session for each node that it reads from.
 """
 
 from __future__ import annotations
@@ -40,8 +40,9 @@ Key = tuple[str, bytes, int]
 class FetchSession:
     """The partitions that are read from one node."""
 
-    def __init__(self, isolation: int) -> None:
+    def __init__(self, isolation: int, rack: str | None = None) -> None:
         self._isolation = isolation
+        self._rack = rack or ""
         self.is_asking = False
         """Whether a request is in flight."""
 
@@ -134,6 +135,7 @@ class FetchSession:
             session_epoch=self._epoch,
             topics=[*topics.values()],
             forgotten_topics_data=forgotten,
+            rack_id=self._rack,
         )
 
     def handle_response(self, response: FetchResponse) -> Iterator[tuple[Position, PartitionData | None]]:

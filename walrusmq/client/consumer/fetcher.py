@@ -15,6 +15,7 @@ from functools import partial
 from walrusmq.client.consumer.fetch_session import LAST_VERSION_WITH_NAMES, MAX_WAIT_MS, FetchSession
 from walrusmq.client.consumer.outages import Outages
 from walrusmq.client.consumer.positions import Position
+from walrusmq.client.consumer.preferred_replicas import PreferredReplicas
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, counted
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.background_jobs import BackgroundJobs, guarded
@@ -45,7 +46,12 @@ class Fetcher:
     """Fetches for all positions. The reader waits for `change`, and calls `recheck` after each read or seek."""
 
     def __init__(
-        self, cluster: Cluster, reset_to: int | None, isolation: int, unreachable_timeout_s: float | None
+        self,
+        cluster: Cluster,
+        reset_to: int | None,
+        isolation: int,
+        unreachable_timeout_s: float | None,
+        rack: str | None = None,
     ) -> None:
         self.isolation = isolation
         self.positions: dict[TopicPartition, Position] = {}
@@ -58,6 +64,8 @@ class Fetcher:
         """Set when a partition turns out to be deleted, or its topic to be re-created."""
         self._cluster = cluster
         self._reset_to = reset_to
+        self._rack = rack
+        self._preferred = PreferredReplicas(self.recheck)
         self._loop = asyncio.get_running_loop()
         self._buffered_bytes = 0
         """The sum over all readable positions, kept up to date so that a pass needn't visit them."""
@@ -95,7 +103,9 @@ class Fetcher:
 
     def remove(self, where: TopicPartition) -> None:
         """Stop fetching a partition."""
-        self.seek(self.positions.pop(where), None)
+        position = self.positions.pop(where)
+        self._preferred.forget(position)
+        self.seek(position, None)
 
     def seek(self, position: Position, offset: int | None) -> None:
         """Move to an offset."""
@@ -139,6 +149,7 @@ class Fetcher:
         if self._next_pass is not None:
             self._next_pass.cancel()
         self._jobs.cancel()
+        self._preferred.close()
         self.notify()
 
     async def stop(self, why: BaseException) -> None:
@@ -192,7 +203,7 @@ class Fetcher:
             session.remove(position)
 
     def _session_for(self, position: Position) -> FetchSession | None:
-        """The session of a position's leader, or None if the position can't be fetched now.
+        """The session of a position's leader or preferred replica, or None if the position can't be fetched now.
 
         If its leader or its offset is unknown, this starts the lookup.
         """
@@ -205,9 +216,10 @@ class Fetcher:
         leader = self._leader(position)
         if leader is not None and position.fetched is not None:
             position.is_gone = False
-            if leader not in self._sessions:
-                self._sessions[leader] = FetchSession(self.isolation)
-            return self._sessions[leader]
+            node_id = self._preferred.get(position, leader)
+            if node_id not in self._sessions:
+                self._sessions[node_id] = FetchSession(self.isolation, self._rack)
+            return self._sessions[node_id]
 
         self._changed[position] = None
         if leader is None:
@@ -323,6 +335,7 @@ class Fetcher:
     def _fail(self, positions: Iterable[Position], problem: ClientError) -> None:
         """Retry these positions, or store the error for the reader to raise. The choice follows Kafka's Java client."""
         for position in positions:
+            self._preferred.forget(position)
             if not _is_retriable(problem):
                 position.error = problem
             elif is_frozen(self._loop) and position in self.outages:
@@ -389,15 +402,30 @@ class Fetcher:
             if data is not None and data.error_code:
                 self._handle_partition_error(position, data, response)
                 continue
+            if data is not None and data.preferred_read_replica >= 0:
+                self._prefer(position, data.preferred_read_replica)
+                continue
             self.outages.end(position)
             if data is not None and data.records:
                 position.buffer_batches(data.records, data.aborted_transactions or ())
                 self.recheck(position)
         self._schedule_pass()
 
+    def _prefer(self, position: Position, node_id: int) -> None:
+        """Read from the replica that a node has named. If its address is unknown, refresh the metadata first."""
+        self._preferred.set(position, node_id)
+        if node_id not in self._cluster.metadata.nodes:
+            self._cluster.metadata.lose_leader(*position.where)
+        self.recheck(position)
+
     def _handle_partition_error(self, position: Position, data: PartitionData, response: FetchResponse) -> None:
         metadata = self._cluster.metadata
         where = position.where
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and self._preferred.forget(position):
+            metadata.lose_leader(*where)  # a follower of Apache Kafka may just be behind, so ask the leader
+            self.recheck(position)
+            return
+
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and self._reset_to is not None:
             self.outages.end(position)
             if position.is_drained:

@@ -52,6 +52,9 @@ func consumeWithFranz(bootstrap, topic string) {
 	if hasOption("consumer") {
 		options = append(options, kgo.ServerSideBalancer())
 	}
+	if hasOption("rack") {
+		options = append(options, kgo.Rack("b"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	}
 	consumer := scenarios.Got(kgo.NewClient(options...))
 	for {
 		fetches := consumer.PollFetches(forever)
@@ -90,6 +93,10 @@ func (printer) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.Co
 func consumeWithSarama(bootstrap, topic string) {
 	config := sarama.NewConfig()
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	if hasOption("rack") {
+		config.RackID = "b"
+		config.Consumer.IsolationLevel = sarama.ReadCommitted
+	}
 	group := scenarios.Got(sarama.NewConsumerGroup([]string{bootstrap}, topic, config))
 	for {
 		scenarios.Must(group.Consume(forever, []string{topic}, printer{}))

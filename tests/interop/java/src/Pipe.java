@@ -33,6 +33,9 @@ final class Pipe {
         if (System.getenv().getOrDefault("PIPE_OPTIONS", "").contains("consumer")) {
             settings.put("group.protocol", "consumer");
         }
+        if (System.getenv().getOrDefault("PIPE_OPTIONS", "").contains("rack")) {
+            settings.putAll(Map.of("client.rack", "b", "isolation.level", "read_committed"));
+        }
         var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
         consumer.subscribe(List.of(topic));
         while (true) {
