@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from time import perf_counter
+from unittest.mock import Mock
 
 import anyio
+import confluent_kafka
 import pytest
 from support.timing.long_leases import LONG_LEASES
 
 from walrusmq import Producer
+from walrusmq.protocol.records.compression import MAX_UNPACKED_BYTES
 from walrusmq.testing import Broker, Cluster
+from walrusmq.testing.polling import MAX_PAUSE_S, POLL_S, Polling
 
 
 async def test_awaited_waits_let_the_tests_own_tasks_run(walrus: Broker) -> None:
@@ -65,3 +70,60 @@ def test_the_awaitable_calls_work_on_both_of_anyios_backends(backend: str) -> No
             broker.summary()
 
     anyio.run(scenario, backend=backend)
+
+
+def test_a_wait_for_records_reads_none_until_there_are_enough(walrus: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    walrus.send("orders", b"1")
+    records = Mock(wraps=walrus.records)
+    monkeypatch.setattr(walrus, "records", records)
+
+    with pytest.raises(AssertionError, match=r"had 1 of 2 records after 0.2 s: \[b'1'\]"):
+        walrus.wait_for_records("orders", 2, timeout=0.2)
+    assert records.call_count == 1
+
+
+def test_a_wait_pauses_much_longer_than_its_condition_has_kept_the_broker_busy(walrus: Broker) -> None:
+    walrus.create_topic("orders")
+    durations_s = []
+
+    def send() -> None:
+        began_s = perf_counter()
+        walrus.send("orders", b"1")
+        durations_s.append(perf_counter() - began_s)
+
+    with pytest.raises(AssertionError, match="still waiting"):
+        walrus.wait_for(send, timeout=0.5)
+    assert sum(durations_s[:-2]) < 0.1  # the deadline cuts the last pause short
+
+
+def test_only_the_brokers_share_of_a_look_lengthens_the_pause() -> None:
+    costs_s = iter([0, 0, 0, 0.01, 0, 60])
+    polling = Polling(100, costs_s.__next__)
+
+    pauses_s = []
+    for _ in range(3):
+        with polling.looking():
+            pass
+        pauses_s.append(polling.pause_s)
+    assert pauses_s == [POLL_S, pytest.approx(0.1), MAX_PAUSE_S]
+
+
+def test_a_timeout_cuts_long_values(walrus: Broker) -> None:
+    walrus.send("photos", bytes(500_000))
+
+    with pytest.raises(AssertionError, match=r"\[b'\\x00.*\.\.\.\]; topics") as too_few:
+        walrus.wait_for_records("photos", 2, timeout=0.01)
+    with pytest.raises(AssertionError, match=r"KeyError.*\.\.\.; topics") as not_met:
+        walrus.wait_for(lambda: {}[bytes(500_000)], timeout=0.01)
+    assert len(str(too_few.value)) + len(str(not_met.value)) < 4000
+
+
+def test_a_record_is_read_however_much_it_unpacks_to(walrus: Broker) -> None:
+    value = bytes(MAX_UNPACKED_BYTES + 1)
+    walrus.create_topic("large")
+    config = {"bootstrap.servers": walrus.bootstrap_servers, "compression.type": "zstd", "message.max.bytes": 10**8}
+    producer = confluent_kafka.Producer(config)
+    producer.produce("large", value)
+    producer.flush()
+
+    assert [len(record.value) for record in walrus.records("large")] == [len(value)]

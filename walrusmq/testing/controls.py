@@ -203,6 +203,9 @@ class Controls(Waits):
         """
         return self._handle.call("lag", group)
 
+    def _count_offsets(self, topic: str) -> int:
+        return self._handle.call("_count_offsets", topic)
+
     def _why_behind(self, group: str | None) -> str:
         return self._handle.call("_why_behind", group)
 

@@ -11,18 +11,19 @@ from typing import Any, TypeVar, overload
 
 from walrusmq.client.records import Record
 from walrusmq.runtime.clock import perf_counter
-from walrusmq.testing.errors import Unreachable
+from walrusmq.testing.errors import Unreachable, cut, shown
+from walrusmq.testing.polling import BROKER_CALLS, POLL_S, Polling
 from walrusmq.testing.process.unpatched import InThread, running_library, sleep
 
 __tracebackhide__ = True
 
 T = TypeVar("T")
 
-POLL_S = 0.005
-"""The polling interval of `Waits.wait_for`."""
 HOLD_S = 6.0
 """How long ``assert_at_least_once`` holds output back. Clients commit every 5 seconds by default."""
 SHOWN_RECORDS = 10
+MAX_PART_CHARS = 2500
+"""The limit on each part of a timeout's message: what the wait has found, and the broker's summary."""
 
 
 class Waits(ABC):
@@ -37,6 +38,10 @@ class Waits(ABC):
         """Summarise the topics and groups in one line."""
 
     @abstractmethod
+    def _count_offsets(self, topic: str) -> int:
+        """How many records a topic has at most. It reads none of them."""
+
+    @abstractmethod
     def _why_behind(self, group: str | None) -> str:
         """Say why a group, or with None any group, hasn't caught up. Empty if it has."""
 
@@ -46,11 +51,15 @@ class Waits(ABC):
         Raises AssertionError after ``timeout`` seconds, with each group's lag. A group that doesn't exist or read yet
         hasn't caught up.
         """
-        ends_s = perf_counter() + timeout
-        while why := self._why_behind(group):
-            if _has_passed(ends_s):
+        polling = Polling(timeout)
+        while True:
+            with polling.looking():
+                why = self._why_behind(group)
+            if not why:
+                return
+            if polling.is_over:
                 raise self._timed_out(f"not caught up after {timeout:g} s: {why}")
-            sleep(POLL_S)
+            sleep(polling.pause_s)
 
     async def wait_until_caught_up_async(self, group: str | None = None, *, timeout: float = 10) -> None:
         """Like ``wait_until_caught_up``, but the event loop keeps running."""
@@ -61,21 +70,31 @@ class Waits(ABC):
 
         Raises AssertionError after ``timeout`` seconds, with the records that were there.
         """
-        ends_s = perf_counter() + timeout
-        while len(records := self.records(topic)) < count:
-            if _has_passed(ends_s):
-                raise self._too_few(topic, records, count, timeout)
-            sleep(POLL_S)
+        polling = Polling(timeout)
+        while (records := self._look_for_records(topic, count, polling, timeout)) is None:
+            sleep(polling.pause_s)
         return records
 
     async def wait_for_records_async(self, topic: str, count: int = 1, *, timeout: float = 10) -> list[Record]:
         """Like ``wait_for_records``, but the event loop keeps running."""
-        ends_s = perf_counter() + timeout
-        while len(records := await InThread(self.records, topic)) < count:
-            if _has_passed(ends_s):
-                raise await InThread(self._too_few, topic, records, count, timeout)
-            await InThread(sleep, POLL_S)
+        polling = Polling(timeout)
+        while (records := await InThread(self._look_for_records, topic, count, polling, timeout)) is None:
+            await InThread(sleep, polling.pause_s)
         return records
+
+    def _look_for_records(self, topic: str, count: int, polling: Polling, timeout: float) -> list[Record] | None:
+        """The records if there are enough, and otherwise None. Raises AssertionError once the time is over."""
+        is_last_look = polling.is_over
+        with polling.looking():
+            is_worth_reading = is_last_look or self._count_offsets(topic) >= count
+            records = self.records(topic) if is_worth_reading else []
+
+        if len(records) >= count:
+            return records
+        if is_last_look:
+            values = ", ".join(shown(record.value) for record in records[:SHOWN_RECORDS])
+            raise self._timed_out(f"{topic!r} had {len(records)} of {count} records after {timeout:g} s: [{values}]")
+        return None
 
     def wait_for(self, condition: Callable[[], T], *, timeout: float = 10) -> T:
         """Call ``condition`` until it returns a true value, and return that. An exception counts as false.
@@ -84,17 +103,18 @@ class Waits(ABC):
 
         >>> broker.wait_for(lambda: broker.lag("billing") == 0)
         """
-        ends_s = perf_counter() + timeout
+        polling = Polling(timeout, BROKER_CALLS.read_s)  # a condition may also wait by itself, as a poll does
         while True:
-            value, error = _tried(condition)
+            with polling.looking():
+                value, error = _tried(condition)
             if inspect.iscoroutine(value):  # an unawaited coroutine would count as true
                 value.close()
                 raise TypeError("this condition must be awaited: use `await wait_for_async(condition)`")
             if value:
                 return value
-            if _has_passed(ends_s):
+            if polling.is_over:
                 raise self._not_met(value, error, timeout) from error
-            sleep(POLL_S)
+            sleep(polling.pause_s)
 
     @overload
     async def wait_for_async(self, condition: Callable[[], Awaitable[T]], *, timeout: float = 10) -> T: ...
@@ -102,32 +122,25 @@ class Waits(ABC):
     async def wait_for_async(self, condition: Callable[[], T], *, timeout: float = 10) -> T: ...
     async def wait_for_async(self, condition: Callable[[], Any], *, timeout: float = 10) -> Any:
         """Like ``wait_for``, but the event loop keeps running. ``condition`` may be a coroutine function."""
-        ends_s = perf_counter() + timeout
+        polling = Polling(timeout, BROKER_CALLS.read_s)
         while True:
-            value, error = _tried(condition)
-            if inspect.isawaitable(value):
-                value, error = await _awaited(value, ends_s)
+            with polling.looking():
+                value, error = _tried(condition)
+                if inspect.isawaitable(value):
+                    value, error = await _awaited(value, polling)
             if value:
                 return value
-            if _has_passed(ends_s):
+            if polling.is_over:
                 raise await InThread(self._not_met, value, error, timeout) from error
-            await InThread(sleep, POLL_S)
-
-    def _too_few(self, topic: str, records: list[Record], count: int, timeout: float) -> AssertionError:
-        shown = [record.value for record in records[:SHOWN_RECORDS]]
-        return self._timed_out(f"{topic!r} had {len(records)} of {count} records after {timeout:g} s: {shown}")
+            await InThread(sleep, polling.pause_s)
 
     def _not_met(self, value: object, error: Exception | None, timeout: float) -> AssertionError:
-        last = repr(value) if error is None else f"{type(error).__name__}: {error}"
+        last = shown(value) if error is None else f"{type(error).__name__}: {error}"
         return self._timed_out(f"still waiting after {timeout:g} s: the condition gave {last}")
 
     def _timed_out(self, found: str) -> AssertionError:
         summary, error = _tried(self.summary)  # the broker may be paused or killed
-        return AssertionError(f"{found}; {summary or error}{_advice()}")
-
-
-def _has_passed(ends_s: float) -> bool:
-    return not perf_counter() <= ends_s  # true for a timeout of NaN, too
+        return AssertionError(f"{cut(found, MAX_PART_CHARS)}; {cut(str(summary or error), MAX_PART_CHARS)}{_advice()}")
 
 
 def _tried(call: Callable[[], T]) -> tuple[T | None, Exception | None]:
@@ -140,13 +153,13 @@ def _tried(call: Callable[[], T]) -> tuple[T | None, Exception | None]:
         return None, error
 
 
-async def _awaited(awaitable: Awaitable[T], ends_s: float) -> tuple[T | None, Exception | None]:
-    """The result of an awaitable, or its error. It is cancelled at ``ends_s``."""
+async def _awaited(awaitable: Awaitable[T], polling: Polling) -> tuple[T | None, Exception | None]:
+    """The result of an awaitable, or its error. It is cancelled when the wait is over."""
     library = running_library()
     assert library is not None, "a coroutine runs in an event loop"
 
     if library.__name__ == "trio":
-        with library.move_on_after(max(POLL_S, ends_s - perf_counter())):
+        with library.move_on_after(max(POLL_S, polling.ends_s - perf_counter())):
             try:
                 return await awaitable, None
             except Unreachable:
@@ -159,7 +172,7 @@ async def _awaited(awaitable: Awaitable[T], ends_s: float) -> tuple[T | None, Ex
     try:
         while not task.done():
             await InThread(sleep, POLL_S)
-            if not task.done() and _has_passed(ends_s):
+            if not task.done() and polling.is_over:
                 return None, TimeoutError("it hasn't returned")
         return _tried(task.result)
     finally:

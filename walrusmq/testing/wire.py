@@ -12,10 +12,10 @@ from walrusmq.client.consumer.isolation import IsolationLevel
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.testing.nodes.broker_thread import BrokerThread
+from walrusmq.testing.polling import POLL_S
 from walrusmq.testing.results import Group, Member
 from walrusmq.testing.state.contents import OWN_CLIENT_ID, Contents, Span, View
 from walrusmq.testing.state.topics import plain_configs
-from walrusmq.testing.waits import POLL_S
 
 __tracebackhide__ = True
 
@@ -70,6 +70,15 @@ class OverTheWire(Contents):
             ]
 
         return sorted(self._ask(find), key=lambda record: (record.partition, record.offset))
+
+    def _count_offsets(self, topic: str) -> int:
+        async def count(admin: Admin) -> int:
+            if topic not in await admin.list_topics():
+                return 0
+            starts, ends = await asyncio.gather(admin.find_offsets(topic, "earliest"), admin.find_offsets(topic))
+            return sum(ends.values()) - sum(starts.values())
+
+        return self._ask(count)
 
     @property
     def transactions(self) -> dict[str, str]:

@@ -24,8 +24,8 @@ from walrusmq.runtime.clock import perf_counter
 from walrusmq.testing.faults.aims import api_name, part_of, partitions_of, topic_name
 from walrusmq.testing.faults.injection import Handler, api_named
 from walrusmq.testing.faults.refusals import refuse_part
+from walrusmq.testing.polling import POLL_S
 from walrusmq.testing.state.contents import OWN_CLIENT_ID
-from walrusmq.testing.waits import POLL_S
 
 __tracebackhide__ = True
 

@@ -30,10 +30,10 @@ from walrusmq.testing.nodes.local_controls import (
 from walrusmq.testing.nodes.logs import without_logs
 from walrusmq.testing.nodes.network import Link, Network, in_parallel
 from walrusmq.testing.nodes.security import Security
+from walrusmq.testing.polling import POLL_S, Polling
 from walrusmq.testing.results import Group
 from walrusmq.testing.state.contents import Span, View
 from walrusmq.testing.state.replicas import shortages
-from walrusmq.testing.waits import POLL_S
 from walrusmq.testing.wire import OverTheWire
 
 __tracebackhide__ = True
@@ -137,6 +137,9 @@ class LocalCluster(LocalControls):
     def _records(self, topic: str, view: View) -> list[Record]:
         return wire._records(topic, view) if (wire := self._wire()) else super()._records(topic, view)
 
+    def _count_offsets(self, topic: str) -> int:
+        return wire._count_offsets(topic) if (wire := self._wire()) else super()._count_offsets(topic)
+
     @property
     def transactions(self) -> dict[str, str]:
         return wire.transactions if (wire := self._wire()) else super().transactions
@@ -188,11 +191,15 @@ class LocalCluster(LocalControls):
         self._heal(set(self._network.cut_links).intersection(*map(self._links_of, brokers)))
 
     def wait_for_copies(self, *, timeout: float = 30) -> None:
-        ends_s = perf_counter() + timeout
-        while missing := self._shortages():
-            if not perf_counter() <= ends_s:
+        polling = Polling(timeout)
+        while True:
+            with polling.looking():
+                missing = self._shortages()
+            if not missing:
+                return
+            if polling.is_over:
                 raise self._timed_out(f"not fully copied after {timeout:g} s: {', '.join(missing)}")
-            time.sleep(POLL_S)
+            time.sleep(polling.pause_s)
 
     def summary(self) -> str:
         return "; ".join([super().summary(), *self._faults()])

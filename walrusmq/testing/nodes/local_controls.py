@@ -36,15 +36,15 @@ from walrusmq.testing.faults.aims import RequestFilter
 from walrusmq.testing.faults.planned_fault import Fault, Request
 from walrusmq.testing.nodes.host import Host
 from walrusmq.testing.nodes.network import Network, in_parallel
+from walrusmq.testing.polling import POLL_S
 from walrusmq.testing.results import Group, Member, with_ssl_context
 from walrusmq.testing.state import maintenance, shares
 from walrusmq.testing.state.contents import OWN_CLIENT_ID, Span, View, no_group
 from walrusmq.testing.state.groups import delete_group_configs, delete_groups, expire_session, groups_in, rebalance
 from walrusmq.testing.state.readers import Readers
-from walrusmq.testing.state.records import records_in, span_of
+from walrusmq.testing.state.records import count_offsets, decode_reads, read_partition, span_of
 from walrusmq.testing.state.topics import create_topic, delete_quotas, delete_topics, plain_configs
 from walrusmq.testing.state.transactions import abort_transactions, fence, time_out, transactions_in
-from walrusmq.testing.waits import POLL_S
 
 __tracebackhide__ = True
 
@@ -125,8 +125,11 @@ class LocalControls(Supervisable):
         self._ask(lambda node: create_topic(node.services, name, partitions, replication_factor, named))
 
     def _records(self, topic: str, view: View) -> list[Record]:
-        found = self._ask_leaders(lambda _, partition: records_in(partition, view), of_topic(topic))
-        return [record for topic_partition in sorted(found) for record in found[topic_partition]]
+        reads = self._ask_leaders(lambda _, partition: read_partition(partition, view), of_topic(topic))
+        return [record for partition in sorted(reads) for record in decode_reads(partition, reads[partition], view)]
+
+    def _count_offsets(self, topic: str) -> int:
+        return sum(self._ask_leaders(count_offsets, of_topic(topic)).values())
 
     @property
     def transactions(self) -> dict[str, str]:

@@ -16,6 +16,7 @@ from walrusmq.runtime.system.piped_process import working_folder
 from walrusmq.testing.arguments import portable
 from walrusmq.testing.errors import Forked, ProcessDied
 from walrusmq.testing.faults.planned_fault import Fault
+from walrusmq.testing.polling import BROKER_CALLS
 from walrusmq.testing.process.child import Child, NoChild, current_child
 from walrusmq.testing.process.messages import InheritedState, Reference
 
@@ -96,7 +97,8 @@ class Handle:
         if self._child is None:
             raise Forked
         try:
-            return _with_handles(self._child, self._child.call(method, self.reference, *arguments))
+            with BROKER_CALLS.running():
+                return _with_handles(self._child, self._child.call(method, self.reference, *arguments))
         except ProcessDied:
             self._has_reported_death = True
             raise

@@ -20,9 +20,9 @@ from walrusmq.runtime.clock import perf_counter
 from walrusmq.testing.at_least_once.offset_lookups import Lookup
 from walrusmq.testing.faults.aims import api_name, fetch_offsets, partitions_of
 from walrusmq.testing.faults.injection import Handler, Watcher
+from walrusmq.testing.polling import Polling
 from walrusmq.testing.results import Group, Member
 from walrusmq.testing.state.contents import Contents, no_group
-from walrusmq.testing.waits import POLL_S
 
 __tracebackhide__ = True
 
@@ -116,12 +116,13 @@ class Readers:
 
     def wait(self, timeout_s: float, is_cancelled: Callable[[], bool] = bool) -> Group:
         """Return the group once it fetches all its partitions. Raises AssertionError."""
-        ends_s = perf_counter() + timeout_s
+        polling = Polling(timeout_s)
         members = None
         since_s = 0.0
 
         while True:
-            groups = self._controls.groups
+            with polling.looking():
+                groups = self._controls.groups
             group = groups.get(self._name)
             if group is None or group.state != "Stable" or not any(member.partitions for member in group.members):
                 members = None
@@ -136,10 +137,10 @@ class Readers:
                 if not why:
                     return group
 
-            if is_cancelled() or not perf_counter() <= ends_s:
+            if is_cancelled() or polling.is_over:
                 summary = self._controls.summary()
                 raise AssertionError(f"the group {self._name!r} isn't reading after {timeout_s:g} s: {why}; {summary}")
-            time.sleep(POLL_S)
+            time.sleep(polling.pause_s)
 
     def of(self, group: Group) -> dict[Connection, Reader]:
         """The connections that have fetched for this group, including closed ones."""

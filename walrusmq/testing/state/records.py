@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.overview.tails import Tail, is_aborted
+from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.gaps import joined
 from walrusmq.client.records import Record
-from walrusmq.protocol.errors import NotLeaderOrFollower
+from walrusmq.protocol.errors import MessageTooLarge, NotLeaderOrFollower
 from walrusmq.protocol.frames import FileRegion
-from walrusmq.protocol.records.batch import decode_batches
+from walrusmq.protocol.records.batch import RecordBatch, decode_batch
+from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import read_committed, read_records
 from walrusmq.segments.reads.committed_reads import CommittedRead
+from walrusmq.segments.segment import Abort
 from walrusmq.testing.state.contents import Span, View
 
 __tracebackhide__ = True
@@ -26,6 +31,17 @@ MAX_COUNTED_OFFSETS = 10_000
 """How many offsets at a partition's end are searched for markers and aborted records. Earlier ones count as lag."""
 RETRY_S = 0.002
 """The retry interval while a segment's index is being built, or another node is asked."""
+MAX_BATCH_BYTES = 2**31 - 1
+"""The largest size that the protocol can state. A stored batch may unpack to many times its size."""
+
+
+class Read(NamedTuple):
+    """Batches of one partition, still packed."""
+
+    batches: list[tuple[BatchHeader, memoryview]]
+    aborts: Sequence[Abort]
+    offsets: range
+    """The offsets that are wanted. A batch may have others too."""
 
 
 async def span_of(node: Services, partition: Partition) -> Span:
@@ -37,11 +53,16 @@ async def span_of(node: Services, partition: Partition) -> Span:
     return Span(partition.log_start_offset, partition.high_watermark, gaps)
 
 
-async def records_in(partition: Partition, view: View) -> list[Record]:
-    """A partition's records. Raises NotLeaderOrFollower if the partition moves meanwhile."""
+async def count_offsets(node: Services, partition: Partition) -> int:
+    """How many records a partition has at most."""
+    return partition.high_watermark - partition.log_start_offset
+
+
+async def read_partition(partition: Partition, view: View) -> list[Read]:
+    """A partition's batches. Raises NotLeaderOrFollower if the partition moves meanwhile."""
     offset = partition.log_start_offset
     end = partition.high_watermark if view == "read_uncommitted" else partition.last_stable_offset
-    found = []
+    reads = []
 
     while (offset := max(offset, partition.log_start_offset)) < end:
         _check_is_here(partition)
@@ -53,23 +74,39 @@ async def records_in(partition: Partition, view: View) -> list[Record]:
             await _pause(partition)
             continue
 
-        for batch in decode_batches(_bytes_of(read.records)):
-            if not batch.header.is_control and is_aborted(batch.header, read.aborts) == (view == "aborted"):
-                found += [
-                    Record(
-                        partition.topic,
-                        partition.index,
-                        record.offset,
-                        record.timestamp,
-                        record.key,
-                        record.value,
-                        record.headers,
-                    )
-                    for record in batch.records
-                    if offset <= record.offset < end
-                ]
-            offset = batch.header.last_offset + 1
-    return found
+        batches = list(_split_batches(_bytes_of(read.records)))
+        reads.append(Read(batches, read.aborts, range(offset, end)))
+        if batches:
+            offset = batches[-1][0].last_offset + 1
+        await asyncio.sleep(0)  # the node serves its clients between two reads
+    return reads
+
+
+def decode_reads(partition: TopicPartition, reads: list[Read], view: View) -> Iterator[Record]:
+    """The records that a view shows. This takes long, so call it outside the node's thread."""
+    for read in reads:
+        for header, batch in read.batches:
+            if header.is_control or is_aborted(header, read.aborts) != (view == "aborted"):
+                continue
+            for record in _decode_any_size(batch).records:
+                if record.offset in read.offsets:
+                    yield Record(*partition, record.offset, record.timestamp, record.key, record.value, record.headers)
+
+
+def _decode_any_size(batch: memoryview) -> RecordBatch:
+    try:
+        return decode_batch(batch)
+    except MessageTooLarge:  # the usual limit comes first, because zstd reserves as much memory as is allowed
+        return decode_batch(batch, MAX_BATCH_BYTES)
+
+
+def _split_batches(data: bytes) -> Iterator[tuple[BatchHeader, memoryview]]:
+    """The whole batches of a read, which may end inside the next one."""
+    rest = memoryview(data)
+    while len(rest) >= HEADER_BYTES and (header := parse_header(rest)).size_bytes <= len(rest):
+        size_bytes = max(header.size_bytes, HEADER_BYTES)
+        yield header, rest[:size_bytes]
+        rest = rest[size_bytes:]
 
 
 async def _pause(partition: Partition) -> None:
