@@ -21,6 +21,7 @@ from walrusmq.broker.monitoring.clients import CLOSED_ONE_RECORD_CONNECTIONS
 from walrusmq.cli import main
 from walrusmq.cli.groups import lags
 from walrusmq.client import Admin, Timeout, TopicPartition
+from walrusmq.client.offsets import counting
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.testing import Broker
 from walrusmq.testing.nodes.local_broker import LocalBroker
@@ -376,7 +377,7 @@ async def test_the_offsets_of_many_groups_are_not_asked_for_at_once() -> None:
     assert max(found.values()) == lags.OFFSET_FETCHES_AT_ONCE
 
 
-@pytest.mark.parametrize("call", ["group_offsets", "describe_topics", "find_offsets", "count_records", "find_times"])
+@pytest.mark.parametrize("call", ["group_offsets", "describe_topics", "find_offsets", "count_spans", "time_spans"])
 def test_groups_are_listed_although_a_request_times_out(call: str, capsys, monkeypatch) -> None:
     said(capsys, "produce", call, "unread")
     said(capsys, "groups", "reset", call, "--topic", call, "--to", "earliest")
@@ -384,12 +385,12 @@ def test_groups_are_listed_although_a_request_times_out(call: str, capsys, monke
     async def time_out(*args: object, **options: object) -> None:
         raise Timeout("no answer in time")
 
-    monkeypatch.setattr(Admin, call, time_out)
+    monkeypatch.setattr(Admin if hasattr(Admin, call) else counting, call, time_out)
     assert main(["groups", "list", "--json"]) == 0
 
     out, err = capsys.readouterr()
     (row,) = (row for row in json.loads(out) if row["group"] == call)
-    assert row["lag"] == (1 if call == "find_times" else None)
+    assert row["lag"] == (1 if call == "time_spans" else None)
     assert row["lag_seconds"] is None
     assert "no answer in time" in err
 

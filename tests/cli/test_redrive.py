@@ -252,6 +252,26 @@ def test_the_letters_of_spring_and_connect_return_and_the_groups_that_get_them_a
     assert contents(broker, "java") == [(1, None, b"spring", (("trace", b"1"),)), (2, None, b"connect", ())]
 
 
+def test_a_letter_of_springs_retry_topics_returns_without_its_count_of_attempts(broker, run):
+    headers = {
+        "trace": "1",
+        "kafka_original-topic": "retried",
+        "kafka_original-partition": (2).to_bytes(4),
+        "kafka_original-offset": (7).to_bytes(8),
+        "kafka_dlt-original-consumer-group": "billing",
+        "retry_topic-attempts": (4).to_bytes(4),
+        "kafka_exception-message": "no",
+        "kafka_key-exception-fqcn": "Failed",
+    }
+    broker.create_topic("retried", partitions=3)
+    with Producer(broker.bootstrap_servers) as producer:
+        producer.send("dlq.retried", "order", headers=headers)
+
+    run("retried")
+
+    assert contents(broker, "retried") == [(2, None, b"order", (("trace", b"1"),))]
+
+
 def test_letters_go_to_another_topic_even_if_their_origin_is_gone_or_unknown(broker, run):
     write_letters(broker, "former", "a")
     broker.send("dlq.former", "b")

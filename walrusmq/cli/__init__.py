@@ -14,6 +14,7 @@ import click
 from click.exceptions import Exit
 
 from walrusmq import __version__
+from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.output.terminal import Interrupted, drop_output
 from walrusmq.cli.parsing.commands import HELP_COLUMNS, Group, colors_wanted, report
 
@@ -199,6 +200,7 @@ def _run(words: list[str]) -> int:
         with commands.make_context(PROGRAM, words, color=colors_wanted()) as context:
             return commands.invoke(context) or 0
     finally:
+        BAR.hide()
         gc.enable()
 
 

@@ -14,10 +14,12 @@ import click
 from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.connecting.registries import has_registry_options, needed_registry, registry_options
+from walrusmq.cli.consume.progress import ConsumeProgress
 from walrusmq.cli.consume.record_filter import RecordFilter
 from walrusmq.cli.consume.record_lines import FIELDS, Line, formatted, json_line, visible
 from walrusmq.cli.consume.record_output import LEAVING_READER_S, Printer, is_terminal, usual_line
 from walrusmq.cli.consume.share_worker import consume_shared
+from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed, Option, command, count, report, tell
 from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, parse_moment
 from walrusmq.cli.parsing.moments import EXAMPLES as MOMENTS
@@ -505,6 +507,7 @@ class ConsumeRun:
 
             async with _running(self._print(maximum, wanted)) as printing, _running(self._monitor()) as monitoring:
                 done, _ = await asyncio.wait([printing, monitoring], return_when=asyncio.FIRST_COMPLETED)
+                BAR.hide()
                 for task in done:
                     task.result()
         except asyncio.CancelledError:
@@ -521,8 +524,10 @@ class ConsumeRun:
     async def _print(self, left: int | None, wanted: RecordFilter | None) -> None:
         most = left if wanted is None else None
         batches = self._consumer.batches(None if most is None else 1) if self._follows else self._until_end(most)
+        progress = ConsumeProgress(self._consumer, self._ends)
         async for found in batches:
             records = found if wanted is None else (await wanted.pick(found))[:left]
+            progress.count(read=len(found), printed=len(records))
             await self._printer.print(records)
 
             if left is not None:

@@ -3,21 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-import sys
 import time
 from collections import Counter
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
-from walrusmq.cli.output.terminal import printable
+from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import count, tell
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.gaps import Gaps, count_between
 
-if TYPE_CHECKING:
-    from rich.progress import Progress as Bar
-
-BAR_AFTER_S = 1.0
 LINE_EVERY_S = 5.0
 MAX_NOTES = 10_000
 """How many distinct messages are remembered in order to suppress repeats. Further messages are still printed."""
@@ -35,7 +29,6 @@ class CopyProgress:
         self._left: dict[TopicPartition, tuple[int, int, Gaps]] = {}
         self._total = self._done = 0
         self._began_s = self._told_s = time.monotonic()
-        self._bar: Bar | None = None
         self._status = ""
 
     def begin(self, ranges: Mapping[TopicPartition, tuple[int, int, Gaps]]) -> None:
@@ -53,19 +46,15 @@ class CopyProgress:
         self._done += count_between(first, position, gaps)
         now_s = time.monotonic()
         copied = count(self.records.total(), "record")
-        if sys.stderr.isatty():
-            if now_s - self._began_s > BAR_AFTER_S:
-                self._bar = self._bar or _open_bar()
-                self._bar.update(self._bar.task_ids[0], completed=self._done, total=self._total, description=copied)
+        if BAR.is_wanted:
+            BAR.show(copied, self._done, self._total)
         elif now_s - max(self._told_s, self._began_s) > LINE_EVERY_S:
             self._told_s = now_s
             self.say(f"{self._done / max(self._total, 1):.0%}: {copied} copied")
 
     def end(self) -> None:
         """Remove the bar."""
-        if self._bar is not None:
-            self._bar.stop()
-            self._bar = None
+        BAR.hide()
 
     def status(self, line: str) -> None:
         """Print the status of --follow if it has changed, at most once every `LINE_EVERY_S`."""
@@ -89,17 +78,4 @@ class CopyProgress:
     def say(self, line: str) -> None:
         """Print a line. The copy continues if nobody reads it."""
         with contextlib.suppress(OSError):
-            if self._bar is None:
-                tell(line, err=True)
-            else:
-                self._bar.console.out(printable(line), highlight=False)
-
-
-def _open_bar() -> Bar:
-    from rich.console import Console
-    from rich.progress import Progress as Bar
-
-    bar = Bar(console=Console(stderr=True), transient=True)
-    bar.add_task("")
-    bar.start()
-    return bar
+            tell(line, err=True)

@@ -134,7 +134,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         running = {name: group.protocol} if group and group.members else {}
         lags, extents = await lags_of_groups(admin, {name: offsets}, running)
         lag = lags[name]
-        ages = await lag_seconds(admin, lag.next_offsets, lag.lags, len(lag.lags))
+        ages = await lag_seconds(admin, lag.next_offsets, lag.lags)
 
         rebalances = await admin.list_rebalances(name)
         stuck = await long_stuck(admin, group, ages)

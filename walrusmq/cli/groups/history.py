@@ -6,6 +6,7 @@ import sys
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import redirect_stdout
+from heapq import nlargest
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -22,20 +23,39 @@ if TYPE_CHECKING:
 
 NO_END = 2**63 - 1
 
+Numbers = Mapping["TopicPartition", int | None]
+"""A lag or an offset for each partition. None if it is unknown."""
 
-async def lag_seconds(
-    admin: Admin, offsets: Mapping[TopicPartition, int | None], lags: Mapping[TopicPartition, int | None], most: int
-) -> dict[TopicPartition, int]:
-    """The age of each partition's first unread record, or 0 without lag.
 
-    Each costs a read, so only the ``most`` partitions with the largest lag are read. The others are left out.
+async def lag_seconds(admin: Admin, offsets: Numbers, lags: Numbers) -> dict[TopicPartition, int]:
+    """The age of each partition's first unread record, or 0 without lag."""
+    ages = await find_ages(admin, {"": (offsets, lags)}, len(lags))
+    return ages[""]
+
+
+async def find_ages(
+    admin: Admin, groups: Mapping[str, tuple[Numbers, Numbers]], most: int
+) -> dict[str, dict[TopicPartition, int]]:
+    """Like `lag_seconds`, for the offsets and lags of several groups, which share the reads.
+
+    Only each group's ``most`` partitions with the largest lag are read. The others are left out.
     """
-    behind = sorted((where for where, lag in lags.items() if lag), key=lambda where: -(lags[where] or 0))
-    spans = {where: (offset, NO_END) for where in behind[:most] if (offset := offsets.get(where)) is not None}
+    from walrusmq.client.admin.offset_queries import time_spans
+    from walrusmq.client.offsets.counting import Span
 
-    times = await admin.find_times(spans) if spans else {}
-    ages = {where: max(0, int(time.time() - timestamp / 1000)) for where, timestamp in times.items()}
-    return {where: 0 for where, lag in lags.items() if lag == 0} | ages
+    unread = []
+    for name, (offsets, lags) in groups.items():
+        behind = nlargest(most, ((lag, where) for where, lag in lags.items() if lag))
+        starts = ((where, offsets.get(where)) for _, where in behind)
+        unread += [(name, Span(where, start, NO_END)) for where, start in starts if start is not None]
+
+    times = await time_spans(admin, {span for _, span in unread}, len(groups))
+
+    ages = {name: {where: 0 for where, lag in lags.items() if lag == 0} for name, (_, lags) in groups.items()}
+    for name, span in unread:
+        if span in times:
+            ages[name][span.where] = max(0, int(time.time() - times[span] / 1000))
+    return ages
 
 
 def oldest(ages: Mapping[TopicPartition, int], lags: Mapping[TopicPartition, int | None]) -> int | None:

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, TypeVar
 
-from walrusmq.cli.groups.history import (
-    lag_seconds,
-    oldest,
-)
+from walrusmq.cli.groups.history import Numbers, find_ages, oldest
 from walrusmq.cli.output.explanations import explained
+from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import count, tell
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.offsets.lag import is_dropped, total_lag, unread_span
@@ -25,19 +23,12 @@ OFFSET_FETCHES_AT_ONCE = 100
 """A request's timeout runs while it waits behind others, so all groups at once would time out."""
 MAX_UNANSWERED_BATCHES = 3
 """A batch with an unanswered request takes a whole timeout. After this many, the other groups aren't asked for."""
-GROUPS_AT_ONCE = 16
-"""How many groups' lags are computed at once.
-
-The number is limited because each lag may need a read of the log, to exclude transaction markers.
-"""
 MAX_TIMED_PARTITIONS = 32
 """Each age costs a read. So `groups list` reads only this many partitions of a group: those with the most lag."""
 MAX_TIMED_GROUPS = 1000
 """`groups list` finds the age of the lag for this many groups that have one. Those with members come first."""
 
 T = TypeVar("T")
-Lags = Mapping["TopicPartition", int | None]
-"""A lag or an offset for each partition. None if it is unknown."""
 
 
 @dataclass(slots=True)
@@ -51,7 +42,7 @@ class GroupLag:
     """The topics of its members. None if it has members whose topics are unknown."""
 
     @property
-    def counted(self) -> Lags:
+    def counted(self) -> Numbers:
         """The lags without those in dropped topics."""
         return {where: lag for where, lag in self.lags.items() if not is_dropped(where.topic, self.subscribed or ())}
 
@@ -112,9 +103,11 @@ async def offsets_of_groups(offsets_of: Callable[[str], Awaitable[T]], names: Se
         batch = names[first : first + OFFSET_FETCHES_AT_ONCE]
         offsets = await asyncio.gather(*map(ask, batch))
         found.update(zip(batch, offsets, strict=True))
+        BAR.show("asking for groups", first + len(batch), len(names))
         if not unanswered.isdisjoint(batch):
             unanswered_batches += 1
 
+    BAR.hide()
     return found
 
 
@@ -150,15 +143,12 @@ async def _extents(admin: Admin, topics: set[str]) -> Extents:
     return extents
 
 
-async def _group_lag(
-    admin: Admin, offsets: Mapping[TopicPartition, int], subscribed: set[str] | None, extents: Extents
-) -> GroupLag:
+def _lag_in_offsets(offsets: Mapping[TopicPartition, int], subscribed: set[str] | None, extents: Extents) -> GroupLag:
     partitions = {where for where in offsets if where.topic in extents.partitions}
     for topic in subscribed or ():
         partitions.update(extents.partitions.get(topic, ()))
 
     found = GroupLag(lags=dict.fromkeys(partitions), next_offsets={}, subscribed=subscribed)
-    unread = {}
     for where in partitions:
         if where not in extents.starts or where not in extents.ends:
             continue
@@ -170,11 +160,24 @@ async def _group_lag(
         first, end = span
         found.next_offsets[where] = first
         found.lags[where] = end - first
-        if first < end:
-            unread[where] = span
 
-    found.lags.update(await admin.count_records(unread))
     return found
+
+
+async def _subtract_markers(admin: Admin, lags: Collection[GroupLag]) -> None:
+    """Turn lags in offsets into lags in records. All groups share the reads that this takes."""
+    from walrusmq.client.admin.offset_queries import count_spans
+    from walrusmq.client.offsets.counting import Span
+
+    unread = []
+    for lag in lags:
+        for where, offsets in lag.lags.items():
+            if offsets and (first := lag.next_offsets[where]) is not None:
+                unread.append((lag, Span(where, first, first + offsets)))
+
+    counts = await count_spans(admin, {span for _, span in unread}, len(lags))
+    for lag, span in unread:
+        lag.lags[span.where] = counts[span]
 
 
 async def lags_of_groups(
@@ -188,31 +191,21 @@ async def lags_of_groups(
     topics.update(topic for subscribed in subscriptions.values() for topic in subscribed or ())
     extents = await _extents(admin, topics)
 
-    room = asyncio.Semaphore(GROUPS_AT_ONCE)
-
-    async def counted(name: str) -> tuple[str, GroupLag]:
-        async with room:
-            return name, await _group_lag(admin, known[name], subscriptions.get(name, set()), extents)
-
-    return dict(await asyncio.gather(*map(counted, known))), extents
+    lags = {name: _lag_in_offsets(own, subscriptions.get(name, set()), extents) for name, own in known.items()}
+    await _subtract_markers(admin, lags.values())
+    return lags, extents
 
 
 async def ages_of_groups(admin: Admin, names: Sequence[str], lags: Mapping[str, GroupLag]) -> dict[str, int | None]:
     """Each group's lag in seconds, if it is known. If too many have a lag, the last ``names`` are left out."""
-    room = asyncio.Semaphore(GROUPS_AT_ONCE)
-
-    async def timed(name: str) -> tuple[str, int | None]:
-        counted = lags[name].counted
-        async with room:
-            ages = await lag_seconds(admin, lags[name].next_offsets, counted, MAX_TIMED_PARTITIONS)
-        return name, oldest(ages, counted)
-
     behind = [name for name in names if lags[name].total]
     if left_out := behind[MAX_TIMED_GROUPS:]:
         tell(f"BEHIND is missing for {count(len(left_out), 'group')}: `groups describe` shows it.", err=True)
 
     caught_up = {name: 0 for name in names if lags[name].total == 0}
-    return caught_up | dict(await asyncio.gather(*map(timed, behind[:MAX_TIMED_GROUPS])))
+    timed = {name: (lags[name].next_offsets, lags[name].counted) for name in behind[:MAX_TIMED_GROUPS]}
+    ages = await find_ages(admin, timed, MAX_TIMED_PARTITIONS)
+    return caught_up | {name: oldest(ages[name], counted) for name, (_, counted) in timed.items()}
 
 
 def explain_lag(name: str, lag: GroupLag, offsets: Mapping[TopicPartition, int]) -> None:

@@ -36,7 +36,7 @@ async def describe_share_group(admin: Admin, group: GroupDescription, as_json: b
     in_flight = total_lag(row["in_flight"] for row in partitions)
     starts = {where: position.start_offset for where, position in positions.items()}
     lags = {where: position.backlog for where, position in positions.items()}
-    seconds = oldest(await lag_seconds(admin, starts, lags, len(lags)), lags)
+    seconds = oldest(await lag_seconds(admin, starts, lags), lags)
     rebalances = await admin.list_rebalances(group.group)
     if as_json:
         details = {

@@ -26,6 +26,7 @@ from walrusmq.cli.groups.watch import (
     watch,
 )
 from walrusmq.cli.output.explanations import explained
+from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed, command, count, json_option, listed, tell
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.records.record_spans import first_records, read_span
@@ -163,6 +164,7 @@ class Skip:
             if found[most:]:
                 with_more.append(where)
 
+        BAR.hide()
         if self.as_json:
             result = {"group": self.group, "records": await records_as_json(self.decoder, records)}
             click.echo(json.dumps(result, indent=2))
@@ -208,6 +210,7 @@ class Skip:
             await self._check_unmoved(where, offset)
             await self.admin.reset_group(self.group, {where: offset + 1}, live=is_live)
 
+        BAR.hide()
         if not self.as_json:
             await show_records(self.decoder, records)
             self._report(where, offset, topic, good=good, bad=bad)
@@ -296,6 +299,7 @@ class Skip:
         if self.is_dry_run or not self.wait_s:
             return Outcome.UNKNOWN
         following = await first_records(self.consumer, where, next_offset, self.unread[where].end, most=1)
+        BAR.hide()
 
         def outcome_of(progress: Progress) -> Outcome:
             if progress.behind({where: next_offset}):

@@ -15,6 +15,7 @@ from typing import Any
 import click
 from click.exceptions import Exit, NoArgsIsHelpError
 
+from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.output.terminal import SIGNALLED, at_stop_signals, interrupt, printable
 from walrusmq.findings.wording import count as count
 from walrusmq.findings.wording import some_of
@@ -163,6 +164,7 @@ def show_result(as_json: bool, result: object, text: str) -> None:
 
 def tell(line: str, *, err: bool = False) -> None:
     """Print one line. Names in it may come from any client or broker, so control characters are escaped."""
+    BAR.hide()
     click.echo(printable(line), err=err)
 
 
@@ -187,6 +189,7 @@ def listed(things: Iterable[Any]) -> str:
 
 def report(error: click.ClickException) -> None:
     """Print an error on standard error: one line, or the help if the command got no arguments."""
+    BAR.hide()
     if isinstance(error, NoArgsIsHelpError):
         error.show()
         return

@@ -6,12 +6,14 @@ import time
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
+from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, Record, TopicPartition
 
 POLL_MS = 500
+MAX_BATCH_RECORDS = 5_000
 MAX_STALL_S = 30
 """How long to wait for a record that is behind an open transaction, or on a node that is down."""
 
@@ -27,7 +29,7 @@ async def read_span(consumer: Consumer, where: TopicPartition, start: int, end: 
     position = start
     deadline_s = time.monotonic() + MAX_STALL_S
     while position < end:
-        fetched = await consumer.getmany(timeout_ms=POLL_MS)
+        fetched = await consumer.getmany(timeout_ms=POLL_MS, max_records=MAX_BATCH_RECORDS)
         if records := [record for record in fetched.get(where, ()) if record.offset < end]:
             yield records
 
@@ -37,6 +39,7 @@ async def read_span(consumer: Consumer, where: TopicPartition, start: int, end: 
             deadline_s = time.monotonic() + MAX_STALL_S
         elif time.monotonic() > deadline_s:
             raise Failed(f"can't read offset {position} of {where}: a transaction is open, or a node is down")
+        BAR.show(f"reading {where}", min(position, end) - start, end - start)
 
 
 async def first_records(consumer: Consumer, where: TopicPartition, start: int, end: int, most: int) -> list[Record]:

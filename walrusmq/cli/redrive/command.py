@@ -11,6 +11,7 @@ import click
 from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.consume.command import UNREACHABLE_TIMEOUT_MS
+from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed, command, count, json_option, report, show_result, tell
 from walrusmq.cli.redrive.dead_letters import CODEC, WAIT_MS, Origins, TemporarilyUndeliverable, Undeliverable
 from walrusmq.cli.redrive.topic_readers import TopicReaders
@@ -97,6 +98,7 @@ async def redrive(
             start = done.get(where, 0)
             await run.send_partition(where, start if firsts[where] <= start <= lasts[where] else firsts[where], end)
 
+    BAR.hide()
     result = {
         "topic": topic,
         "dry_run": dry_run,
@@ -156,6 +158,8 @@ class Redrive:
                 continue
 
             await self._send(where, dead_letters)
+            BAR.show(f"{where}: {count(self.sent.total(), 'letter')}", dead_letters[-1].offset - start, end - start)
+
             at_once = DEAD_LETTERS_PER_COMMIT
             if self._left is not None:
                 self._left -= len(dead_letters)

@@ -7,6 +7,7 @@ is read again from the topic.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from typing import NamedTuple
 
 from walrusmq.cli.parsing.commands import tell
@@ -20,9 +21,11 @@ class DeadLetterFormat(NamedTuple):
     """How one writer of dead letters names its headers."""
 
     prefix: str
-    """All of its headers begin with this."""
+    """Its headers begin with this."""
     origin: str = ""
     """What follows the prefix in the headers about the record's origin."""
+    other_prefixes: tuple[str, ...] = ()
+    """Those of its further headers."""
 
     def header(self, field: str) -> str:
         """The name of the header for the origin's ``topic``, ``partition`` or ``offset``."""
@@ -33,7 +36,12 @@ OF_PROCESS = DeadLetterFormat("dead-letter-")
 OF_SHARE_GROUP = DeadLetterFormat("__dlq.errors.")
 OF_CONNECT = DeadLetterFormat("__connect.errors.")
 OF_SPRING = DeadLetterFormat("kafka_dlt-", origin="original-")
-KINDS = {kind.header("topic"): kind for kind in (OF_PROCESS, OF_SHARE_GROUP, OF_CONNECT, OF_SPRING)}
+OF_SPRING_RETRIES = DeadLetterFormat(
+    "kafka_original-", other_prefixes=("kafka_dlt-", "kafka_exception-", "kafka_key-exception-", "retry_topic-")
+)
+"""That of ``@RetryableTopic``. A record that kept ``retry_topic-attempts`` would get no retries."""
+SPRING_KINDS = (OF_SPRING, OF_SPRING_RETRIES)
+KINDS = {kind.header("topic"): kind for kind in (OF_PROCESS, OF_SHARE_GROUP, OF_CONNECT, *SPRING_KINDS)}
 SPRING_NUMBER_BYTES = {"partition": 4, "offset": 8}
 """Spring writes big-endian numbers. The others write digits."""
 ANY_PARTITION = -1
@@ -41,6 +49,9 @@ CODEC = "gzip"
 """Every client reads gzip. Our usual lz4 would stop kafkajs, and the Python clients that lack their extra."""
 MAX_CLOCK_LEAD_MS = 60_000
 """A record that is later than its dead letter by more than this belongs to a new topic of the same name."""
+MAX_KEPT_BYTES = 64 << 20
+"""Limits the records that are kept from earlier reads. Dead letters of many partitions come interleaved."""
+RECORD_OBJECT_BYTES = 400
 MAX_DIGITS = 19
 WAIT_MS = 500
 NO_TOPIC = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION)
@@ -65,8 +76,9 @@ class Origins:
         self._latest = LatestValues(admin, consumer)
         self._compacted: dict[str, bool] = {}
         self._partition_counts: dict[str, int] = {}
-        self._read: dict[tuple[str, int, int], Record] = {}
-        """The records of the last read, by topic, partition and offset. The next dead letters probably name them."""
+        self._read: OrderedDict[tuple[str, int, int], Record] = OrderedDict()
+        """The records of the last reads, by topic, partition and offset. The next dead letters probably name them."""
+        self._read_bytes = 0
 
     async def record_of(self, dead_letter: Record) -> Record:
         """The record to send, with its topic and its partition or `ANY_PARTITION`. Raises Undeliverable."""
@@ -142,7 +154,13 @@ class Origins:
 
     async def _find(self, where: TopicPartition, offset: int) -> Record | None:
         if (*where, offset) not in self._read:
-            self._read = {(*where, record.offset): record for record in await self._read_from(where, offset)}
+            while self._read_bytes > MAX_KEPT_BYTES:
+                self._read_bytes -= _memory_bytes(self._read.popitem(last=False)[1])
+
+            for record in await self._read_from(where, offset):
+                if self._read.setdefault((*where, record.offset), record) is record:
+                    self._read_bytes += _memory_bytes(record)
+
         return self._read.get((*where, offset))
 
     async def _read_from(self, where: TopicPartition, offset: int) -> list[Record]:
@@ -161,12 +179,18 @@ class Origins:
         return []
 
 
+def _memory_bytes(record: Record) -> int:
+    header_bytes = sum(len(name) + len(value or b"") for name, value in record.headers)
+    return RECORD_OBJECT_BYTES + len(record.key or b"") + len(record.value or b"") + header_bytes
+
+
 def _copy_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:
     """A dead letter's key and value at the place that its headers name, without those headers."""
     first_own = max(index for index, (name, _) in enumerate(dead_letter.headers) if name == kind.header("topic"))
-    if kind == OF_SPRING:  # its headers about the exception may come first
+    if kind in SPRING_KINDS:  # its headers about the exception may come first
         first_own = 0
-    others = [header for header in dead_letter.headers[first_own:] if not header[0].startswith(kind.prefix)]
+    prefixes = (kind.prefix, *kind.other_prefixes)
+    others = [header for header in dead_letter.headers[first_own:] if not header[0].startswith(prefixes)]
 
     return dead_letter._replace(
         topic=(dead_letter.header(kind.header("topic")) or b"").decode(errors="replace"),
@@ -179,7 +203,7 @@ def _copy_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:
 def _number(dead_letter: Record, kind: DeadLetterFormat, field: str) -> int:
     header = kind.header(field)
     text = dead_letter.header(header) or b""
-    if kind == OF_SPRING and len(text) == SPRING_NUMBER_BYTES[field]:
+    if kind in SPRING_KINDS and len(text) == SPRING_NUMBER_BYTES[field]:
         return int.from_bytes(text)
 
     if not (text.isdigit() and len(text) <= MAX_DIGITS):

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import math
+from collections.abc import Collection, Iterable
 from typing import Any
 
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
@@ -10,6 +11,11 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.cluster import bounded
 from walrusmq.client.offsets import counting, lookups
 from walrusmq.client.offsets.gaps import Gaps
+
+COMMITTED = isolation_of("read_committed")
+GROUPS_PER_LIMIT = 16
+"""The reads for this many groups share one `counting.MAX_COUNTING_S`."""
+MAX_READING_S = 20.0
 
 
 @bounded
@@ -21,8 +27,21 @@ async def find_gaps(admin: Any, topics: Iterable[str]) -> dict[TopicPartition, G
 @bounded
 async def find_next(admin: Any, spans: counting.Spans, isolation_level: IsolationLevel) -> dict[TopicPartition, int]:
     """The offset of each span's first record, if it has one that can be read."""
-    firsts = await counting.find_firsts(admin._cluster, spans, isolation_of(isolation_level))
-    return {where: offset for where, (offset, _) in firsts.items()}
+    return await counting.find_next(admin._cluster, spans, isolation_of(isolation_level))
+
+
+async def count_spans(admin: Any, spans: Collection[counting.Span], groups: int) -> dict[counting.Span, int]:
+    """Like `Admin.count_records`, for the spans of several groups at once."""
+    return await counting.count_spans(admin._cluster, spans, COMMITTED, _find_time_limit_s(groups))
+
+
+async def time_spans(admin: Any, spans: Collection[counting.Span], groups: int) -> dict[counting.Span, int]:
+    """Like `Admin.find_times`, for the spans of several groups at once."""
+    return await counting.time_spans(admin._cluster, spans, COMMITTED, _find_time_limit_s(groups))
+
+
+def _find_time_limit_s(groups: int) -> float:
+    return min(counting.MAX_COUNTING_S * math.ceil(groups / GROUPS_PER_LIMIT), MAX_READING_S)
 
 
 @bounded

@@ -23,6 +23,8 @@ MAX_WAIT_MS = 500
 """How long a node may wait for new records before it answers."""
 BUSY_WAIT_MS = 20
 """The wait while some partitions are left out because they still have unread records."""
+FIRST_WAIT_MS = 1
+"""The wait just after a seek."""
 MAX_RESPONSE_BYTES = 16 << 20
 NO_SESSION = 0
 FULL = 0
@@ -54,6 +56,9 @@ class FetchSession:
         """The name of each topic id in the session. The client's metadata may already have dropped a deleted topic."""
         self._left_out: set[Position] = set()
         """Partitions that aren't fetched for now, because enough of their records are buffered."""
+
+        self._pending_wait_ms = 0
+        self._next_wait_ms = MAX_WAIT_MS
 
         self._changed: dict[Position, None] = {}
         self._sent: list[Position] = []
@@ -97,6 +102,22 @@ class FetchSession:
                 del self._by_key[key]
                 self._forgotten[key] = None
 
+    def hurry(self, position: Position) -> bool:
+        """Prepare for a member that the user has just added or moved. Returns whether to abandon the pending request.
+
+        One seek is often followed by another. So the next requests wait only briefly, each twice as long as the last.
+        """
+        if not self.is_asking or position not in self._changed:
+            return False
+
+        self._next_wait_ms = FIRST_WAIT_MS
+        if self._pending_wait_ms <= BUSY_WAIT_MS:
+            return False
+
+        self.is_asking = False
+        self._epoch = FULL  # the node may or may not have counted the request
+        return True
+
     def request(self) -> FetchRequest:
         """The next request. It lists all partitions for a new session, and otherwise only those that have changed."""
         if self._is_stale or self._epoch == FULL:
@@ -126,8 +147,11 @@ class FetchSession:
         self._changed = {}
         self._forgotten = {}
 
+        self._pending_wait_ms = min(self._next_wait_ms, BUSY_WAIT_MS if self._left_out else MAX_WAIT_MS)
+        self._next_wait_ms = min(2 * self._next_wait_ms, MAX_WAIT_MS)
+
         return FetchRequest(
-            max_wait_ms=BUSY_WAIT_MS if self._left_out else MAX_WAIT_MS,
+            max_wait_ms=self._pending_wait_ms,
             min_bytes=1,
             max_bytes=MAX_RESPONSE_BYTES,
             isolation_level=self._isolation,

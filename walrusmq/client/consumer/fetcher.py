@@ -20,6 +20,7 @@ from walrusmq.client.errors import BrokerError, ClientError, ConnectError, count
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.background_jobs import BackgroundJobs, guarded
 from walrusmq.client.network.cluster import Cluster
+from walrusmq.client.network.connection import Connection
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.offsets.lookups import EARLIEST, find_some_offsets
 from walrusmq.protocol.error_codes import ErrorCode
@@ -77,6 +78,10 @@ class Fetcher:
         A position stays here while its leader or offset is unknown.
         """
         self._backing_off: set[Position] = set()
+        self._hurried: set[Position] = set()
+        """The positions that the user has added or moved. They don't wait for a pending fetch to time out."""
+        self._pending: dict[FetchSession, Connection] = {}
+        """The connection of each request in flight."""
         self._jobs = BackgroundJobs("consumer", self._schedule_pass, self.end)
         self._next_pass: asyncio.Handle | None = None
         self._safe_pass = guarded(self._run_pass, "consumer", self.end)
@@ -85,6 +90,7 @@ class Fetcher:
     def add(self, position: Position) -> None:
         """Start fetching a partition."""
         self.positions[position.where] = position
+        self._hurried.add(position)
         self.recheck(position)
 
     def has(self, position: Position) -> bool:
@@ -117,6 +123,7 @@ class Fetcher:
         if topic_id not in (NO_TOPIC_ID, position.topic_id):
             self._switch_topic(position, topic_id)
         position.seek_for_caller(offset, is_in_transaction=is_in_transaction)
+        self._hurried.add(position)
         self.moved(position)
 
     def moved(self, position: Position) -> None:
@@ -187,16 +194,26 @@ class Fetcher:
         if self._session_of.get(position) is not session:
             self._leave_session(position)
         if session is None:
+            if not self.has(position):
+                self._hurried.discard(position)
             return
         self._session_of[position] = session
         if position.wants_more:
             session.add(position)
+            self._hurry(position, session)
         else:
             self.outages.end(position)
             if position.holds:
                 session.remove(position)
             else:
                 session.leave_out(position)
+
+    def _hurry(self, position: Position, session: FetchSession) -> None:
+        """A node answers in order, so only closing the connection ends a fetch that waits there."""
+        if position in self._hurried:
+            self._hurried.remove(position)
+            if session.hurry(position):
+                self._pending.pop(session).close()
 
     def _leave_session(self, position: Position) -> None:
         if (session := self._session_of.pop(position, None)) is not None:
@@ -367,10 +384,11 @@ class Fetcher:
             self._jobs.run(node_id, lambda: self._connect(node_id))
             return
         session.is_asking = True
+        self._pending[session] = connection
         request = session.request()
         version = min(connection.version(FETCH), LAST_VERSION_WITH_NAMES) if session.needs_names else None
         response = connection.send(request, MAX_WAIT_MS / 1000 + self._cluster.request_timeout_s, version=version)
-        settle = guarded(lambda: self._handle_response(node_id, session, response), "consumer", self.end)
+        settle = guarded(lambda: self._handle_response(node_id, connection, session, response), "consumer", self.end)
         response.add_done_callback(lambda _: settle())
 
     async def _connect(self, node_id: int) -> None:
@@ -386,10 +404,14 @@ class Fetcher:
         session = self._sessions.pop(node_id, None)
         self._fail([position for position, its in self._session_of.items() if its is session], why)
 
-    def _handle_response(self, node_id: int, session: FetchSession, answer: asyncio.Future[FetchResponse]) -> None:
-        if self.failure is not None:
+    def _handle_response(
+        self, node_id: int, connection: Connection, session: FetchSession, answer: asyncio.Future[FetchResponse]
+    ) -> None:
+        is_abandoned = self._pending.get(session) is not connection
+        if self.failure is not None or is_abandoned:
             return
 
+        del self._pending[session]
         session.is_asking = False
         error = answer.exception()
         if isinstance(error, ConnectError):

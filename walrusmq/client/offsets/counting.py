@@ -8,15 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections import deque
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import NamedTuple
 
 from walrusmq.client.consumer.fetch_session import LAST_VERSION_WITH_NAMES
 from walrusmq.client.consumer.positions import Position
-from walrusmq.client.errors import BrokerError, ClientError, check, the_one
+from walrusmq.client.errors import BrokerError, ClientError, Unreadable, check, the_one
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.offsets.gaps import Gaps, count_between, joined, start_of_last
 from walrusmq.client.offsets.lookups import find_gaps
+from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 
@@ -28,10 +32,12 @@ FETCH_BYTES = 256 << 10
 FETCH_WAIT_MS = 100
 """How long a fetch may wait. The records exist already, but the leader may have to get them from another node."""
 PARTITIONS_AT_ONCE = 16
+RECORDS_AT_ONCE = 100
 MAX_COUNTING_S = 2.0
 """The time limit for one count, because a node that holds some of the records may be down."""
 MAX_LAST_FETCHES = 100
 """The limit on fetches for finding where a partition's last records begin."""
+LOST_RECORDS = (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.CORRUPT_MESSAGE)
 COUNTING = "counting"
 """The name of a separate connection for these fetches, so that an abandoned fetch delays no other request."""
 
@@ -41,17 +47,39 @@ Spans = Mapping[TopicPartition, tuple[int, int]]
 """The first offset and the end of a range in each partition."""
 
 
+class Span(NamedTuple):
+    """A range of offsets. Several groups may each have one in the same partition."""
+
+    where: TopicPartition
+    start: int
+    end: int
+
+
 async def count_records(cluster: Cluster, spans: Spans, isolation: int) -> dict[TopicPartition, int]:
     """How many records each span has."""
-    gaps = await _gaps(cluster, spans)
+    counts = await count_spans(cluster, _listed(spans), isolation, MAX_COUNTING_S)
+    return {span.where: count for span, count in counts.items()}
+
+
+async def count_spans(cluster: Cluster, spans: Collection[Span], isolation: int, limit_s: float) -> dict[Span, int]:
+    """Like `count_records`. What several spans share is read once."""
+    gaps = await _gaps(cluster, {span.where for span in spans})
+
+    def count(span: Span) -> int:
+        return count_between(span.start, span.end, gaps[span.where])
+
+    short = _by_partition(span for span in spans if 0 < count(span) <= MAX_COUNTED_OFFSETS)
 
     async def scan(where: TopicPartition) -> None:
-        gaps[where] = joined(gaps[where], await Scan(cluster, where, isolation, MAX_FETCHES).hidden(*spans[where]))
+        reading = Scan(cluster, where, isolation, MAX_FETCHES)
+        for span in short[where]:
+            reading.fetches_left = MAX_FETCHES
+            with _passing_over_lost_records(where):
+                if hidden := await reading.hidden(max(span.start, reading.reached), span.end):
+                    gaps[where] = joined(gaps[where], hidden)
 
-    await _scan_all(
-        [where for where in spans if 0 < count_between(*spans[where], gaps[where]) <= MAX_COUNTED_OFFSETS], scan
-    )
-    return {where: count_between(*span, gaps[where]) for where, span in spans.items()}
+    await _scan_all(list(short), scan, limit_s)
+    return {span: count(span) for span in spans}
 
 
 async def find_last(cluster: Cluster, spans: Spans, count: int, isolation: int) -> dict[TopicPartition, int]:
@@ -67,52 +95,86 @@ async def find_last(cluster: Cluster, spans: Spans, count: int, isolation: int) 
         reading = Scan(cluster, where, isolation, MAX_LAST_FETCHES)
         while first < start_of(where) < scanned and reading.fetches_left:
             start = max(first, start_of_last(width, scanned, gaps[where]))
-            gaps[where] = joined(gaps[where], await reading.hidden(start, scanned))
+            hidden = await reading.hidden(start, scanned)
+            gaps[where] = joined(gaps[where], [(at, min(after, scanned)) for at, after in hidden if at < scanned])
             scanned = start
             width = 2 * width
 
-    await _scan_all(list(spans) if count <= MAX_COUNTED_OFFSETS else [], scan)
+    await _scan_all(list(spans) if count <= MAX_COUNTED_OFFSETS else [], scan, MAX_COUNTING_S)
     return {where: start_of(where) for where in spans}
 
 
 async def find_times(cluster: Cluster, spans: Spans, isolation: int) -> dict[TopicPartition, int]:
     """The timestamp of each span's first record, as far as that can be read in time."""
-    gaps = await _gaps(cluster, spans)  # unlike the reads, this raises if no broker answers
-    with_records = {where: span for where, span in spans.items() if count_between(*span, gaps[where])}
-    firsts = await find_firsts(cluster, with_records, isolation)
-    return {where: timestamp for where, (_, timestamp) in firsts.items() if timestamp >= 0}
+    times = await time_spans(cluster, _listed(spans), isolation, MAX_COUNTING_S)
+    return {span.where: timestamp for span, timestamp in times.items()}
 
 
-async def find_firsts(cluster: Cluster, spans: Spans, isolation: int) -> dict[TopicPartition, tuple[int, int]]:
-    """The offset and timestamp of each span's first record, as far as that can be read in time."""
+async def time_spans(cluster: Cluster, spans: Collection[Span], isolation: int, limit_s: float) -> dict[Span, int]:
+    """Like `find_times`. A batch in which several spans begin is read once."""
+    gaps = await _gaps(cluster, {span.where for span in spans})  # unlike the reads, this raises if no broker answers
+    with_records = [span for span in spans if count_between(span.start, span.end, gaps[span.where])]
+
+    firsts = await _find_firsts(cluster, with_records, isolation, limit_s)
+    return {span: timestamp for span, (_, timestamp) in firsts.items() if timestamp >= 0}
+
+
+async def find_next(cluster: Cluster, spans: Spans, isolation: int) -> dict[TopicPartition, int]:
+    """The offset of each span's first record, as far as that can be read in time."""
+    firsts = await _find_firsts(cluster, _listed(spans), isolation, MAX_COUNTING_S)
+    return {span.where: offset for span, (offset, _) in firsts.items()}
+
+
+async def _find_firsts(
+    cluster: Cluster, spans: Iterable[Span], isolation: int, limit_s: float
+) -> dict[Span, tuple[int, int]]:
+    """The offset and the timestamp of each span's first record."""
+    waiting = _by_partition(span for span in spans if span.start < span.end)
     firsts = {}
 
     async def scan(where: TopicPartition) -> None:
-        max_bytes = 1  # the first batch comes whole, and is usually enough
-        (start, end) = spans[where]
-        for _ in range(MAX_FETCHES):
-            position = await fetch_once(cluster, where, start, isolation, max_bytes)
-            position.unpack()
-            for record in position.hand_out(1):
-                if record.offset < end:
-                    firsts[where] = record.offset, record.timestamp
-                return
-            if position.fetched is None or not start < position.fetched < end:
-                return
-            start = position.fetched
-            max_bytes = FETCH_BYTES
+        reading = RecordScan(cluster, where, isolation)
+        for span in waiting[where]:
+            with _passing_over_lost_records(where):
+                if (record := await reading.find_first(span.start, span.end)) is not None:
+                    firsts[span] = record.offset, record.timestamp
 
-    await _scan_all([where for where, (start, end) in spans.items() if start < end], scan)
+    await _scan_all(list(waiting), scan, limit_s)
     return firsts
 
 
-async def _gaps(cluster: Cluster, spans: Spans) -> dict[TopicPartition, Gaps]:
-    gaps = await find_gaps(cluster, (where.topic for where in spans))
-    return {where: gaps.get(where, ()) for where in spans}
+@contextmanager
+def _passing_over_lost_records(where: TopicPartition) -> Iterator[None]:
+    """If one span's records are deleted or corrupt, those of the next span may still be readable."""
+    try:
+        yield
+    except (BrokerError, Unreadable) as error:
+        if isinstance(error, BrokerError) and error.code not in LOST_RECORDS:
+            raise
+        log.info("%s can't be read for counting: %s", where, error)
 
 
-async def _scan_all(partitions: list[TopicPartition], scan: Callable[[TopicPartition], Awaitable[None]]) -> None:
-    """Call ``scan`` for as many partitions as possible within `MAX_COUNTING_S`."""
+def _listed(spans: Spans) -> list[Span]:
+    return [Span(where, start, end) for where, (start, end) in spans.items()]
+
+
+def _by_partition(spans: Iterable[Span]) -> dict[TopicPartition, list[Span]]:
+    """The distinct spans of each partition, in the order of their starts."""
+    found: dict[TopicPartition, set[Span]] = {}
+    for span in spans:
+        found.setdefault(span.where, set()).add(span)
+    return {where: sorted(own) for where, own in found.items()}
+
+
+async def _gaps(cluster: Cluster, partitions: Collection[TopicPartition]) -> dict[TopicPartition, Gaps]:
+    gaps = await find_gaps(cluster, (where.topic for where in partitions))
+    return {where: gaps.get(where, ()) for where in partitions}
+
+
+async def _scan_all(
+    partitions: list[TopicPartition], scan: Callable[[TopicPartition], Awaitable[None]], limit_s: float
+) -> None:
+    """Call ``scan`` for as many partitions as possible within ``limit_s``."""
 
     async def work() -> None:
         while partitions:
@@ -125,7 +187,7 @@ async def _scan_all(partitions: list[TopicPartition], scan: Callable[[TopicParti
     tasks = [asyncio.create_task(work()) for _ in partitions[:PARTITIONS_AT_ONCE]]
     try:
         if tasks:
-            done, _ = await asyncio.wait(tasks, timeout=MAX_COUNTING_S)
+            done, _ = await asyncio.wait(tasks, timeout=limit_s)
             for task in done:
                 task.result()
     finally:
@@ -138,21 +200,70 @@ class Scan:
 
     def __init__(self, cluster: Cluster, where: TopicPartition, isolation: int, fetches: int) -> None:
         self.fetches_left = fetches
+        self.reached = 0
+        """Where the last read has ended."""
         self._cluster = cluster
         self._where = where
         self._isolation = isolation
 
     async def hidden(self, start: int, end: int) -> Gaps:
-        """The ranges of markers and aborted records from ``start`` to ``end``. Stops early when no fetches are left."""
+        """The ranges of markers and aborted records from ``start`` to at least ``end``, or until no fetch is left."""
         found: list[tuple[int, int]] = []
         while start < end and self.fetches_left:
             self.fetches_left -= 1
             position = await fetch_once(self._cluster, self._where, start, self._isolation)
-            found += [(first, min(after, end)) for first, after in position.hidden() if first < end]
+            found += position.hidden()
             if position.fetched is None or position.fetched <= start:  # an open transaction begins here
                 break
-            start = position.fetched
+            start = self.reached = position.fetched
         return found
+
+
+class RecordScan:
+    """Finds the first record of one span after another, for ascending starts."""
+
+    def __init__(self, cluster: Cluster, where: TopicPartition, isolation: int) -> None:
+        self._cluster = cluster
+        self._where = where
+        self._isolation = isolation
+        self._position = Position(where, NO_TOPIC_ID, 0, 0)
+        self._records: deque[Record] = deque()
+        """Those that were decoded from the last fetch, and that no span has passed yet."""
+
+    async def find_first(self, start: int, end: int) -> Record | None:
+        """None if the span has no record, or `MAX_FETCHES` don't reach one."""
+        max_bytes = 1  # the first batch comes whole, and is usually enough
+        fetches_left = MAX_FETCHES
+
+        while (record := await self._find_fetched(start)) is None:
+            offset = max(start, self._position.fetched or 0)
+            if offset >= end or not fetches_left:
+                return None
+
+            self._position = await fetch_once(self._cluster, self._where, offset, self._isolation, max_bytes)
+            if self._position.fetched == offset:  # an open transaction begins here, or the batch is unreadable
+                return None
+            max_bytes = FETCH_BYTES
+            fetches_left -= 1
+
+        return record if record.offset < end else None
+
+    async def _find_fetched(self, start: int) -> Record | None:
+        if start >= (self._position.fetched or 0):
+            self._records.clear()
+            return None
+
+        while True:
+            while self._records and self._records[0].offset < start:
+                self._records.popleft()
+            if self._records:
+                return self._records[0]
+
+            self._position.unpack()
+            self._records.extend(self._position.hand_out(RECORDS_AT_ONCE))
+            if not self._records:
+                return None
+            await asyncio.sleep(0)
 
 
 async def fetch_once(
