@@ -21,6 +21,7 @@ DEPLOY = Path(__file__).parent
 CHART = DEPLOY / "helm"
 MANIFESTS = ("statefulset.yaml", "services.yaml", "disruption-budget.yaml")
 """kustomization.yaml supplies the settings itself."""
+SELECTOR_WITHOUT_JOB = r"\b((?:walrus|kafka|process)_\w+|ALERTS|up)\b(?!\{job=)(\{)?"
 ONLY_FOR_HELM = r'(?m)^(# Source: |  namespace: |  annotations: \{"walrusmq/).*\n|"checksum/settings":"\w+",'
 
 
@@ -45,7 +46,8 @@ def _rules() -> str:
         return f'{found[1]}{{job=~"walrusmq(-cluster)?"' + (", " if found[2] else "}")
 
     for rule in (rule for group in groups for rule in group["rules"]):
-        rule["expr"] = re.sub(r"\b((?:walrus|kafka)_\w+)(\{)?", with_job, rule["expr"])
+        query = re.sub(r"#.*", "", rule["expr"])
+        rule["expr"] = re.sub(SELECTOR_WITHOUT_JOB, with_job, " ".join(query.split()))
     return yaml.safe_dump({"groups": groups}, sort_keys=False, width=1000)
 
 

@@ -45,6 +45,12 @@ NODE_INFO = Metric(
     "The ids of this node and its cluster. The value is always 1.",
     ("node_id", "cluster_id"),
 )
+NODE_UP = Metric(
+    "walrus_node_up",
+    Kind.GAUGE,
+    "For each node of the cluster, whether it is live and this node reaches it: 1 or 0.",
+    ("node_id",),
+)
 READY = Metric("walrus_ready", Kind.GAUGE, "Whether the node serves clients: 1 or 0. /readyz has the reasons.")
 CATCHING_UP = Metric(
     "walrus_catching_up", Kind.GAUGE, "Whether the node is still restoring its replicas after a start: 1 or 0."

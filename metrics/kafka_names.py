@@ -9,6 +9,7 @@ _GROUP_PARTITION = ("consumergroup", "partition", "topic")
 _STATE = ("state", "topic")
 _GROUP_TOPIC = ("consumergroup", "topic")
 
+CLUSTER_INFO = Metric("walrus_cluster_info", Kind.GAUGE, "The cluster's id. The value is always 1.", ("cluster_id",))
 BROKERS = Metric("kafka_brokers", Kind.GAUGE, "Live nodes of the cluster.")
 BROKER_INFO = Metric("kafka_broker_info", Kind.GAUGE, "A live node. The value is always 1.", ("address", "id"))
 TOPIC_PARTITIONS = Metric("kafka_topic_partitions", Kind.GAUGE, "Partitions of a topic.", ("topic",))

@@ -85,6 +85,7 @@ def provide_cluster_metrics(
 
     metrics.provide(catalogue.PARTITIONS_LED, lambda: node.image.led_counts[node.me.node_id])
     metrics.provide(catalogue.NODE_INFO, lambda: {(str(node.me.node_id), node.me.cluster_id): 1})
+    metrics.provide(catalogue.NODE_UP, lambda: _nodes_up(node))
     metrics.provide(catalogue.LINK_BROKEN, lambda: _links(node))
     metrics.provide(catalogue.GROUPS, lambda: present.group_count if (present := coordinator()) else 0)
     metrics.provide(catalogue.GROUP_REBALANCES, lambda: present.rebalances if (present := coordinator()) else 0)
@@ -97,6 +98,12 @@ def provide_cluster_metrics(
     metrics.provide(catalogue.RAFT_LEADER, lambda: int(node.proposer.log.leader == node.me.node_id))
     metrics.provide(catalogue.RAFT_COMMIT, lambda: node.proposer.log.core.commit)
     metrics.provide(catalogue.RAFT_APPLIED, lambda: node.proposer.log.applied_index)
+
+
+def _nodes_up(node: Services) -> dict[tuple[str, ...], float]:
+    # Without a majority, no controller declares a node dead. Only the lost connection shows it then.
+    unreachable = node.cluster.unreachable_nodes()
+    return {(str(each.id),): int(each.is_live and each.id not in unreachable) for each in node.image.nodes.values()}
 
 
 def _links(node: Services) -> dict[tuple[str, ...], float]:

@@ -34,6 +34,7 @@ class KafkaMetrics:
 
     def __init__(
         self,
+        cluster_id: str,
         image: ClusterImage,
         activity: ClusterActivity,
         lags: list[Lag],
@@ -41,6 +42,7 @@ class KafkaMetrics:
         config_of: ConfigOf,
         access: Access = UNRESTRICTED,
     ) -> None:
+        self._cluster_id = cluster_id
         self._access = access
         self._sees = access.sees
         self._image = image
@@ -55,6 +57,8 @@ class KafkaMetrics:
 
     async def render(self, slicer: TimeSlicer) -> bytes:
         """The page, in Prometheus' text format."""
+        self._add(kafka_names.CLUSTER_INFO, f'cluster_id="{escaped(self._cluster_id)}"', 1)
+
         nodes = self._image.live_nodes
         self._add(kafka_names.BROKERS, "", len(nodes))
         for node in nodes:

@@ -167,7 +167,10 @@ class OverviewPages:
 
     async def _kafka_metrics(self, access: Access) -> HttpResponse:
         lags = await self._scrapes.outcome(Lag, self._measure)
-        metrics = KafkaMetrics(self._image, self._scraped, lags, self._node.settings, self._node.led.log_config, access)
+        node = self._node
+        metrics = KafkaMetrics(
+            node.me.cluster_id, self._image, self._scraped, lags, node.settings, node.led.log_config, access
+        )
         return HttpResponse(200, await metrics.render(self._node.slicer), CONTENT_TYPE)
 
     async def _records(self, request: HttpRequest, access: Access) -> HttpResponse:

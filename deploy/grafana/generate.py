@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from panels import BY_NODE, NODES, Panel, bars, board, graph, number, one_of, some_of, stack, timeline
+from panels import BY_NODE, NODES, Panel, bars, board, derived, graph, hidden, number, one_of, some_of, stack, timeline
 from queries import (
     ALL,
     CLUSTER,
@@ -19,19 +19,27 @@ from queries import (
     disk_used,
     growth,
     in_cluster,
+    lag_or_zero,
     mean,
     of,
+    or_zero,
     per_minute,
     quantile,
     rate,
     top,
     total,
+    unreported_nodes,
 )
 
 FOLDER = Path(__file__).with_name("dashboards")
 
 NODES_JOB = one_of("nodes", "Nodes job", "walrus_ready", "job")
-CLUSTER_JOB = one_of("cluster", "Cluster job", "walrus_metrics_left_out", "job")
+#: The cluster's id pairs the two jobs, so that no dashboard mixes two clusters.
+JOBS = (
+    NODES_JOB,
+    hidden(derived("id", "Cluster id", of("walrus_node_info", ALL), "cluster_id")),
+    derived("cluster", "Cluster job", of("walrus_cluster_info", 'cluster_id="$id"'), "job"),
+)
 IN_TOPIC = "{{consumergroup}} in {{topic}}"
 PHASES = {"handling": "blue", "waiting": "yellow", "disk": "purple", "sending": "green"}
 SEVERITIES = {1: ("info", "yellow"), 2: ("warning", "orange"), 3: ("critical", "red")}
@@ -128,39 +136,69 @@ def object_store() -> list[Panel]:
     ]
 
 
-def cluster() -> str:
-    up, lag = of("up", ALL), of("walrus_consumergroup_lag_seconds", CLUSTER)
-    unavailable = of("walrus_segments", ALL, 'state="unavailable"')
-    alerts = " or ".join(
-        f"{value} * " + of("ALERTS", 'job=~"$nodes|$cluster"', 'alertstate="firing"', f'severity="{severity}"')
-        for value, (severity, _) in SEVERITIES.items()
+def nodes_down() -> str:
+    unreported = f"count({unreported_nodes()})"
+    failing = f"sum(1 - {of('up', ALL)})"
+    return f"{unreported} > {failing} or {failing}"
+
+
+def node_states() -> Panel:
+    up = of("up", ALL)
+    reported = f"{of('walrus_ready', ALL)} * (1 + {of('walrus_raft_leader', ALL)}) + 1 or 1 * {up}"
+
+    # A node without a target has no instance, so its row is named after its id.
+    unreported = f'label_replace(0 * ({unreported_nodes()}), "word", "node", "", "")'
+    named = f'label_join({unreported}, "instance", " ", "word", "node_id")'
+    some_have_no_target = f"count({unreported_nodes()}) > sum(1 - {up})"
+
+    return timeline(
+        "Nodes",
+        "If a node isn't ready, its /readyz says why.",
+        f"max by (instance) ({reported} or ({named} and on () {some_have_no_target}))",
+        {0: ("down", "red"), 1: ("not ready", "orange"), 2: ("ready", "green"), 3: ("controller", "blue")},
+        row="instance",
+        empty=("no targets", "red"),
     )
+
+
+def alerts() -> Panel:
+    # $cluster is empty while that job has no data, which is what one of the alerts reports.
+    firing = 'job=~"$nodes|$cluster|$nodes-cluster", job!="", alertstate="firing"'
+    by_severity = " or ".join(
+        f"{value} * " + of("ALERTS", firing, f'severity="{severity}"') for value, (severity, _) in SEVERITIES.items()
+    )
+    return timeline(
+        "Alerts",
+        "Each alert's description says what to do.",
+        f"max by (alertname) ({by_severity})",
+        SEVERITIES,
+        row="alertname",
+        empty=("none", "green"),
+    )
+
+
+def cluster() -> str:
+    lag = of("walrus_consumergroup_lag_seconds", CLUSTER)
+    unavailable = of("walrus_segments", ALL, 'state="unavailable"')
     return board(
         "cluster",
         "Cluster",
-        [NODES_JOB, CLUSTER_JOB],
+        JOBS,
         [
-            number("Nodes ready", "Nodes that serve clients.", total("walrus_ready", ALL)),
-            number("Nodes down", "Nodes that Prometheus can't reach.", f"sum(1 - {up})", bad_from=1),
+            number("Nodes ready", "Nodes that serve clients.", total("walrus_ready", ALL) + " or vector(0)"),
+            number("Nodes down", "Nodes that Prometheus can't reach or find.", nodes_down(), bad_from=1),
             number("Unavailable segments", "They have no leader, or no live copy.", f"max({unavailable})", bad_from=1),
             number("Fullest disk", "Writes fail at 100%.", f"max({disk_used(ALL)})", "percentunit", bad_from=0.9),
-            number("Largest lag", "The age of the oldest unread record.", f"max({lag})", "s", bad_from=30),
+            number(
+                "Largest lag",
+                "The age of the oldest unread record.",
+                lag_or_zero(f"max({lag})", CLUSTER),
+                "s",
+                bad_from=30,
+            ),
             number("Records per second", "Appended on all nodes.", rate("walrus_entries_appended_total", ALL)),
         ],
-        [
-            timeline(
-                "Nodes",
-                "If a node isn't ready, its /readyz says why.",
-                {"{{instance}}": f"{of('walrus_ready', ALL)} * (1 + {of('walrus_raft_leader', ALL)}) + 1 or 1 * {up}"},
-                {0: ("down", "red"), 1: ("not ready", "orange"), 2: ("ready", "green"), 3: ("controller", "blue")},
-            ),
-            timeline(
-                "Alerts",
-                "Each alert's description says what to do.",
-                {"{{alertname}}": f"max by (alertname) ({alerts})"},
-                SEVERITIES,
-            ).no_value("None"),
-        ],
+        [node_states(), alerts()],
         *replicas(),
         [
             stack(
@@ -236,7 +274,8 @@ def cluster() -> str:
 
 def topics() -> str:
     partitions = of("kafka_topic_partitions", CLUSTER, TOPIC)
-    leaders = of("kafka_topic_partition_leader", CLUSTER, TOPIC)
+    leaderless = f"0 * {of('kafka_topic_partition_replicas', CLUSTER, TOPIC)} - 1"
+    leaders = f"{of('kafka_topic_partition_leader', CLUSTER, TOPIC)} or {leaderless}"
     chosen = some_of(
         "topic",
         "Topic",
@@ -246,28 +285,36 @@ def topics() -> str:
     return board(
         "topics",
         "Topics and segments",
-        [NODES_JOB, CLUSTER_JOB, chosen],
+        [*JOBS, chosen],
         [
-            number("Topics", "Not counting the internal topic.", f"count({partitions})"),
-            number("Partitions", "Each has one open segment.", f"sum({partitions})"),
-            number("Segments", "Open and sealed.", total("walrus_topic_segments", CLUSTER, TOPIC)),
+            number("Topics", "Not counting the internal topics.", or_zero(f"count({partitions})")),
+            number("Partitions", "Each has one open segment.", or_zero(f"sum({partitions})")),
+            number("Segments", "Open and sealed.", or_zero(total("walrus_topic_segments", CLUSTER, TOPIC))),
             number(
                 "Partitions offline",
                 "They have too few live copies to be written.",
-                total("kafka_cluster_partition_underminisr", CLUSTER, TOPIC),
+                or_zero(total("kafka_cluster_partition_underminisr", CLUSTER, TOPIC)),
                 bad_from=1,
             ),
-            number("Records", "Compacted records still count.", total("walrus_topic_entries", CLUSTER, TOPIC)),
-            number("Stored", "One copy of each segment.", total("walrus_topic_size_bytes", CLUSTER, TOPIC), "decbytes"),
+            number("Records", "Compacted records still count.", or_zero(total("walrus_topic_entries", CLUSTER, TOPIC))),
+            number(
+                "Stored",
+                "One copy of each segment.",
+                or_zero(total("walrus_topic_size_bytes", CLUSTER, TOPIC)),
+                "decbytes",
+            ),
         ],
         [
             timeline(
                 "Who leads each partition",
                 "Each rollover moves a partition to the next node, unless its topic is compacted.",
-                {"{{row}}": f'max by (row) (label_join({leaders}, "row", "/", "topic", "partition"))'},
-                NODES,
-                height=9,
-            ).per_page(20),
+                f'max by (row) (label_join({leaders}, "row", "/", "topic", "partition"))',
+                {**NODES, -1: ("no leader", "red")},
+                row="row",
+                empty=("no partitions", "transparent"),
+            )
+            .height(9)
+            .per_page(20),
         ],
         [
             stack(
@@ -325,12 +372,22 @@ def clients() -> str:
     return board(
         "clients",
         "Clients and groups",
-        [NODES_JOB, CLUSTER_JOB, chosen],
+        [*JOBS, chosen],
         [
-            number("Groups", "With or without members.", f"count({members})"),
-            number("Members", "Consumers in these groups.", f"sum({members})"),
-            number("Largest lag", "The age of the oldest unread record.", f"max({lag})", "s", bad_from=30),
-            number("Unread records", "Of all groups together.", total("kafka_consumergroup_lag_sum", GROUP)),
+            number("Groups", "With or without members.", or_zero(f"count({members})")),
+            number("Members", "Consumers in these groups.", or_zero(f"sum({members})")),
+            number(
+                "Largest lag",
+                "The age of the oldest unread record.",
+                lag_or_zero(f"max({lag})", GROUP),
+                "s",
+                bad_from=30,
+            ),
+            number(
+                "Unread records",
+                "Of all groups together.",
+                lag_or_zero(total("kafka_consumergroup_lag_sum", GROUP), GROUP),
+            ),
             number("Connections", "Of all clients.", total("walrus_connections", ALL)),
             number("Requests per second", "Of all clients.", rate("walrus_requests_total", ALL)),
         ],
@@ -441,7 +498,7 @@ def node() -> str:
             number(
                 "State",
                 "If the node isn't ready, its /readyz says why.",
-                f"{of('walrus_ready', ONE)} + 1 or {of('up', ONE)}",
+                f"{of('walrus_ready', ONE)} + 1 or on () {of('up', ONE)} or on () vector(0)",
                 states={0: ("down", "red"), 1: ("not ready", "orange"), 2: ("ready", "green")},
             ),
             number(

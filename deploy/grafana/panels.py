@@ -18,8 +18,15 @@ TAG = "walrusmq"
 GRID_COLUMNS = 24
 #: A node has the same colour as on the overview page.
 NODE_COLOURS = ("#3b78d4", "#e08a2e", "#1f9d84", "#9461cf", "#d5507c", "#a3961c", "#2f9fc2", "#8a7360")
-NODES = {number: (f"node {number}", colour) for number, colour in enumerate(NODE_COLOURS, 1)}
 BY_NODE = "node {{node_id}}"
+#: In a timeline, only these ids get a colour. A replaced node has a new id, so ids outgrow the cluster's size.
+MAX_NODE_ID = 64
+NODES = {
+    number: (f"node {number}", NODE_COLOURS[max(number - 1, 0) % len(NODE_COLOURS)])
+    for number in range(MAX_NODE_ID + 1)
+}
+#: The value of the row that a timeline shows while it has no other.
+NOTHING = -2
 
 Panel = Any
 """A panel's builder. The Grafana SDK has no common base class for them."""
@@ -41,7 +48,10 @@ def number(
     """A panel with the current value. If ``bad_from`` is given, lower values are green, and all others red."""
     panel = _panel(stat.Panel(), title, meaning, {title: query}, is_instant=True).height(3).unit(unit)
     panel.graph_mode(styles.BigValueGraphMode.NONE).reduce_options(common.ReduceDataOptions().calcs(["lastNotNull"]))
-    return panel.thresholds(_thresholds("text", bad_from)).mappings(_mappings(states))
+
+    # Grafana would paint "No data" in the colour of the lowest values, which is green.
+    unknown = {"type": "special", "options": {"match": "null+nan", "result": {"text": "unknown", "color": "orange"}}}
+    return panel.thresholds(_thresholds("text", bad_from)).mappings([*_mappings(states), unknown])
 
 
 def graph(
@@ -51,7 +61,8 @@ def graph(
     panel = _panel(timeseries.Panel(), title, meaning, queries).height(7).unit(unit).min(0)
     panel.line_width(2).fill_opacity(8).show_points(styles.VisibilityMode.NEVER).legend(_legend())
     panel.tooltip(common.VizTooltipOptions().mode(styles.TooltipDisplayMode.MULTI).sort(styles.SortOrder.DESCENDING))
-    for name, colour in (dict(NODES.values()) if BY_NODE in queries else colours or {}).items():
+    first_nodes = dict(NODES[number] for number in range(1, len(NODE_COLOURS) + 1))
+    for name, colour in (first_nodes if BY_NODE in queries else colours or {}).items():
         panel.override_by_name(name, [model.DynamicConfigValue("color", {"mode": "fixed", "fixedColor": colour})])
     return panel
 
@@ -64,9 +75,16 @@ def stack(
     return panel.stacking(common.StackingConfig().mode(styles.StackingMode.NORMAL).group("A"))
 
 
-def timeline(title: str, meaning: str, queries: Queries, states: States, height: int = 5) -> Panel:
-    """A row of coloured states for each series."""
-    panel = _panel(statetimeline.Panel(), title, meaning, queries).height(height).mappings(_mappings(states))
+def timeline(title: str, meaning: str, query: str, states: States, *, row: str, empty: tuple[str, str]) -> Panel:
+    """A row of coloured states for each series, named after its label ``row``.
+
+    Grafana shows an error for a timeline without series. ``empty`` is the text and colour of a row for that case.
+    """
+    placeholder = f'label_replace(vector({NOTHING}), "{row}", "{empty[0]}", "", "")'
+    queries = {"{{" + row + "}}": f"({query}) or on () {placeholder}"}
+    panel = _panel(statetimeline.Panel(), title, meaning, queries).height(5)
+    panel.mappings(_mappings({**states, NOTHING: empty}))
+
     # With Grafana's default scheme, thresholds would replace the states.
     panel.color_scheme(dashboard.FieldColor().mode(model.FieldColorModeId.PALETTE_CLASSIC))
     return panel.show_value(styles.VisibilityMode.NEVER).fill_opacity(90).row_height(0.8).legend(_legend())
@@ -76,13 +94,30 @@ def bars(title: str, meaning: str, queries: Queries, unit: str = "short") -> Pan
     """A bar with the current value of each series."""
     panel = _panel(bargauge.Panel(), title, meaning, queries, is_instant=True).height(7).unit(unit).min(0)
     panel.orientation(styles.VizOrientation.HORIZONTAL).display_mode(styles.BarGaugeDisplayMode.BASIC)
+
+    # Grafana hides the name of a single bar, unless the panel sets the names itself.
+    (legend,) = queries
+    panel.display_name(legend.replace("{{", "${__field.labels.").replace("}}", "}"))
     return panel.reduce_options(common.ReduceDataOptions().calcs(["lastNotNull"])).thresholds(_thresholds("blue", None))
 
 
 def one_of(name: str, title: str, series: str, label: str) -> dashboard.QueryVariable:
-    """A dashboard variable that lets the viewer select one value of a label."""
+    """A dashboard variable that lets the viewer select one value of a label.
+
+    If Grafana reloads the values and misses the selected one, it selects another. A dashboard would then leave
+    a dead cluster for a healthy one. So the values are loaded only when the dashboard opens.
+    """
     variable = dashboard.QueryVariable(name).label(title).datasource(SOURCE).query(f"label_values({series}, {label})")
-    return variable.refresh(model.VariableRefresh.ON_TIME_RANGE_CHANGED).sort(model.VariableSort.ALPHABETICAL_ASC)
+    return variable.refresh(model.VariableRefresh.ON_DASHBOARD_LOAD).sort(model.VariableSort.ALPHABETICAL_ASC)
+
+
+def derived(name: str, title: str, series: str, label: str) -> dashboard.QueryVariable:
+    """A dashboard variable whose value follows from the variables in ``series``."""
+    return one_of(name, title, series, label).refresh(model.VariableRefresh.ON_TIME_RANGE_CHANGED)
+
+
+def hidden(variable: dashboard.QueryVariable) -> dashboard.QueryVariable:
+    return variable.hide(model.VariableHide.HIDE_VARIABLE)
 
 
 def some_of(name: str, title: str, series: str, label: str) -> dashboard.QueryVariable:
@@ -95,8 +130,14 @@ def board(name: str, title: str, variables: Sequence[dashboard.QueryVariable], *
     """A dashboard's JSON. The panels of a row share its width."""
     built = dashboard.Dashboard(f"WalrusMQ: {title}").uid(f"{TAG}-{name}").tags([TAG])
     built.time("now-30m", "now").refresh("10s").tooltip(model.DashboardCursorSync.CROSSHAIR)
-    built.link(dashboard.DashboardLink("WalrusMQ").type(model.DashboardLinkType.DASHBOARDS).tags([TAG]).keep_time(True))
-    built.variables([dashboard.DatasourceVariable("datasource").label("Data source").type("prometheus"), *variables])
+
+    links = dashboard.DashboardLink("WalrusMQ").type(model.DashboardLinkType.DASHBOARDS).tags([TAG])
+    built.link(links.keep_time(True).include_vars(True))
+
+    source = dashboard.DatasourceVariable("datasource").label("Data source").type("prometheus")
+    source.current(model.VariableOption(text="default", value="default"))  # or Grafana takes the first by name
+    built.variables([source, *variables])
+
     ids = itertools.count(1)
     for row in rows:
         assert GRID_COLUMNS % len(row) == 0, f"a row's number of panels must divide {GRID_COLUMNS}"

@@ -66,6 +66,22 @@ def in_cluster(metric: str) -> str:
     return f"max({of(metric, ALL)})"
 
 
+def or_zero(query: str, unless: str = "") -> str:
+    """Show 0 if the cluster reports no such series, and none of ``unless``. Without a report, show nothing."""
+    zero = f"0 * max({of('kafka_brokers', CLUSTER)})"
+    return f"{query} or ({zero} unless on () {unless})" if unless else f"{query} or {zero}"
+
+
+def lag_or_zero(query: str, matcher: str) -> str:
+    """Show 0 only if no group reads a topic. A lag that the cluster doesn't know has no series either."""
+    return or_zero(query, unless=of("walrus_consumergroup_unknown_lag_partitions", matcher))
+
+
+def unreported_nodes() -> str:
+    """The nodes of the cluster that have no metrics. Prometheus has no `up` for a pod that is evicted or Pending."""
+    return f"group by (node_id) ({of('walrus_node_up', ALL)}) unless on (node_id) {of('walrus_node_info', ALL)}"
+
+
 def disk_used(matcher: str) -> str:
     return f"1 - {of('walrus_disk_free_bytes', matcher)} / {of('walrus_disk_size_bytes', matcher)}"
 

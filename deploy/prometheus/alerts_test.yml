@@ -1,4 +1,4 @@
-# One case for each alert: it fires for what is wrong, and only for that.
+# One case for each alert: it fires for what is wrong, and only for that. tests/metrics/test_alerts.py takes each alert's series away.
 rule_files: ["alerts.yml"]
 evaluation_interval: 30s
 tests:
@@ -59,6 +59,8 @@ tests:
   # Abandoned groups may be left out of the metrics. Running ones may not.
   - interval: 30s
     input_series:
+      - &nodes_job {series: 'up{job="walrusmq", instance="any"}', values: "1x80"}
+      - &cluster_job {series: 'up{job="walrusmq-cluster", instance="any"}', values: "1x80"}
       - {series: 'walrus_metrics_left_out{kind="groups"}', values: "500x40"}
       - {series: 'walrus_metrics_left_out{kind="running_groups"}', values: "0x20 3x20"}
     promql_expr_test:
@@ -73,6 +75,8 @@ tests:
   # Each node counts the whole cluster, and there is one alert for all of them.
   - interval: 30s
     input_series:
+      - *nodes_job
+      - *cluster_job
       - {series: 'walrus_partitions_without_leader{job="a", instance="one"}', values: "2x40"}
       - {series: 'walrus_partitions_without_leader{job="a", instance="two"}', values: "2x40"}
       - {series: 'walrus_partitions_under_min_isr{job="a", instance="one"}', values: "3x40"}
@@ -95,6 +99,8 @@ tests:
   # One disk hangs for two minutes.
   - interval: 30s
     input_series:
+      - *nodes_job
+      - *cluster_job
       - {series: 'walrus_disk_sick{instance="one", folder="/data", call=""}', values: "0x20"}
       - {series: 'walrus_disk_sick{instance="two", folder="/data", call=""}', values: "0x3 stale _x3 0x12"}
       - {series: 'walrus_disk_sick{instance="two", folder="/data", call="fdatasync"}', values: "_x4 1x3 stale"}
@@ -111,6 +117,8 @@ tests:
   # One disk has a bad minute, and another stays slow.
   - interval: 1m
     input_series:
+      - *nodes_job
+      - *cluster_job
       - {series: 'walrus_disk_sync_seconds{instance="one"}', values: "0.002x7 2 0.002x7"}
       - {series: 'walrus_disk_sync_seconds{instance="two"}', values: "0.002x2 0.5x12"}
     alert_rule_test:
@@ -125,6 +133,8 @@ tests:
   # One node comes back with records that the cluster has forgotten.
   - interval: 1m
     input_series:
+      - *nodes_job
+      - *cluster_job
       - {series: 'walrus_outvoted{instance="one"}', values: "0x5"}
       - {series: 'walrus_outvoted{instance="two"}', values: "0 1x4"}
     alert_rule_test:
@@ -139,6 +149,8 @@ tests:
   # The object store fails for one node, and only for a moment for the other.
   - interval: 1m
     input_series:
+      - *nodes_job
+      - *cluster_job
       - {series: 'walrus_store_failing{instance="one"}', values: "1x40"}
       - {series: 'walrus_store_failing{instance="two"}', values: "0x32 1x3 0x3"}
       - {series: 'walrus_store_backlog_bytes{job="a"}', values: "0+5000000000x40"}
@@ -153,6 +165,8 @@ tests:
   # A restart wakes nobody, and nor do its failover and its repair.
   - interval: 15s
     input_series:
+      - *nodes_job
+      - *cluster_job
       - {series: 'up{job="walrusmq", instance="one"}', values: "1x3 0 1x20"}
       - {series: 'walrus_ready{instance="one"}', values: "1x3 stale 0 1x19"}
       - {series: 'walrus_raft_leader{instance="two"}', values: "1x3 0 1x20"}
@@ -166,6 +180,8 @@ tests:
   # Only the first cluster has records that are late.
   - interval: 1m
     input_series:
+      - *nodes_job
+      - *cluster_job
       - {series: 'walrus_store_unstored_age_seconds{job="a"}', values: "1300+60x10"}
       - {series: 'walrus_store_unstored_late{job="a"}', values: "1x10"}
       - {series: 'walrus_store_unstored_age_seconds{job="b"}', values: "0+60x10"}
@@ -179,9 +195,11 @@ tests:
   # Only the controller of the first cluster is late.
   - interval: 1m
     input_series:
+      - *nodes_job
+      - *cluster_job
       - {series: 'walrus_store_snapshot_age_seconds{instance="one"}', values: "1000+60x10"}
       - {series: 'walrus_store_stale_partition_age_seconds{instance="one", topic="t", partition="0"}', values: "1000+60x10"}
-      - {series: 'walrus_store_stale_partition_age_seconds{instance="two", topic="t", partition="0"}', values: "1000+60x10"}
+      - {series: 'walrus_store_stale_partition_age_seconds{instance="two", topic="u", partition="0"}', values: "1000+60x10"}
       - {series: 'walrus_store_snapshot_late{instance="one"}', values: "1x10"}
       - {series: 'walrus_store_snapshot_age_seconds{instance="two"}', values: "1000+60x10"}
       - {series: 'walrus_store_snapshot_late{instance="two"}', values: "0x10"}
@@ -189,12 +207,14 @@ tests:
       - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})
         eval_time: 8m
         exp_samples:
-          - {labels: '{alertname="WalrusPartitionStaleInSnapshot", instance="one", topic="t", partition="0"}', value: 1}
-          - {labels: '{alertname="WalrusSnapshotTooOld", instance="one"}', value: 1}
+          - {labels: '{alertname="WalrusPartitionStaleInSnapshot", topic="t", partition="0"}', value: 1}
+          - {labels: '{alertname="WalrusSnapshotTooOld"}', value: 1}
 
   # The test's clock starts at 0, so these certificates have 10 and 30 days left.
   - interval: 1m
     input_series:
+      - *nodes_job
+      - *cluster_job
       - {series: 'walrus_certificate_expiry_timestamp_seconds{instance="one", file="node.pem"}', values: "864000x10"}
       - {series: 'walrus_certificate_expiry_timestamp_seconds{instance="one", file="ca.pem"}', values: "2592000x10"}
       - {series: 'walrus_tls_files_refused{instance="one"}', values: "0x7 1 0 0"}
@@ -209,6 +229,8 @@ tests:
   # A burst, a restart and a group's first minutes raise no alert.
   - interval: 1m
     input_series:
+      - *nodes_job
+      - *cluster_job
       - {series: 'walrus_request_wait_seconds{instance="one"}', values: "12x15"}
       - {series: 'walrus_request_wait_seconds{instance="two"}', values: "0x11 5 0"}
       - {series: 'walrus_link_broken{node_id="2", peer_id="3"}', values: "1x15"}
@@ -222,3 +244,64 @@ tests:
           - {labels: '{alertname="WalrusRequestsWaiting", instance="one"}', value: 1}
           - {labels: '{alertname="WalrusLinkBroken", node_id="2", peer_id="3"}', value: 1}
           - {labels: '{alertname="WalrusConsumerGroupLagUnknown", consumergroup="stuck"}', value: 1}
+
+  # The pod of node 3 is evicted at once, and the node is removed later. Nobody scrapes node 2.
+  - interval: 1m
+    input_series:
+      - *cluster_job
+      - {series: 'up{job="walrusmq", instance="one"}', values: "1x15"}
+      - {series: 'walrus_node_info{job="walrusmq", instance="one", node_id="1"}', values: "1x15"}
+      - {series: 'walrus_node_up{job="walrusmq", instance="one", node_id="1"}', values: "1x15"}
+      - {series: 'walrus_node_up{job="walrusmq", instance="one", node_id="2"}', values: "1x15"}
+      - {series: 'walrus_node_up{job="walrusmq", instance="one", node_id="3"}', values: "0x10 stale"}
+    promql_expr_test:
+      - expr: sum by (alertname, node_id) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="WalrusNodeDead", node_id="3"}', value: 1}
+          - {labels: '{alertname="WalrusNodeNotScraped", node_id="2"}', value: 1}
+      - {expr: 'ALERTS{alertname="WalrusNodeDead"}', eval_time: 12m, exp_samples: []}
+
+  # No pod ever starts.
+  - interval: 1m
+    promql_expr_test:
+      - expr: sum by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="WalrusNodesMissing", job="walrusmq"}', value: 1}
+          - {labels: '{alertname="WalrusClusterMetricsMissing", job="walrusmq-cluster"}', value: 1}
+
+  # The node that served /metrics/kafka has died, with the only copy of four segments.
+  - interval: 1m
+    input_series:
+      - *nodes_job
+      - {series: 'up{job="walrusmq-cluster", instance="one"}', values: "1 0x5"}
+      - {series: 'walrus_segments{job="walrusmq", instance="two", state="unavailable"}', values: "0 4x5"}
+    alert_rule_test:
+      - alertname: WalrusSegmentsUnavailable
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: walrusmq}
+            exp_annotations:
+              summary: "4 segments can't be read."
+              description: "The nodes that they need are down. Restart those nodes."
+
+  # A node finds damage and fails a write before its first scrape. Another dies right after one bad sample.
+  - interval: 1m
+    input_series:
+      - *nodes_job
+      - *cluster_job
+      - {series: 'process_start_time_seconds{instance="one"}', values: "0x70"}
+      - {series: 'walrus_damaged_copies_total{instance="one"}', values: "2x70"}
+      - {series: 'walrus_failed_writes_total{instance="one"}', values: "1x70"}
+      - {series: 'walrus_failed_fsyncs_total{instance="one"}', values: "0x70"}
+      - {series: 'walrus_disk_sync_seconds{instance="two"}', values: "3 stale"}
+      - {series: 'walrus_link_broken{instance="two"}', values: "1 stale"}
+      - {series: 'walrus_store_backlog_bytes{instance="two"}', values: "20000000000 stale"}
+    promql_expr_test:
+      - expr: group by (alertname) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="WalrusDamagedCopies"}', value: 1}
+          - {labels: '{alertname="WalrusDiskRefusesWrites"}', value: 1}
+      - {expr: ALERTS, eval_time: 62m, exp_samples: []}

@@ -83,7 +83,8 @@ def test_the_broker_understands_the_settings(everything) -> None:
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="needs promtool")
 def test_the_rules_are_valid_and_see_only_their_release(everything, tmp_path: Path) -> None:
     rules = everything["PrometheusRule", "walrusmq"]["spec"]
-    assert all('"shop/walrusmq' in rule["expr"] for group in rules["groups"] for rule in group["rules"])
+    queries = " ".join(rule["expr"] for group in rules["groups"] for rule in group["rules"])
+    assert not re.findall(r'\b(?:(?:walrus|kafka|process)_\w+|ALERTS|up)\b(?!\{job=~?"shop/walrusmq)', queries)
     (tmp_path / "rules.yml").write_text(yaml.safe_dump(rules))
     subprocess.run(["promtool", "check", "rules", tmp_path / "rules.yml"], check=True)
 

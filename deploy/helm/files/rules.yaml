@@ -2,16 +2,43 @@
 groups:
 - name: walrusmq
   rules:
+  - record: alert:walrus_held
+    expr: 0 * max without (alertstate) ( ( ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus.+", alertstate="firing"} and on (job, instance) (up{job=~"walrusmq(-cluster)?"} == 0 or time() - process_start_time_seconds{job=~"walrusmq(-cluster)?"} < 60 or changes(kafka_brokers{job=~"walrusmq(-cluster)?"}[1m]) > 0) ) or ( (ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus.+", alertstate="firing", instance!=""} unless on (job, instance) up{job=~"walrusmq(-cluster)?"}) and on (job) (walrus_node_up{job=~"walrusmq(-cluster)?"} unless on (job, node_id) walrus_node_info{job=~"walrusmq(-cluster)?"}) ) or ( (ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus.+", alertstate="firing"} unless on (job) up{job=~"walrusmq(-cluster)?"} == 1) and on (job) (up{job=~"walrusmq(-cluster)?"} or absent(up{job="walrusmq"}) or absent(up{job="walrusmq-cluster"})) ) or ( ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus(ConsumerGroup|Transaction).+", alertstate="firing"} and on (job) walrus_topic_segments{job=~"walrusmq(-cluster)?",
+      state="unavailable"} > 0 unless on (job, consumergroup, topic) walrus_consumergroup_lag_seconds{job=~"walrusmq(-cluster)?"} ) or ( ALERTS{job=~"walrusmq(-cluster)?", alertname=~"WalrusSnapshotTooOld|WalrusPartitionStaleInSnapshot", alertstate="firing"} and on (job) (sum by (job) (walrus_raft_leader{job=~"walrusmq(-cluster)?"}) == 0 or changes(walrus_raft_term{job=~"walrusmq(-cluster)?"}[1m]) > 0) ) )
   - alert: WalrusNodeDown
-    expr: up{job="walrusmq"} == 0
+    expr: up{job="walrusmq"} == 0 or ignoring (alertname, severity) (alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusNodeDown"} unless on (job, instance) up{job=~"walrusmq(-cluster)?"})
     for: 30s
     labels:
       severity: critical
     annotations:
       summary: '{{ $labels.instance }} doesn''t answer.'
       description: Restart or replace the node. Until then, topics with one copy can't be fully used, and the others have one copy less.
+  - alert: WalrusNodeDead
+    expr: max by (job, node_id) (walrus_node_up{job=~"walrusmq(-cluster)?"}) == 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusNodeDead"}
+    for: 30s
+    labels:
+      severity: critical
+    annotations:
+      summary: The cluster has lost node {{ $labels.node_id }}.
+      description: Restart it, or look for a pod that is Pending. If it is gone for good, run `walrusmq node remove`.
+  - alert: WalrusNodesMissing
+    expr: absent(up{job="walrusmq"})
+    for: 30s
+    labels:
+      severity: critical
+    annotations:
+      summary: Prometheus finds no node in the job {{ $labels.job }}.
+      description: All pods may be gone or Pending. If the nodes run, check the job's name and its service discovery.
+  - alert: WalrusNodeNotScraped
+    expr: max by (job, node_id) (walrus_node_up{job=~"walrusmq(-cluster)?"}) == 1 unless on (job, node_id) walrus_node_info{job=~"walrusmq(-cluster)?"} or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusNodeNotScraped"}
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: Node {{ $labels.node_id }} runs, but Prometheus has no metrics from it, so its own alerts can't fire.
+      description: Add it to the job {{ $labels.job }}. On Kubernetes, look for a pod that stays Terminating.
   - alert: WalrusNodeNotReady
-    expr: walrus_ready{job=~"walrusmq(-cluster)?"} == 0
+    expr: walrus_ready{job=~"walrusmq(-cluster)?"} == 0 or ignoring (alertname, severity) (alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusNodeNotReady"} unless on (job, instance) walrus_ready{job=~"walrusmq(-cluster)?"})
     for: 30s
     labels:
       severity: critical
@@ -19,7 +46,7 @@ groups:
       summary: '{{ $labels.instance }} is running, but isn''t serving clients.'
       description: http://{{ $labels.instance }}/readyz says why.
   - alert: WalrusNoController
-    expr: sum by (job) (walrus_raft_leader{job=~"walrusmq(-cluster)?"}) == 0
+    expr: sum by (job) (walrus_raft_leader{job=~"walrusmq(-cluster)?"}) == 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusNoController"}
     for: 30s
     labels:
       severity: critical
@@ -27,46 +54,46 @@ groups:
       summary: The cluster has no controller.
       description: A majority of the nodes must be up and reach each other on internal.listen. Start those that are down.
   - alert: WalrusSegmentsUnavailable
-    expr: sum by (job, topic) (walrus_topic_segments{job=~"walrusmq(-cluster)?", state="unavailable"}) > 0
+    expr: sum by (job, topic) (walrus_topic_segments{job=~"walrusmq(-cluster)?", state="unavailable"}) > 0 or (max by (job) (walrus_segments{job=~"walrusmq(-cluster)?", state="unavailable"}) > 0 unless on () min_over_time(up{job="walrusmq-cluster"}[3m]) == 1) or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusSegmentsUnavailable"}
     for: 2m
     labels:
       severity: critical
     annotations:
-      summary: '{{ $value }} segments of {{ $labels.topic }} can''t be read.'
+      summary: '{{ or $value `Some` }} segments{{ with $labels.topic }} of {{ . }}{{ end }} can''t be read.'
       description: The nodes that they need are down. Restart those nodes.
   - alert: WalrusPartitionsWithoutLeader
-    expr: max by (job) (walrus_partitions_without_leader{job=~"walrusmq(-cluster)?"}) > 0
+    expr: max by (job) (walrus_partitions_without_leader{job=~"walrusmq(-cluster)?"}) > 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusPartitionsWithoutLeader"}
     for: 30s
     labels:
       severity: critical
     annotations:
-      summary: '{{ $value }} partitions have no leader, so they can''t be written or read.'
+      summary: '{{ or $value `Some` }} partitions have no leader, so they can''t be written or read.'
       description: Restart the nodes that are down. `walrusmq doctor` says which ones clients wait for.
   - alert: WalrusPartitionsUnderMinIsr
-    expr: max by (job) (walrus_partitions_under_min_isr{job=~"walrusmq(-cluster)?"}) > 0
+    expr: max by (job) (walrus_partitions_under_min_isr{job=~"walrusmq(-cluster)?"}) > 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusPartitionsUnderMinIsr"}
     for: 30s
     labels:
       severity: critical
     annotations:
-      summary: '{{ $value }} partitions have fewer in-sync replicas than min.insync.replicas, and refuse records.'
+      summary: '{{ or $value `Some` }} partitions have fewer in-sync replicas than min.insync.replicas, and refuse records.'
       description: Restart the nodes that are down, or add nodes. `walrusmq doctor` names the topics.
   - alert: WalrusCopiesMissing
-    expr: max by (job) (walrus_partitions_under_replicated{job=~"walrusmq(-cluster)?"} + walrus_sealed_segments_under_replicated{job=~"walrusmq(-cluster)?"}) > 0
+    expr: max by (job) (walrus_partitions_under_replicated{job=~"walrusmq(-cluster)?"} + walrus_sealed_segments_under_replicated{job=~"walrusmq(-cluster)?"}) > 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusCopiesMissing"}
     for: 10m
     labels:
       severity: warning
     annotations:
-      summary: '{{ $value }} segments have too few copies.'
+      summary: '{{ or $value `Some` }} segments have too few copies.'
       description: Stop no node now. Restart or replace those that are down. If all are up, the Cluster dashboard shows how repair goes.
   - alert: WalrusDamagedCopies
-    expr: increase(walrus_damaged_copies_total{job=~"walrusmq(-cluster)?"}[1h]) > 0
+    expr: increase(walrus_damaged_copies_total{job=~"walrusmq(-cluster)?"}[1h]) > 0 or (walrus_damaged_copies_total{job=~"walrusmq(-cluster)?"} > 0 and time() - process_start_time_seconds{job=~"walrusmq(-cluster)?"} < 3600) or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusDamagedCopies"}
     labels:
       severity: warning
     annotations:
       summary: '{{ $labels.instance }} has found damaged or missing copies of segments.'
       description: Its log says which, and whether other copies have mended them. Check its disk.
   - alert: WalrusObjectStoreFailing
-    expr: walrus_store_failing{job=~"walrusmq(-cluster)?"} == 1
+    expr: walrus_store_failing{job=~"walrusmq(-cluster)?"} == 1 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusObjectStoreFailing"}
     for: 5m
     labels:
       severity: critical
@@ -74,128 +101,129 @@ groups:
       summary: '{{ $labels.instance }} can''t use the object store.'
       description: Its log and `walrusmq doctor` say why. Old records may be unreadable, and the disks fill up.
   - alert: WalrusUploadsBehind
-    expr: max by (job) (min_over_time(walrus_store_backlog_bytes{job=~"walrusmq(-cluster)?"}[30m])) > 10e9
+    expr: max by (job) (walrus_store_backlog_bytes{job=~"walrusmq(-cluster)?"}) > 10e9 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusUploadsBehind"}
+    for: 30m
     labels:
       severity: warning
     annotations:
       summary: More than 10 GB of segments have been waiting for the object store for 30 minutes.
       description: The store is slower than the producers. The nodes keep these segments, so watch their disks.
   - alert: WalrusDiskSick
-    expr: max_over_time(walrus_disk_sick{job=~"walrusmq(-cluster)?"}[1m]) == 1
+    expr: max_over_time(walrus_disk_sick{job=~"walrusmq(-cluster)?"}[1m]) == 1 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusDiskSick"}
     labels:
       severity: critical
     annotations:
       summary: The disk of {{ $labels.folder }} on {{ $labels.instance }} hangs or fails in {{ $labels.call }}.
       description: The node's log names the file. In a cluster the node steps aside, and it comes back once the disk works.
   - alert: WalrusDiskSlow
-    expr: quantile_over_time(0.5, walrus_disk_sync_seconds{job=~"walrusmq(-cluster)?"}[5m]) >= 0.25
+    expr: quantile_over_time(0.5, walrus_disk_sync_seconds{job=~"walrusmq(-cluster)?"}[5m]) >= 0.25 and walrus_disk_sync_seconds{job=~"walrusmq(-cluster)?"} or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusDiskSlow"}
     for: 2m
     labels:
       severity: warning
     annotations:
-      summary: A sync on {{ $labels.instance }} takes {{ $value | humanizeDuration }}.
+      summary: A sync on {{ $labels.instance }} takes {{ if $value }}{{ humanizeDuration $value }}{{ else }}too long{{ end }}.
       description: Each record waits for a sync, and a failover for about ten. A cloud disk may have used up its credits.
   - alert: WalrusRecordsForgotten
-    expr: walrus_outvoted{job=~"walrusmq(-cluster)?"} == 1
+    expr: walrus_outvoted{job=~"walrusmq(-cluster)?"} == 1 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusRecordsForgotten"}
     labels:
       severity: critical
     annotations:
       summary: The cluster has gone back to an older state, and {{ $labels.instance }} has set newer records aside.
       description: walrusmq doctor says where they are, and how to send them again.
   - alert: WalrusDiskRefusesWrites
-    expr: increase(walrus_failed_writes_total{job=~"walrusmq(-cluster)?"}[5m]) + increase(walrus_failed_fsyncs_total{job=~"walrusmq(-cluster)?"}[5m]) > 0
+    expr: increase(walrus_failed_writes_total{job=~"walrusmq(-cluster)?"}[5m]) + increase(walrus_failed_fsyncs_total{job=~"walrusmq(-cluster)?"}[5m]) > 0 or (walrus_failed_writes_total{job=~"walrusmq(-cluster)?"} + walrus_failed_fsyncs_total{job=~"walrusmq(-cluster)?"} > 0 and time() - process_start_time_seconds{job=~"walrusmq(-cluster)?"} < 300) or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusDiskRefusesWrites"}
     labels:
       severity: critical
     annotations:
       summary: The disk of {{ $labels.instance }} refuses writes.
       description: 'Look at the node''s log and at the kernel''s. If the disk is full, make room: writes resume by themselves.'
   - alert: WalrusDiskFull
-    expr: walrus_disk_free_bytes{job=~"walrusmq(-cluster)?"} < 64 * 2^20
+    expr: walrus_disk_free_bytes{job=~"walrusmq(-cluster)?"} < 64 * 2^20 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusDiskFull"}
     labels:
       severity: critical
     annotations:
       summary: The disk of {{ $labels.instance }} is full.
       description: Make room, and writes resume by themselves. The Node dashboard shows whether segments or other files filled it.
   - alert: WalrusDiskAlmostFull
-    expr: walrus_disk_free_bytes{job=~"walrusmq(-cluster)?"} / walrus_disk_size_bytes{job=~"walrusmq(-cluster)?"} < 0.1
+    expr: walrus_disk_free_bytes{job=~"walrusmq(-cluster)?"} / walrus_disk_size_bytes{job=~"walrusmq(-cluster)?"} < 0.1 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusDiskAlmostFull"}
     for: 5m
     labels:
       severity: warning
     annotations:
-      summary: The disk of {{ $labels.instance }} has only {{ humanizePercentage $value }} left.
+      summary: The disk of {{ $labels.instance }} has {{ if $value }}only {{ humanizePercentage $value }}{{ else }}little space{{ end }} left.
       description: 'Lower retention.ms or retention.bytes of large topics, or add a node: new segments go there too.'
   - alert: WalrusConsumerGroupFallingBehind
-    expr: walrus_consumergroup_lag_seconds{job=~"walrusmq(-cluster)?"} > 30
+    expr: walrus_consumergroup_lag_seconds{job=~"walrusmq(-cluster)?"} > 30 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusConsumerGroupFallingBehind"}
     labels:
       severity: info
     annotations:
-      summary: '{{ $labels.consumergroup }} is {{ humanizeDuration $value }} behind in {{ $labels.topic }}.'
+      summary: '{{ $labels.consumergroup }} is {{ if $value }}{{ humanizeDuration $value }}{{ else }}far{{ end }} behind in {{ $labels.topic }}.'
       description: If it doesn't catch up, check its members on the 'Clients and groups' dashboard.
   - alert: WalrusConsumerGroupBehind
-    expr: walrus_consumergroup_lag_seconds{job=~"walrusmq(-cluster)?"} > 300
+    expr: walrus_consumergroup_lag_seconds{job=~"walrusmq(-cluster)?"} > 300 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusConsumerGroupBehind"}
     for: 5m
     labels:
       severity: warning
     annotations:
-      summary: '{{ $labels.consumergroup }} is {{ humanizeDuration $value }} behind in {{ $labels.topic }}.'
+      summary: '{{ $labels.consumergroup }} is {{ if $value }}{{ humanizeDuration $value }}{{ else }}far{{ end }} behind in {{ $labels.topic }}.'
       description: '`walrusmq doctor` says whether its consumers are stopped or stuck at a record, or a node is overloaded. Otherwise add consumers.'
   - alert: WalrusGroupsWithoutMetrics
-    expr: walrus_metrics_left_out{job=~"walrusmq(-cluster)?", kind="running_groups"} > 0
+    expr: walrus_metrics_left_out{job=~"walrusmq(-cluster)?", kind="running_groups"} > 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusGroupsWithoutMetrics"}
     for: 5m
     labels:
       severity: warning
     annotations:
-      summary: '{{ $value }} groups with members have no metrics, so the alerts for lag can''t fire for them.'
+      summary: '{{ or $value `Some` }} groups with members have no metrics, so the alerts for lag can''t fire for them.'
       description: A node reports at most 1,000 groups with 50,000 offsets. Add a node, or use fewer groups.
   - alert: WalrusTransactionHoldsReadersBack
-    expr: walrus_transaction_open_seconds{job=~"walrusmq(-cluster)?"} > 120
+    expr: walrus_transaction_open_seconds{job=~"walrusmq(-cluster)?"} > 120 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusTransactionHoldsReadersBack"}
     labels:
       severity: warning
     annotations:
-      summary: The transaction of {{ $labels.transactional_id }} has been open for {{ humanizeDuration $value }}.
+      summary: The transaction of {{ $labels.transactional_id }} has been open for {{ if $value }}{{ humanizeDuration $value }}{{ else }}too long{{ end }}.
       description: Committed readers of its partitions wait for it. If its producer is stuck or gone, end it with `walrusmq transactions abort`.
   - alert: WalrusClusterMetricsMissing
-    expr: up{job="walrusmq-cluster"} == 0
+    expr: max by (job) (up{job="walrusmq-cluster"}) == 0 or absent(up{job="walrusmq-cluster"})
     for: 5m
     labels:
       severity: warning
     annotations:
-      summary: '{{ $labels.instance }} doesn''t serve /metrics/kafka, so the alerts for lag and segments can''t fire.'
+      summary: The job {{ $labels.job }} gets nothing from /metrics/kafka, so the alerts for lag and transactions can't fire.
       description: Scrape a live node, or a DNS name that resolves to any live node.
   - alert: WalrusCertificateExpiring
-    expr: walrus_certificate_expiry_timestamp_seconds{job=~"walrusmq(-cluster)?"} - time() < 14 * 86400
+    expr: walrus_certificate_expiry_timestamp_seconds{job=~"walrusmq(-cluster)?"} - time() < 14 * 86400 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusCertificateExpiring"}
     for: 5m
     labels:
       severity: warning
     annotations:
-      summary: The certificate in {{ $labels.file }} on {{ $labels.instance }} has {{ humanizeDuration $value }} left.
+      summary: The certificate in {{ $labels.file }} on {{ $labels.instance }} has {{ if $value }}{{ humanizeDuration $value }}{{ else }}little time{{ end }} left.
       description: Replace the file, for example with `walrusmq certificates --renew`. The node needs no restart.
   - alert: WalrusRecordsNotStored
-    expr: max by (job) (walrus_store_unstored_age_seconds{job=~"walrusmq(-cluster)?"} and walrus_store_unstored_late{job=~"walrusmq(-cluster)?"} == 1)
+    expr: max by (job) (walrus_store_unstored_age_seconds{job=~"walrusmq(-cluster)?"} and walrus_store_unstored_late{job=~"walrusmq(-cluster)?"} == 1) or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusRecordsNotStored"}
     for: 5m
     labels:
       severity: warning
     annotations:
-      summary: A restore from the object store would lose records that are {{ humanizeDuration $value }} old.
+      summary: A restore from the object store would lose records{{ if $value }} that are {{ humanizeDuration $value }} old{{ end }}.
       description: Uploads or snapshots fail, or are too slow. `walrusmq doctor` says why.
   - alert: WalrusSnapshotTooOld
-    expr: walrus_store_snapshot_age_seconds{job=~"walrusmq(-cluster)?"} and walrus_store_snapshot_late{job=~"walrusmq(-cluster)?"} == 1
+    expr: max by (job) (walrus_store_snapshot_age_seconds{job=~"walrusmq(-cluster)?"} and walrus_store_snapshot_late{job=~"walrusmq(-cluster)?"} == 1) or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusSnapshotTooOld"}
     for: 5m
     labels:
       severity: warning
     annotations:
-      summary: '{{ $labels.instance }} has stored no complete snapshot of the metadata for {{ humanizeDuration $value }}.'
+      summary: The cluster has stored no complete snapshot of the metadata for {{ if $value }}{{ humanizeDuration $value }}{{ else }}too long{{ end }}.
       description: A restore from the object store would lose all that came since. `walrusmq doctor` says why.
   - alert: WalrusPartitionStaleInSnapshot
-    expr: walrus_store_stale_partition_age_seconds{job=~"walrusmq(-cluster)?"} > 120 and ignoring (topic, partition) walrus_store_snapshot_late{job=~"walrusmq(-cluster)?"} == 1
+    expr: max by (job, topic, partition) (walrus_store_stale_partition_age_seconds{job=~"walrusmq(-cluster)?"} > 120 and on (job, instance) walrus_store_snapshot_late{job=~"walrusmq(-cluster)?"} == 1) or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusPartitionStaleInSnapshot"}
     for: 5m
     labels:
       severity: warning
     annotations:
-      summary: A restore would give {{ $labels.topic }}-{{ $labels.partition }} as it was {{ humanizeDuration $value }} ago.
+      summary: A restore would give {{ $labels.topic }}-{{ $labels.partition }} as it was {{ if $value }}{{ humanizeDuration $value }}{{ else }}long{{ end }} ago.
       description: Its segments aren't uploaded. Look for a dead node, or for uploads that fail or are too slow.
   - alert: WalrusTlsFilesRefused
-    expr: walrus_tls_files_refused{job=~"walrusmq(-cluster)?"} == 1
+    expr: walrus_tls_files_refused{job=~"walrusmq(-cluster)?"} == 1 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusTlsFilesRefused"}
     for: 5m
     labels:
       severity: warning
@@ -203,23 +231,23 @@ groups:
       summary: '{{ $labels.instance }} can''t use its changed TLS files, and wouldn''t start with them.'
       description: It goes on with the old ones. Its log says what is wrong.
   - alert: WalrusNodeOverloaded
-    expr: walrus_event_loop_lag_max_seconds{job=~"walrusmq(-cluster)?"} > 0.5
+    expr: walrus_event_loop_lag_max_seconds{job=~"walrusmq(-cluster)?"} > 0.5 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusNodeOverloaded"}
     for: 5m
     labels:
       severity: warning
     annotations:
-      summary: '{{ $labels.instance }} is responding slowly, with delays of up to {{ humanizeDuration $value }}.'
+      summary: '{{ $labels.instance }} is responding slowly{{ if $value }}, with delays of up to {{ humanizeDuration $value }}{{ end }}.'
       description: The node needs more CPU than it gets. `walrusmq doctor` names its busiest clients. Make them batch, or stop other work on the machine, before you add a node.
   - alert: WalrusRequestsWaiting
-    expr: walrus_request_wait_seconds{job=~"walrusmq(-cluster)?"} >= 1
+    expr: walrus_request_wait_seconds{job=~"walrusmq(-cluster)?"} >= 1 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusRequestsWaiting"}
     for: 2m
     labels:
       severity: warning
     annotations:
-      summary: '{{ $labels.instance }} is overloaded: requests wait {{ humanizeDuration $value }} before it reads them.'
+      summary: '{{ $labels.instance }} is overloaded: requests wait {{ if $value }}{{ humanizeDuration $value }}{{ else }}long{{ end }} before it reads them.'
       description: '`walrusmq doctor` names the busiest clients and topics. Set enable.idempotence=true or raise linger.ms in the producers before you add a node.'
   - alert: WalrusLinkBroken
-    expr: avg_over_time(walrus_link_broken{job=~"walrusmq(-cluster)?"}[2m]) > 0.5
+    expr: avg_over_time(walrus_link_broken{job=~"walrusmq(-cluster)?"}[2m]) > 0.5 and walrus_link_broken{job=~"walrusmq(-cluster)?"} or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusLinkBroken"}
     for: 2m
     labels:
       severity: warning
@@ -227,12 +255,12 @@ groups:
       summary: Node {{ $labels.node_id }} can't reach node {{ $labels.peer_id }}.
       description: Check firewalls, routes and the MTU between them. Stop no node until then.
   - alert: WalrusConsumerGroupLagUnknown
-    expr: walrus_consumergroup_unknown_lag_partitions{job=~"walrusmq(-cluster)?"} > 0
+    expr: walrus_consumergroup_unknown_lag_partitions{job=~"walrusmq(-cluster)?"} > 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusConsumerGroupLagUnknown"}
     for: 10m
     labels:
       severity: info
     annotations:
-      summary: '{{ $labels.consumergroup }} has committed nothing in {{ $value }} partitions of {{ $labels.topic }}.'
+      summary: '{{ $labels.consumergroup }} has committed nothing in {{ or $value `some` }} partitions of {{ $labels.topic }}.'
       description: No lag alert covers them. If the group should have read records there, it may fail at the first one.
 - name: walrusmq-recording
   rules:

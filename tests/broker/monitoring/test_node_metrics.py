@@ -13,6 +13,7 @@ from support.waiting import until
 
 from walrusmq import Admin
 from walrusmq.broker.node import Node
+from walrusmq.testing.nodes.local_cluster import LocalCluster
 
 VALUES = b"a", b"b", b"c"
 BATCH_BYTES = len(batch_of(*VALUES))
@@ -67,3 +68,15 @@ async def test_syncs_and_retention_are_counted(tmp_path: Path) -> None:
         await roll([node], "t", 1)
         await node.partitions.retention.apply()
         assert await scraped(node, "retention_removed_bytes_total") == {"": 2 * BATCH_BYTES}
+
+
+async def test_a_node_reports_the_nodes_that_it_has_lost_even_without_a_majority() -> None:
+    with LocalCluster(**LONG_LEASES) as nodes:
+        first, second, third = nodes.brokers
+        (node,) = (host.node for host in nodes._hosts if host.node.node_id == 1)
+        await until(lambda: not node.cluster.unreachable_nodes())
+        assert await scraped(node, "node_up") == {"1": 1, "2": 1, "3": 1}
+
+        with nodes.cut_link(first, second), nodes.cut_link(first, third), nodes.cut_link(second, third):
+            await until(lambda: len(node.cluster.unreachable_nodes()) == 2)
+            assert await scraped(node, "node_up") == {"1": 1, "2": 0, "3": 0}

@@ -7,13 +7,14 @@ import re
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from string import Template
 from typing import Any
 
 import httpx
+import yaml
 from support.processes.broker_process import free_address
 from support.waiting import eventually
 
@@ -48,16 +49,15 @@ class Prometheus:
             assert time.monotonic() < deadline, f"no data for {query}"
             time.sleep(0.25)
 
-    def variables(self, board: Any) -> dict[str, str]:
-        """The values that a dashboard's variables have when it opens. Each variable must have a value."""
-        values = {"__rate_interval": f"{4 * SHIPPED_INTERVAL_S}s", "__range": "30m"}
+    def variables(self, board: Any, **chosen: str) -> dict[str, str]:
+        """The values of a dashboard's variables when it opens, or once the viewer has chosen some."""
+        values = {"__rate_interval": f"{4 * SHIPPED_INTERVAL_S}s", "__range": "30m", **chosen}
         for variable in board["templating"]["list"]:
             if variable["type"] == "query":
                 asked = re.fullmatch(r"label_values\((.*), (\w+)\)", Template(variable["query"]).substitute(values))
                 assert asked is not None
                 options = self._client.get(f"/api/v1/label/{asked[2]}/values", params={"match[]": asked[1]}).json()
-                assert options["data"], f"{asked[0]} finds nothing"
-                values.setdefault(variable["name"], variable.get("allValue") or options["data"][0])
+                values.setdefault(variable["name"], variable.get("allValue") or min(options["data"] or [""]))
         return values
 
     def panel(self, panel: Any, variables: dict[str, str], times: range) -> list[list[Series]]:
@@ -82,14 +82,24 @@ class Prometheus:
 
 @contextmanager
 def running_prometheus(
-    folder: Path, nodes: Sequence[str], interval_s: int = SHIPPED_INTERVAL_S
+    folder: Path, nodes: Sequence[str], interval_s: int = SHIPPED_INTERVAL_S, more_jobs: Mapping[str, str] = {}
 ) -> Iterator[Prometheus]:
-    """Run a Prometheus that scrapes these HTTP addresses. The first address also supplies the cluster's metrics."""
+    """Run a Prometheus that scrapes these HTTP addresses. The first address also supplies the cluster's metrics.
+
+    ``more_jobs`` maps the names of further jobs to an address with a path.
+    """
     config = shutil.copytree(DEPLOY / "prometheus", folder, dirs_exist_ok=True) / "prometheus.yml"
     text = config.read_text().replace(f"{SHIPPED_INTERVAL_S}s", f"{interval_s}s")
     for targets in (nodes, nodes[:1]):
         text = text.replace('["127.0.0.1:9094"]', json.dumps(targets), 1)
-    config.write_text(text)
+
+    content = yaml.safe_load(text)
+    for name, page in more_jobs.items():
+        target, _, path = page.partition("/")
+        job = {"job_name": name, "metrics_path": f"/{path}", "static_configs": [{"targets": [target]}]}
+        content["scrape_configs"].append(job)
+    config.write_text(json.dumps(content))
+
     address = free_address()
     with (
         (folder / "log").open("wb") as log,
