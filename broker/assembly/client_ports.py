@@ -15,7 +15,7 @@ from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.broker.settings.value_types import AddressLimits
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.process import room_for_buffers, room_for_connections
-from walrusmq.runtime.sockets import naming_setting
+from walrusmq.runtime.sockets import IPV6_LOOPBACK, IPV6_WILDCARD, is_wildcard, naming_setting
 
 if TYPE_CHECKING:
     from walrusmq.broker.gateway.listener import Gateway
@@ -57,8 +57,8 @@ class ClientPorts:
         for spec in self._settings.client_listeners:
             with naming_setting(spec.setting, spec.address):
                 port = self._encryption.port(spec.name, spec.protocol, spec.key)
-                with_twin = spec.address.port not in on_ipv6
-                addresses[spec.name] = self.listener.bind(port, spec.address, with_twin=with_twin)
+                twin = None if spec.address.port in on_ipv6 else self._twin_of(spec.setting, spec.address)
+                addresses[spec.name] = self.listener.bind(port, spec.address, twin=twin)
 
         self._settings.real_ports = {name: port for name, (_, port) in addresses.items()}
         return addresses
@@ -71,7 +71,15 @@ class ClientPorts:
         self.gateway = Gateway(self._services, ports, self._encryption, _limits(self._settings), new_metrics())
         port = self._encryption.port(GATEWAY, self._settings.gateway_protocol, ports[0].key)
         with naming_setting("gateway.listen", address):
-            return self.gateway.bind(port, address)
+            return self.gateway.bind(port, address, twin=self._twin_of("gateway.listen", address))
+
+    def _twin_of(self, setting: str, address: Address) -> str:
+        """The IPv6 address on which a port listens too.
+
+        In Kafka's ``listeners``, 0.0.0.0 includes all IPv6 addresses. In our own settings, only an omitted host does.
+        """
+        is_for_both = setting == "listeners" or setting in self._settings.without_host
+        return IPV6_WILDCARD if is_for_both and is_wildcard(address) else IPV6_LOOPBACK
 
     def _start_reads(self) -> StaleReads:
         from walrusmq.broker.gateway.stale_reads import StaleReads

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ipaddress
 import json
 import logging
 import os
@@ -21,7 +20,7 @@ from walrusmq.broker.settings.sources import IMAGE_VARIABLE
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.consensus.transport.transport import Transport
-from walrusmq.runtime.address import MAX_HOST_LENGTH, Address, is_loopback
+from walrusmq.runtime.address import MAX_HOST_LENGTH, Address, is_ip_address, is_loopback
 from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.resolver import is_dns_outage, look_up, resolve
 from walrusmq.runtime.saved_text import read_text
@@ -247,8 +246,7 @@ class PeerNames:
 
 def is_name(host: str) -> bool:
     """Whether the host is a DNS name, and not an IP address or a name for the loopback address."""
-    with contextlib.suppress(ValueError):
-        ipaddress.ip_address(host)
+    if is_ip_address(host):
         return False
     return 0 < len(host) <= MAX_HOST_LENGTH and host.isprintable() and not is_loopback(host)
 

@@ -34,7 +34,7 @@ from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.members import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.settings.listeners import CLIENT_LISTENER
+from walrusmq.broker.settings.listeners import CLIENT_LISTENER, complete_address
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain, TooManyProposals
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
@@ -260,9 +260,8 @@ class Registration:
         """This node's client addresses, by listener key."""
         addresses: dict[str, HostPort] = {}
         for key, listen_address in self.listen_addresses.items():
-            advertised = self._settings.advertised_by_others.get(key, self._settings.advertised_listener)
             reached_at = self._reached_at(listen_address)
-            addresses[key] = reached_at if advertised is None else (advertised.host, advertised.port)
+            addresses[key] = complete_address(self._settings, key, reached_at)
             if reached_at != addresses[key]:
                 addresses[network_key(key)] = reached_at
         return addresses

@@ -19,7 +19,7 @@ from walrusmq.metrics.counters import Metrics
 from walrusmq.runtime.awake_clock import AwakeClock
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.log_budget import LogBudget, LogInterval
-from walrusmq.runtime.sockets import has_closed
+from walrusmq.runtime.sockets import IPV6_LOOPBACK, has_closed
 from walrusmq.runtime.tasks import aligned_delay_s, end_task
 from walrusmq.runtime.time_slicer import FIRST_S, TimeSlicer
 
@@ -135,9 +135,9 @@ class Listener:
         self.limits = limits
         self.memory.max_bytes = limits.buffered_bytes
 
-    def bind(self, port: Port, address: tuple[str, int], *, with_twin: bool = True) -> tuple[str, int]:
+    def bind(self, port: Port, address: tuple[str, int], *, twin: str | None = IPV6_LOOPBACK) -> tuple[str, int]:
         """Add a port, and return the address that it was bound to. Raises OSError."""
-        port.bind(address, SOCKET_BUFFER_BYTES, with_twin=with_twin)
+        port.bind(address, SOCKET_BUFFER_BYTES, twin=twin)
         self.ports.append(port)
         return port.address
 

@@ -62,13 +62,13 @@ class Port:
         self._servers: list[asyncio.Server] = []
         self._tls: TlsAcceptor | None = None
 
-    def bind(self, address: HostPort, buffer_bytes: int, *, with_twin: bool) -> None:
+    def bind(self, address: HostPort, buffer_bytes: int, *, twin: str | None) -> None:
         """Bind the sockets, with kernel buffers of ``buffer_bytes``. Raises OSError.
 
-        ``with_twin`` makes a port on the IPv4 loopback address listen on its IPv6 twin, ::1, as well.
+        A port that IPv4 clients reach as ``localhost`` also listens on the IPv6 address ``twin``.
         """
-        if with_twin:
-            self._sockets = bound_sockets(*address, buffer_bytes=buffer_bytes)
+        if twin is not None:
+            self._sockets = bound_sockets(*address, buffer_bytes=buffer_bytes, twin=twin)
         else:
             self._sockets = [bound_socket(*address, buffer_bytes=buffer_bytes)]
         self.address = self._sockets[0].getsockname()[:2]

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from enum import IntEnum
 from typing import NamedTuple
 
-from walrusmq.broker.settings.listeners import LISTEN, PLAINTEXT
+from walrusmq.broker.settings.listeners import LISTEN, PLAINTEXT, complete_address
 from walrusmq.broker.settings.node_settings import SETTINGS, Settings, find_setting
 from walrusmq.broker.settings.sources import AUTHORIZERS, KAFKAS_NAMES, MS_PER_UNIT, Setting, Source
 from walrusmq.broker.settings.value_types import ConfigType
@@ -218,5 +218,5 @@ def _listener_lists(settings: Settings, reached_at: HostPort) -> dict[str, str]:
         port = ports.get(listener.name, reached_at[1])
         listening.append(f"{name}://{Address(listener.address.host, port)}")
         host = reached_at[0] if is_wildcard(listener.address) or len(ports) <= 1 else listener.address.host
-        advertised.append(f"{name}://{listener.advertised or Address(host, port)}")
+        advertised.append(f"{name}://{Address(*complete_address(settings, listener.key, (host, port)))}")
     return {"listeners": ",".join(listening), "advertised.listeners": ",".join(advertised)}

@@ -91,7 +91,7 @@ class AddressSettings:
         "unless you also set listen to a different port. Unset: only listen is open.",
     )
     advertised_listeners: tuple[NamedAddress, ...] | None = kafkas(
-        ListenersText(AddressText(min_port=1)),
+        ListenersText(AddressText()),
         None,
         "The address to advertise for each name in listeners. Unset: advertised.listener applies to listen or, if "
         "that isn't open, to the first listener.",

@@ -7,8 +7,9 @@ from itertools import count
 from typing import Any, NamedTuple, Protocol
 
 from walrusmq.broker.settings.sources import SettingError, Source, shown
+from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import PLAIN_SCHEMES, PROTOCOLS, NamedAddress
-from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT, Address
+from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT, Address, HostPort, is_ip_address
 
 PLAINTEXT = "PLAINTEXT"
 LISTEN = "listen"
@@ -28,6 +29,8 @@ OVERRIDE = re.compile(
 #: A gateway that inherits a listener's protocol also inherits these settings. Otherwise clients could use the gateway
 #: to avoid the check of their certificates.
 WHO_GETS_IN = ("ssl.client.auth", "ssl.ca.location")
+#: In an advertised address, an empty host and port 0 stand for those at which the listener is reached.
+UNKNOWN = Address("", 0)
 
 
 class ClientListener(NamedTuple):
@@ -54,6 +57,7 @@ class Settings(Protocol):
     listener_security_protocol_map: str
     advertised_listener: Address | None
     advertised_by_others: dict[str, Address | None]
+    advertised_in_part: dict[str, Address]
     gateway_listen: Address | None
     gateway_security_protocol: str | None
     schema_registry: bool
@@ -97,12 +101,13 @@ def client_listeners(settings: Settings) -> tuple[ClientListener, ...]:
     protocols = {name: _protocol(settings, name) for name in addresses}
     usual = LISTEN if LISTEN in addresses else PLAINTEXT
     advertised = _advertised(settings, protocols)
+    whole = {name: address for name, address in advertised.items() if address.host and address.port}
     return tuple(
         ClientListener(
             name=name,
             protocol=protocol,
             address=addresses[name],
-            advertised=advertised.get(name),
+            advertised=whole.get(name),
             key=CLIENT_LISTENER if (name, protocol) == (usual, PLAINTEXT) else f"{name}:{protocol}",
         )
         for name, protocol in protocols.items()
@@ -113,6 +118,12 @@ def follow_listeners(settings: Settings) -> None:
     """Set ``listen`` and ``advertised.listener`` to the main listener's addresses. Raises SettingError."""
     main, *others = settings.client_listeners
     settings.advertised_by_others = {listener.key: listener.advertised for listener in others}
+
+    given = _advertised(settings, {listener.name: listener.protocol for listener in (main, *others)})
+    settings.advertised_in_part = {
+        listener.key: given.get(listener.name) or _implied_address(listener) for listener in (main, *others)
+    }
+
     if main.name != LISTEN:
         settings.listen = main.address
         settings.sources[LISTEN] = settings.source("listeners")
@@ -121,6 +132,13 @@ def follow_listeners(settings: Settings) -> None:
         settings.advertised_listener = main.advertised
         settings.sources["advertised.listener"] = settings.source("advertised.listeners")
         settings.given_as["advertised.listener"] = "advertised.listeners"
+
+
+def complete_address(settings: Settings, key: str, reached_at: HostPort) -> HostPort:
+    """What the listener with this key advertises. Whatever the settings leave open is as in ``reached_at``."""
+    whole = settings.advertised_by_others.get(key, settings.advertised_listener)
+    host, port = whole or settings.advertised_in_part.get(key, UNKNOWN)
+    return host or reached_at[0], port or reached_at[1]
 
 
 def derive_ports(settings: Settings) -> None:
@@ -268,7 +286,10 @@ def _named(settings: Settings, setting: str) -> dict[str, Address]:
 
 
 def _advertised(settings: Settings, protocols: dict[str, str]) -> dict[str, Address]:
-    advertised = _named(settings, "advertised.listeners")
+    advertised = {
+        name: address._replace(host="") if address.host in (ALL_INTERFACES, "::") else address
+        for name, address in _named(settings, "advertised.listeners").items()
+    }
     if PLAINTEXT in advertised and PLAINTEXT not in protocols and LISTEN in protocols:
         advertised[LISTEN] = advertised.pop(PLAINTEXT)
     for name in advertised.keys() - protocols.keys():
@@ -280,6 +301,12 @@ def _advertised(settings: Settings, protocols: dict[str, str]) -> dict[str, Addr
     if settings.advertised_listener is not None and (wins or main not in advertised):
         advertised[main] = settings.advertised_listener
     return advertised
+
+
+def _implied_address(listener: ClientListener) -> Address:
+    """As in Kafka, an entry of ``listeners`` that has a host name advertises that name."""
+    host = listener.address.host
+    return UNKNOWN if listener.name == LISTEN or is_ip_address(host) else Address(host, 0)
 
 
 def _protocol(settings: Settings, name: str) -> str:

@@ -41,6 +41,7 @@ from walrusmq.broker.settings.sources import (
 from walrusmq.broker.settings.store_settings import RestoreUrl, StoreSettings
 from walrusmq.broker.settings.topic_defaults import TopicDefaults
 from walrusmq.broker.settings.transaction_settings import TransactionSettings
+from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import HIDDEN, HiddenText, missing_codec
 from walrusmq.runtime.address import Address
 
@@ -80,6 +81,10 @@ class Settings(
     of_listeners: dict[str, dict[str, Any]] = dataclasses.field(default_factory=dict)
     #: The advertised address of each listener but the main one, by its key.
     advertised_by_others: dict[str, Address | None] = dataclasses.field(default_factory=dict)
+    #: What is known of the advertised address of each listener that has no whole one, by its key.
+    advertised_in_part: dict[str, Address] = dataclasses.field(default_factory=dict)
+    #: The settings that were given as ``:PORT``, which means all interfaces in both address families.
+    without_host: set[str] = dataclasses.field(default_factory=set)
     #: The advertised addresses whose host our container image has filled in, because the user has named none.
     assumed_addresses: set[Address] = dataclasses.field(default_factory=set)
     #: The port that each listener was bound to, by name. The node sets this in its own copy of the settings.
@@ -317,7 +322,12 @@ class Settings(
 
         is_protected = self.protection.is_on
         for name, text in image.fitting_addresses(defaults, self, set(self._blanks), is_protected=is_protected).items():
+            given = self.value(name) if self.source(name) is Source.FILE else None
             self._set(name, text, image.DEFAULT.source, image.DEFAULT.where)
+            if given is not None and given.port != self.value(name).port:
+                variable = f"WALRUS_{name.upper().replace('.', '_')}"
+                self.notes.append((logging.WARNING, f"{name} in a file has no effect in the image: set {variable}"))
+
         if self.advertised_listener is not None and not self.is_chosen("advertised.listener"):
             self.assumed_addresses.add(self.advertised_listener)
         if self.source("http.listen") is Source.FILE and self.http_listen.port != image.HTTP_PORT:
@@ -371,6 +381,10 @@ class Settings(
             setattr(self, setting.attribute, value)
         else:
             self.without_effect[name] = value
+
+        self.without_host.discard(name)
+        if isinstance(value, Address) and value.host == ALL_INTERFACES and ALL_INTERFACES not in text:
+            self.without_host.add(name)
 
         self.sources[name] = source
         self._origins[given_name] = (source, where)

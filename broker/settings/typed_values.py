@@ -25,6 +25,7 @@ from walrusmq.broker.settings.value_types import (
     ValueType,
     WordList,
 )
+from walrusmq.runtime.address import address_text
 from walrusmq.runtime.saved_text import UnreadableText, expand_path
 
 if TYPE_CHECKING:
@@ -64,6 +65,9 @@ _NO_LIMIT = ("forever", "infinite", "unlimited", "never")
 _TIME_UNITS = ("ms", "secs", "seconds", "minutes", "hours")
 
 ALL_INTERFACES = "0.0.0.0"
+_IPV6 = r"[0-9A-Fa-f]*+:[0-9A-Fa-f]*+:[0-9A-Fa-f:.]*(?:%[\w.-]+)?"
+#: In a listener, Kafka takes any host with or without brackets.
+_LOOSE_ADDRESS = rf"(?a)\[?({_IPV6}|[\w.-]+)\]?:([0-9]{{1,5}})"
 
 _NUMBER = r"[0-9]++(?:_[0-9]++)*+(?:\.[0-9]++)?+"
 _PLAIN_NUMBER = re.compile(rf"[+-]?{_NUMBER}(?:[eE]\+?[0-9]{{1,2}})?")
@@ -169,6 +173,8 @@ def _plain_listener(value_type: AddressText, text: str) -> str:
 
 def _plain_named(value_type: AddressText, text: str) -> str:
     name, separator, address = text.rpartition("://")
+    if separator and (loose := re.fullmatch(_LOOSE_ADDRESS, address)):
+        address = address_text(loose[1], int(loose[2]))
     host = ALL_INTERFACES if separator and re.fullmatch(":[0-9]+/?", address) else ""
     return f"{name or 'PLAINTEXT'}://{_plain_listener(value_type, host + address.removesuffix('/'))}"
 

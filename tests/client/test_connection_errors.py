@@ -186,6 +186,21 @@ async def test_a_wrong_advertised_address(tmp_path: Path) -> None:
         error = await refusal(node.bootstrap_servers)
     assert error.address == wrong
     assert "The cluster advertises this address for node 1" in str(error)
+    assert "advertised.loopback.adapt" not in str(error)
+
+
+async def test_a_network_address_behind_localhost_may_be_one_that_the_node_has_put_in(tmp_path: Path) -> None:
+    async with running_node(tmp_path, advertised_listener="192.0.2.1:9092") as node:
+
+        async def connect(host: str, port: int) -> Connection:
+            if host == "192.0.2.1":  # this test sends nothing there
+                raise ConnectError(ConnectError.OTHER, f"{host}:{port}", "there is no route")
+            return await Connection.open(host, port, client_id="test", timeout_s=10)
+
+        admin = Admin(node.bootstrap_servers)
+        admin._cluster.connect_with(connect)
+        with pytest.raises(ConnectError, match=r"it has replaced that address: set advertised\.loopback\.adapt=false"):
+            await admin.start()
 
 
 async def test_any_of_several_addresses_is_enough(tmp_path: Path) -> None:

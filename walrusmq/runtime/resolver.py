@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import os
 import socket
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
+from walrusmq.runtime.address import is_ip_address
 from walrusmq.runtime.daemon_threads import start_or_run
 
 LOOKUP_TIMEOUT_S = 12.0
@@ -83,11 +83,7 @@ def _without_lookup(host: str) -> list[str]:
     if host.lower() == "localhost":
         return ["127.0.0.1", "::1"]
 
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return []
-    return [host]
+    return [host] if is_ip_address(host) else []
 
 
 def _with_scope(address: tuple[Any, ...]) -> str:

@@ -1,6 +1,6 @@
 """Binds and closes listening sockets, finds this machine's address, and detects closed connections.
 
-A socket's *twin* listens on the same port of ::1, so that ``localhost`` works with IPv6 too.
+A socket's *twin* listens on the same port with IPv6: on ::1, so that ``localhost`` works, or on all interfaces.
 """
 
 from __future__ import annotations
@@ -12,14 +12,18 @@ import ipaddress
 import logging
 import socket
 from collections.abc import Iterable, Iterator
+from typing import Any
 
-from walrusmq.runtime.address import HostPort, is_loopback
+from walrusmq.runtime.address import HostPort, is_ip_address, is_loopback
 from walrusmq.runtime.system import native, system
 
 logger = logging.getLogger(__name__)
 
 IPV4_LOOPBACK = "127.0.0.1"
 IPV6_LOOPBACK = "::1"
+IPV6_WILDCARD = "::"
+MAPPED_PREFIX = "::ffff:"
+"""A socket for both address families reports an IPv4 address with this prefix."""
 LOCALHOST_IN_IPV4 = (IPV4_LOOPBACK, "0.0.0.0", "localhost")
 """The hosts to listen on that clients reach as ``localhost``, but only with IPv4."""
 MAX_PORT_PICKS = 32
@@ -109,21 +113,26 @@ def reachable(listen: HostPort, towards: HostPort | None) -> HostPort:
     return listen
 
 
-def bound_socket(host: str, port: int, *, buffer_bytes: int = 0) -> socket.socket:
-    """A socket bound to the address, with buffers of this size if the kernel allows them. Raises OSError."""
-    if port and system.lets_ports_overlap:
-        _refuse_overlap(host, port)
+def bound_socket(host: str, port: int, *, buffer_bytes: int = 0, is_twin: bool = False) -> socket.socket:
+    """A socket bound to the address, with buffers of this size if the kernel allows them. Raises OSError.
 
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    As in Java, a socket on :: accepts IPv4 too, unless it is a twin.
+    """
+    family, address = _resolve_own(host, port)
+    if port and system.lets_ports_overlap:
+        _refuse_overlap(address[0], port, is_twin=is_twin)
+
     # The protocol must be given: asyncio sets TCP_NODELAY only on sockets that name it, and accepted ones inherit it.
     server_socket = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         if system.needs_reuse_address:
             server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if family == socket.AF_INET6:
+            server_socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, is_twin)
         if buffer_bytes and system.allows_socket_buffers(buffer_bytes):
             server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
             server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer_bytes)
-        server_socket.bind((host, port))
+        server_socket.bind(address)
         server_socket.setblocking(False)
     except BaseException:
         server_socket.close()
@@ -131,14 +140,28 @@ def bound_socket(host: str, port: int, *, buffer_bytes: int = 0) -> socket.socke
     return server_socket
 
 
-def _refuse_overlap(host: str, port: int) -> None:
+def _resolve_own(host: str, port: int) -> tuple[socket.AddressFamily, tuple[Any, ...]]:
+    """The family and the address to bind. As in Java, a name stands for its first address, and IPv4 comes first."""
+    needs_lookup = "%" in host if is_ip_address(host) else host not in ("", "localhost")  # % names an interface
+    if not needs_lookup:
+        return socket.AF_INET6 if ":" in host else socket.AF_INET, (host, port)
+
+    # As bytes, the name needs no IDNA codec, which is slow to import.
+    found = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)
+    family, _, _, _, address = min(found, key=lambda entry: entry[0] != socket.AF_INET)
+    return family, address
+
+
+def _refuse_overlap(host: str, port: int, *, is_twin: bool) -> None:
     """Raise OSError, as Linux does, if another server has the port on an address that overlaps with this one.
 
     Otherwise a node on 127.0.0.1 would take the clients of a Kafka that Docker Desktop publishes on 0.0.0.0. Every
     system refuses to bind exactly the same address twice. So this checks each overlapping address by binding it for a
     moment, without listening.
     """
-    if is_wildcard((host, port)):  # a server on :: may accept IPv4 too, as Java's do
+    if is_twin and host == IPV6_WILDCARD:  # this process holds the port for IPv4
+        overlapping = [IPV6_LOOPBACK]
+    elif is_wildcard((host, port)):  # a server on :: may accept IPv4 too, as Java's do
         overlapping = [IPV6_LOOPBACK, IPV4_LOOPBACK, "0.0.0.0"] if ":" in host else [IPV4_LOOPBACK, "::"]
     else:
         overlapping = ["::"] if ":" in host else ["0.0.0.0", "::"]
@@ -156,11 +179,11 @@ def _refuse_overlap(host: str, port: int) -> None:
             logger.debug("can't check whether port %d is free on %s: %s", port, other, error)
 
 
-def bound_sockets(host: str, port: int, *, buffer_bytes: int = 0) -> list[socket.socket]:
-    """A `bound_socket`, and then its twin on ::1 if clients may call the host ``localhost``. Raises OSError.
+def bound_sockets(host: str, port: int, *, buffer_bytes: int = 0, twin: str = IPV6_LOOPBACK) -> list[socket.socket]:
+    """A `bound_socket`, and then its twin on ``twin`` if clients may call the host ``localhost``. Raises OSError.
 
     ``localhost`` resolves to both addresses, and many clients try ::1 first. Port 0 picks a port that is free on both.
-    There is no twin if the machine lacks IPv6, or if another server has the requested port on ::1.
+    There is no twin if the machine lacks IPv6, or if another server has the requested port there.
     """
     picks_left = MAX_PORT_PICKS if port == 0 else 1
     while True:
@@ -171,15 +194,16 @@ def bound_sockets(host: str, port: int, *, buffer_bytes: int = 0) -> list[socket
 
         real_port = first.getsockname()[1]
         try:
-            return [first, bound_socket(IPV6_LOOPBACK, real_port, buffer_bytes=buffer_bytes)]
+            return [first, bound_socket(twin, real_port, buffer_bytes=buffer_bytes, is_twin=True)]
         except OSError as error:
             if error.errno != errno.EADDRINUSE:
-                logger.debug("not listening on [::1]:%d: %s", real_port, error)
+                logger.debug("not listening on [%s]:%d: %s", twin, real_port, error)
                 return [first]
 
         if not picks_left:
             logger.warning(
-                "[::1]:%d is in use%s, so clients that connect to localhost may not reach this node: use 127.0.0.1",
+                "[%s]:%d is in use%s, so clients that connect to localhost may not reach this node: use 127.0.0.1",
+                twin,
                 real_port,
                 by_holder(real_port),
             )
@@ -190,8 +214,11 @@ def bound_sockets(host: str, port: int, *, buffer_bytes: int = 0) -> list[socket
 def without_twin(host: str, listen_host: str) -> str:
     """The host at one end of an accepted connection. A connection to a twin on ::1 counts as one to 127.0.0.1.
 
-    So ACLs, limits and advertised addresses don't depend on which address a client picks for ``localhost``.
+    So ACLs, limits and advertised addresses don't depend on which address a client picks for ``localhost``. Likewise,
+    an IPv4 client of a socket on :: keeps its IPv4 address.
     """
+    if host.startswith(MAPPED_PREFIX) and "." in host:
+        return host.removeprefix(MAPPED_PREFIX)
     return IPV4_LOOPBACK if host == IPV6_LOOPBACK and listen_host in LOCALHOST_IN_IPV4 else host
 
 

@@ -57,12 +57,12 @@ def locate_client(peer: HostPort, local: HostPort) -> Vicinity:
     if routes is None:  # containers run on Linux, where the routes are known
         return Vicinity.NEIGHBOUR
 
-    source = _parse_host(peer[0])
+    source = ip_address(peer[0].partition("%")[0])
     if source in routes.default_gateways:
         return Vicinity.HOST
     if any(source in network for network in routes.attached_networks):
         return Vicinity.NEIGHBOUR
-    if not is_in_pod and _is_forwarder(source, _parse_host(local[0])):
+    if not is_in_pod and _is_forwarder(source, ip_address(local[0])):
         return Vicinity.HOST
     return Vicinity.DISTANT
 
@@ -73,8 +73,3 @@ def _is_forwarder(source: IPv4Address | IPv6Address, destination: IPv4Address | 
 
     # Docker Desktop for Mac may give its host's connections any public address (docker/for-mac#7793).
     return source.is_global and any(destination in ip_network(pool) for pool in DOCKERS_POOLS)
-
-
-def _parse_host(host: str) -> IPv4Address | IPv6Address:
-    address = ip_address(host.partition("%")[0])
-    return getattr(address, "ipv4_mapped", None) or address

@@ -9,6 +9,7 @@ from walrusmq.broker.cluster.registration import network_key
 from walrusmq.broker.handlers.cluster_view.loopback import choose_address
 from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.metadata.image import ClusterImage, TopicKey
+from walrusmq.broker.settings.listeners import complete_address
 from walrusmq.runtime.address import HostPort
 
 NO_CONTROLLER = -1
@@ -77,10 +78,9 @@ def controller_for_clients(context: Context, addresses: Sequence[NodeAddress]) -
 def own_address(context: Context) -> HostPort:
     """This node's address for this client: the advertised one, or else the one by which the client reached us."""
     connection = context.connection
-    settings = context.node.settings
-    advertised = settings.advertised_by_others.get(connection.listener_name, settings.advertised_listener)
     reached_at = connection.local_host, connection.local_port
-    return reached_at if advertised is None else choose_address(context, (advertised.host, advertised.port), reached_at)
+    advertised = complete_address(context.node.settings, connection.listener_name, reached_at)
+    return choose_address(context, advertised, reached_at)
 
 
 def addresses_of(node_ids: Iterable[int], context: Context) -> list[NodeAddress]:

@@ -20,11 +20,12 @@ REASONS = {
 
 def choose_address(context: Context, advertised: HostPort, network_address: HostPort) -> HostPort:
     """Which of a node's two addresses this client gets."""
-    if not is_loopback(advertised[0]) or not _needs_network_address(context, advertised):
+    if advertised == network_address or not is_loopback(advertised[0]):
+        return advertised
+    if not _needs_network_address(context, advertised):
         return advertised
 
-    if network_address != advertised:
-        report_guess(context, network_address, instead_of=advertised, reason=REASONS[context.connection.vicinity])
+    report_guess(context, network_address, instead_of=advertised, reason=REASONS[context.connection.vicinity])
     return network_address
 
 

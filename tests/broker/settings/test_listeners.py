@@ -114,3 +114,25 @@ def test_the_first_rule_that_matches_names_the_user():
     for text in ("RULE:a", "RULE:(/b/", "DEFAULTS"):
         with pytest.raises(ValueError, match=r"rule must be|isn't valid"):
             PrincipalRules(text)
+
+
+@pytest.mark.parametrize(
+    ("variables", "toml", "advertised"),
+    [
+        ({"WALRUS_ADVERTISED_LISTENERS": "PLAINTEXT://kafka:1"}, "", "kafka:1"),
+        ({}, 'advertised.listener = "kafka:1"', "kafka:1"),
+        ({}, 'advertised.listeners = "PLAINTEXT://kafka:1"', "kafka:1"),
+        ({"WALRUS_LISTEN": "0.0.0.0:19092"}, "", "localhost:19092"),
+        ({"WALRUS_LISTENERS": "PLAINTEXT://:19092"}, "", "localhost:9092"),
+    ],
+)
+def test_the_image_advertises_what_the_user_has_said(tmp_path, variables, toml, advertised):
+    (tmp_path / "node.toml").write_text(toml)
+    settings = Settings.load({}, {"WALRUS_IN_IMAGE": "true", **variables}, str(tmp_path / "node.toml"))
+    assert str(settings.advertised_listener) == advertised
+
+
+def test_the_image_warns_of_a_port_in_a_file_that_it_overrides(tmp_path):
+    (tmp_path / "node.toml").write_text('listen = "0.0.0.0:19092"')
+    settings = Settings.load({}, {"WALRUS_IN_IMAGE": "true"}, str(tmp_path / "node.toml"))
+    assert "listen in a file has no effect in the image: set WALRUS_LISTEN" in [line for _, line in settings.notes]

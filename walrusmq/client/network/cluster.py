@@ -30,7 +30,7 @@ from walrusmq.client.network.login import Login, SecuredServers, TokenProvider
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from walrusmq.runtime.address import HostPort, address_text
+from walrusmq.runtime.address import HostPort, address_text, is_ip_address, is_loopback
 from walrusmq.runtime.dialing import first_to_connect
 
 CONNECT_TIMEOUT_S = 4.0
@@ -289,9 +289,18 @@ class Cluster:
     def _advertised(self, node: Node, error: ConnectError) -> ConnectError:
         if (node.host, node.port) in self.bootstrap:
             return error
+
+        advice = "change the broker's advertised address (advertised.listener, Kafka: advertised.listeners)"
+        came_by_loopback = any(is_loopback(host) for host, _ in self.bootstrap)
+        if came_by_loopback and is_ip_address(node.host) and not is_loopback(node.host):
+            advice = (
+                "let the broker advertise localhost (advertised.listener, Kafka: advertised.listeners). If a WalrusMQ "
+                "node is set up so already, it has replaced that address: set advertised.loopback.adapt=false"
+            )
+
         message = (
             f"{error.message}. The cluster advertises this address for node {node.node_id}. If it is wrong for "
-            "this machine, change the broker's advertised address (advertised.listener, Kafka: advertised.listeners)"
+            f"this machine, {advice}"
         )
         return ConnectError(error.reason, error.address, message)
 

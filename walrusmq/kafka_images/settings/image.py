@@ -70,7 +70,7 @@ def default_addresses(setup: KafkaSetup, *, is_cluster: bool, is_protected: bool
     defaults = {"http.listen": f"{host}:{http_port}"}
 
     if "listeners" not in setup.entries and not (is_protected and ports):
-        defaults["listen"] = f"{ALL_INTERFACES}:{CLIENT_PORT}"
+        defaults["listen"] = f":{CLIENT_PORT}"
         ports = []
 
     main_port = next((port.address.port for port in ports if not port.is_for_controllers), CLIENT_PORT)
@@ -87,8 +87,8 @@ def fitting_addresses(
 ) -> dict[str, str]:
     """Select the default addresses that don't expose the node more than the user's settings do.
 
-    On an unprotected node, a default also overrides a wildcard address from a TOML file, so that the image's published
-    ports keep working.
+    On an unprotected node, a default also overrides a wildcard address to listen on from a TOML file, so that the
+    image's published ports keep working.
     """
 
     def is_narrow(address: Address) -> bool:
@@ -96,7 +96,7 @@ def fitting_addresses(
 
     def may_override(name: str) -> bool:
         if settings.source(name) is Source.FILE:
-            return name == ADVERTISED or not is_narrow(settings.value(name))
+            return name != ADVERTISED and not is_narrow(settings.value(name))
         return settings.source(name) is Source.DEFAULT
 
     fitting = {name: text for name, text in defaults.items() if may_override(name)}
@@ -107,14 +107,14 @@ def fitting_addresses(
     if named and (LISTEN in blanks or is_restricted):
         fitting.pop(LISTEN, None)
 
-    # Without the default port, advertise the first listener's.
-    is_chosen = settings.source(LISTEN) in (Source.ENVIRONMENT, Source.FLAG)
-    keeps_port = LISTEN in fitting or LISTEN not in defaults or is_chosen
-    if not keeps_port and ADVERTISED in fitting:
+    # Advertise the port that is really open, and only if the user has said nothing about that listener.
+    main = settings.client_listeners[0]
+    is_replaced = LISTEN in fitting and main.name != LISTEN and main.address.port != CLIENT_PORT
+    if ADVERTISED in fitting and not is_replaced:
         del fitting[ADVERTISED]
-        main = settings.client_listeners[0]
-        if main.address.port and main.advertised is None:
-            fitting[ADVERTISED] = f"localhost:{main.address.port}"
+        port = CLIENT_PORT if LISTEN in fitting else main.address.port
+        if port and main.advertised is None:
+            fitting[ADVERTISED] = f"localhost:{port}"
     return fitting
 
 

@@ -73,15 +73,15 @@ def imply_listeners(setup: KafkaSetup) -> None:
 def name_advertised_hosts(setup: KafkaSetup, host: str | None) -> set[Address]:
     """Fill in the empty hosts in ``advertised.listeners``, where Kafka would use its host name. Returns the results.
 
-    If ``host`` is None, such an entry is removed, and each client is given the address that it connected to.
+    If ``host`` is None, such an entry stays, and each client is given the host that it connected to.
     """
     kept = []
     filled_in = set()
     for word in setup.text("advertised.listeners").replace(",", " ").split():
         parsed = _parsed(word)
-        if not parsed or parsed[0].address.host != ALL_INTERFACES:
+        if host is None or not parsed or parsed[0].address.host != ALL_INTERFACES:
             kept.append(word)
-        elif host is not None:
+        else:
             kept.append(f"{parsed[0].name}://{host}:{parsed[0].address.port}")
             filled_in.add(Address(host, parsed[0].address.port))
 
