@@ -21,8 +21,9 @@ ENV PATH=/opt/walrusmq/bin:$PATH HOME=/data PYTHONDONTWRITEBYTECODE=1
 ENV WALRUS_IN_IMAGE=true
 # A new volume gets the rights of its folder here. Services that were written for Kafka may run as any user.
 RUN install -d -o 10001 -g 10001 /data && install -d -m 1777 -o 10001 -g 10001 \
-    /var/lib/kafka /var/lib/kafka/data /bitnami/kafka /bitnami/kafka/data /tmp/kraft-combined-logs /tmp/kafka-logs
-# What their start scripts and health checks call, at the paths of Apache's, Bitnami's and Confluent's images.
+    /var/lib/kafka /var/lib/kafka/data /bitnami/kafka /bitnami/kafka/data /tmp/kraft-combined-logs /tmp/kafka-logs \
+    /var/lib/redpanda /var/lib/redpanda/data
+# What their start scripts and health checks call, at the paths of Apache's, Bitnami's, Confluent's and Redpanda's images.
 RUN python -c "from walrusmq.kafka_images.commands.kafka_start import install; install()"
 # The base image has no bytecode for the standard library. Compiling it would more than double the time of a start's imports.
 RUN PYTHONDONTWRITEBYTECODE= python -c "import walrusmq.broker.node, walrusmq.cli.serve.command"

@@ -44,7 +44,6 @@ class RegistryPort:
 
         self._parts = parts
         self._registry = registry
-        self._address = address
         self._scheme = "http" if credentials is None else "https"
 
         is_protected = settings.protection.is_on
@@ -53,24 +52,32 @@ class RegistryPort:
         self.responses: Counter[int] = Counter()
         """The number of responses since startup, by HTTP status."""
 
-        connections = max(min(MAX_CONNECTIONS, settings.max_open_files // FILES_PER_CONNECTION), 1)
-        self._http = HttpServer(
-            (address.host, address.port),
-            {},
-            credentials=credentials,
-            max_token_bytes=logins.rules.max_frame_bytes if logins is not None and logins.accepts_tokens else 0,
-            max_logging_in=connections,
-            max_connections=connections,
-            api=self._respond,
-        )
+        addresses = (address, *settings.more_registry_addresses)
+        files = settings.max_open_files // FILES_PER_CONNECTION // len(addresses)
+        connections = max(min(MAX_CONNECTIONS, files), 1)
+        self._servers = {
+            each: HttpServer(
+                (each.host, each.port),
+                {},
+                credentials=credentials,
+                max_token_bytes=logins.rules.max_frame_bytes if logins is not None and logins.accepts_tokens else 0,
+                max_logging_in=connections,
+                max_connections=connections,
+                api=self._respond,
+            )
+            for each in addresses
+        }
+        self._http = self._servers[address]
 
     async def start(self) -> None:
         """Start listening. Raises OSError, after which `stop` must still be called."""
-        with naming_setting("schema.registry.listen", self._address):
-            await self._http.start()
+        for address, server in self._servers.items():
+            with naming_setting("schema.registry.listen", address):
+                await server.start()
 
     async def stop(self) -> None:
-        await self._http.stop()
+        for server in self._servers.values():
+            await server.stop()
 
     @property
     def address(self) -> Address:
@@ -130,6 +137,7 @@ class RegistryPort:
             self._buffered_bytes -= size
 
         is_long = request.method in ("GET", "HEAD") and len(response.body) > SHORT_ANSWER_BYTES
-        if is_long and self._http.unsent_bytes + len(response.body) > MAX_BUFFERED_BYTES:
+        unsent_bytes = sum(server.unsent_bytes for server in self._servers.values())
+        if is_long and unsent_bytes + len(response.body) > MAX_BUFFERED_BYTES:
             return HttpResponse(503, b"Too many long answers are on their way.", headers={"Retry-After": "1"})
         return HttpResponse(response.status, bytes(response.body), MEDIA_TYPE)

@@ -104,6 +104,10 @@ class Settings(
     listed_users: dict[str, HiddenText] = dataclasses.field(default_factory=dict)
     #: The topics in ``KAFKA_CREATE_TOPICS``: see `kafka_images.settings.older_images.ListedTopic`.
     listed_topics: Sequence[tuple[str, int, int, str | None]] = ()
+    #: What Kafka or Redpanda would log once it is ready, if the node stands in for it. ``{id}`` is the node's id.
+    awaited_lines: Sequence[str] = ()
+    #: Redpanda's schema registry may have several addresses. These are the ones besides ``schema.registry.listen``.
+    more_registry_addresses: Sequence[Address] = ()
     #: Messages about the settings, with their log levels. The node logs them when it starts.
     notes: list[tuple[int, str]] = dataclasses.field(default_factory=list)
     #: Security settings that were given an empty value, with the source and the text. They are applied last, so that
@@ -315,6 +319,8 @@ class Settings(
 
         self.listed_users = {name: HiddenText(password) for name, password in translation.users.items()}
         self.listed_topics = translation.topics
+        self.awaited_lines = translation.awaited_lines
+        self.more_registry_addresses = translation.more_registry_addresses
         self.notes += translation.notes + (unread_variables(environ, SETTINGS) if has_unread else [])
 
     def _set_image_addresses(self, defaults: dict[str, str]) -> None:

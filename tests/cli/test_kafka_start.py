@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -21,6 +22,7 @@ from walrusmq.kafka_images.settings import image, start_line
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.protocol.scram import ScramMechanism
+from walrusmq.testing import Broker
 
 AUTHORIZER = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 ON_LOOPBACK = {f"WALRUS_{name}": "127.0.0.1:0" for name in ("LISTEN", "INTERNAL_LISTEN", "HTTP_LISTEN")}
@@ -92,7 +94,11 @@ def test_a_start_line_that_can_not_be_read_is_refused(line: str) -> None:
 
 @pytest.mark.parametrize(
     "line",
-    ["kafka-acls.sh --add --deny-principal User:eve", "sed -i 's/-t/--add-scram x -t/' /etc/kafka/docker/launch"],
+    [
+        "kafka-acls.sh --add --deny-principal User:eve",
+        "sed -i 's/-t/--add-scram x -t/' /etc/kafka/docker/launch",
+        "rpk cluster config set enable_sasl true",
+    ],
 )
 @pytest.mark.skipif(sys.platform != "linux", reason="finds the script in /proc")
 def test_a_script_whose_protection_would_be_lost_is_refused_with_its_line(tmp_path: Path, line: str) -> None:
@@ -116,6 +122,54 @@ def test_a_command_and_its_folder_of_scripts_are_searched_although_no_process_na
     image = f"import sys, {service_command.__name__} as it; it.STAND_IN = '/bin/sh'; it.run_program(sys.argv[1:])"
     done = subprocess.run([sys.executable, "-c", image, "sh", "-c", command], capture_output=True, check=False)
     assert f"line 1 of {tmp_path}/rules.sh " in done.stderr.decode()
+
+
+@pytest.mark.parametrize(
+    "words",
+    [["redpanda", "start", "--smp 1"], ["redpanda start --smp 1"], ["rpk redpanda start", "--smp", "1"],
+     ["start", "--smp", "1"]],
+)  # fmt: skip
+@pytest.mark.skipif(sys.platform == "win32", reason="needs a shell")
+def test_each_form_of_redpandas_command_reaches_rpk(words: list[str], tmp_path: Path) -> None:
+    (tmp_path / "rpk").write_text('#!/bin/sh\nprintf "%s," "$@"')
+    (tmp_path / "rpk").chmod(0o755)
+    image = f"import sys, {service_command.__name__} as it; it.STAND_IN = '/bin/sh'; it.run_program(sys.argv[1:])"
+    output = subprocess.check_output([sys.executable, "-c", image, *words], env=os.environ | {"PATH": str(tmp_path)})
+    assert output.endswith(b"start,--smp,1,")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="only the image has these scripts")
+@pytest.mark.parametrize(
+    ("words", "awaited"),
+    [
+        (
+            "kafka-server-start --with-variables /missing",
+            ["[KafkaServer id=7] started", "Transitioning from RECOVERY to RUNNING", "Kafka Server started"],
+        ),
+        ("redpanda start", ["Successfully started Redpanda!"]),
+    ],
+)
+def test_a_start_script_prints_what_testcontainers_waits_for(words: str, awaited: list[str], tmp_path: Path) -> None:
+    variables = {"WALRUS_DATA_DIR": str(tmp_path), "WALRUS_NODE_ID": "7", "WALRUS_SCHEMA_REGISTRY": "false"}
+    command = [sys.executable, "-m", kafka_tools.__name__, *words.split()]
+    with subprocess.Popen(command, env=os.environ | ON_LOOPBACK | variables, stdout=subprocess.PIPE, text=True) as node:
+        assert node.stdout is not None
+        assert " ready on " in node.stdout.readline()
+        node.terminate()
+        output = node.stdout.read()
+    assert [text for text in awaited if text not in output] == []
+
+
+def test_rpk_creates_and_lists_topics_and_reports_health(walrus: Broker, capsys: pytest.CaptureFixture[str]) -> None:
+    def rpk(line: str) -> int:
+        return kafka_tools.main(["rpk", *line.split(), "-X", f"brokers={walrus.bootstrap_servers}"])
+
+    create = "topic create orders -p 3 -c cleanup.policy=compact"
+    assert [rpk(create), rpk(create), rpk(f"{create} --if-not-exists")] == [0, 1, 0]
+    assert [rpk("topic list"), rpk("cluster health -e"), rpk("cluster info")] == [0, 0, 0]
+    assert re.search(r"(?s)orders +3 +1\nHealthy: +true\n.*BROKERS", capsys.readouterr().out)
+    assert [rpk("acl create"), rpk("cluster health -X user=ann")] == [2, 2]
 
 
 def test_a_program_that_the_image_lacks_is_named(

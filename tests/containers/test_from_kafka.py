@@ -1,4 +1,4 @@
-"""Compose services that were written for Kafka's images, run with ours."""
+"""Compose services that were written for the images of Kafka and Redpanda, run with ours."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def swapped(text: str, image: str) -> tuple[str, str]:
     """The file with our image and with free ports on the host, and the address for the host's clients."""
     ports = {port: str(free_port()) for port in re.findall(r"127\.0\.0\.1:(\d+):", text)}
     for port, free in ports.items():
-        if not re.search("KAFKA_(CFG_)?LISTENERS", text):  # it listens on the ports that it advertises
+        if not re.search("KAFKA_(CFG_)?LISTENERS|--kafka-addr", text):  # it listens on the ports that it advertises
             text = text.replace(f':{port}"', f':{free}"')
         text = text.replace(f"127.0.0.1:{port}:", f"127.0.0.1:{free}:").replace(
             f"//localhost:{port}", f"//localhost:{free}"
@@ -56,6 +56,8 @@ def swapped(text: str, image: str) -> tuple[str, str]:
         pytest.param("confluent", 29092, [1], marks=pytest.mark.soak),
         pytest.param("bitnami", 9092, [0], marks=pytest.mark.soak),
         ("three", 19092, [1, 2, 3]),
+        ("redpanda", 9092, [0, 1]),
+        pytest.param("zookeeper", 19092, [1, 2, 3], marks=pytest.mark.soak),
     ],
 )
 def test_with_only_the_image_changed_both_kinds_of_clients_work_and_the_records_outlive_the_containers(
@@ -82,7 +84,7 @@ def test_with_only_the_image_changed_both_kinds_of_clients_work_and_the_records_
 
     network = up()
     broker = engine.containers.get(compose("ps", "-q", "broker"))
-    assert re.search(r"Kafka's settings taken: .*_NUM_PARTITIONS.*; no effect here: ", broker.logs().decode())
+    assert re.search(r"(?i)'s settings taken: .*_PARTITIONS.*; no effect here: ", broker.logs().decode())
     create = f"--bootstrap-server {inside} --create --if-not-exists --topic orders"
     assert run(broker, "kafka-topics.sh", *create.split()) == "Created topic orders.\n"
     produce(bootstrap, "orders", [Sample(b"k", b"from the host")])

@@ -1,6 +1,6 @@
-"""Lets a deployment that was written for Kafka's container images (Apache's, Bitnami's, Confluent's) run WalrusMQ.
+"""Lets a deployment that was written for Kafka's container images or Redpanda's run WalrusMQ.
 
-The package has one part for each stage of a container's start:
+Kafka's images are Apache's, Bitnami's and Confluent's. The package has a part for each stage of a container's start:
 
 1. ``service_command`` runs the service's ``command:``, for the command line.
 2. ``commands`` replaces Kafka's shell scripts, such as ``kafka-server-start.sh`` and ``kafka-topics.sh``.

@@ -26,6 +26,10 @@ def run_program(words: Sequence[str]) -> None:
 
     This returns only if the first word may be a misspelt ``walrusmq`` command.
     """
+    if re.match(r"(?:rpk\s+)?redpanda\s", " ".join(words)) or (words[0] == "start" and _has_redpandas_flag(words)):
+        # The entry point of Redpanda's image splits each word at its spaces, and passes them to rpk.
+        words = ["rpk", *" ".join(words).removeprefix("rpk").split()]
+
     program = shutil.which(words[0]) if os.path.exists(STAND_IN) else None
     if program is not None:
         for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
@@ -40,3 +44,8 @@ def run_program(words: Sequence[str]) -> None:
             f"this image can't run {words[0]!r}: remove the service's `command:`, and give what it sets up as KAFKA_* "
             "variables. See docs/from-kafka.md"
         )
+
+
+def _has_redpandas_flag(words: Sequence[str]) -> bool:
+    """``start`` with other flags is a mistake for ``walrusmq serve``."""
+    return any(re.match(r"--(?:smp|mode|overprovisioned|(?:advertise-)?kafka-addr)\b", word) for word in words)

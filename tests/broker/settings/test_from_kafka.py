@@ -13,7 +13,7 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.broker.settings.listeners import WHO_GETS_IN, tls_setting
 from walrusmq.client.errors import ClientError
-from walrusmq.kafka_images.settings import image, protection
+from walrusmq.kafka_images.settings import image, protection, zookeeper
 
 FILES = Path(__file__).parents[2] / "data" / "from_kafka"
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
@@ -118,6 +118,61 @@ def test_three_controllers_form_one_cluster_that_only_the_first_may_found():
     assert (nodes[1].text("join"), str(nodes[1].internal_listen)) == ("broker:9093,broker-3:9093", "0.0.0.0:9093")
     assert len({each.cluster_secret.text for each in nodes}) == 1
     assert "anybody who reaches" in said(nodes[0])
+
+
+def test_brokers_with_zookeeper_that_are_named_after_their_ids_form_one_cluster():
+    nodes = [in_image(service("zookeeper", name)) for name in ("broker", "broker-2", "broker-3")]
+    assert [each.join_or_found for each in nodes] == [True, False, False]
+    assert [each.text("join") for each in nodes] == ["broker-2:9500", "broker-1:9500", "broker-1:9500"]
+    assert len({each.cluster_secret.text for each in nodes}) == 1
+    assert "goes by the brokers' names, and joins broker-1" in said(nodes[1])
+
+
+def numbered(host, broker_id, **more):
+    variables = {"KAFKA_BROKER_ID": str(broker_id), "KAFKA_ADVERTISED_LISTENERS": f"PLAINTEXT://{host}:9092"}
+    return in_image(variables | more, KAFKA_ZOOKEEPER_CONNECT="zookeeper:2181")
+
+
+@pytest.mark.parametrize(
+    ("host", "broker_id", "more", "join", "internal_host"),
+    [
+        ("kafka1", 1, {}, None, "0.0.0.0"),
+        ("kafka02", 2, {}, "kafka01:9500", "0.0.0.0"),
+        ("k8s-kafka_10", 10, {}, "k8s-kafka_1:9500", "0.0.0.0"),
+        ("kafka0", 0, {"KAFKA_DEFAULT_REPLICATION_FACTOR": "2"}, "kafka1:9500", "0.0.0.0"),
+        ("kafka0", 0, {}, None, "127.0.0.1"),
+        ("kafka", 1, {}, None, "127.0.0.1"),
+        ("kafka1.example.com", 1, {}, None, "127.0.0.1"),
+        ("kafka1", 1, {"KAFKA_AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer"}, None, "127.0.0.1"),
+        ("kafka1", 1, {"KAFKA_LISTENERS": "PLAINTEXT://127.0.0.1:9092"}, None, "127.0.0.1"),
+        ("kafka2", 2, {"WALRUS_JOIN_OR_FOUND": "true"}, None, "127.0.0.1"),
+    ],
+)
+def test_only_an_open_broker_with_its_id_in_its_name_looks_for_others(
+    host, broker_id, more, join, internal_host, monkeypatch
+):
+    monkeypatch.setattr(zookeeper, "_exists", lambda _: False)
+    settings = numbered(host, broker_id, **more)
+    assert (settings.text("join"), settings.internal_listen.host) == (join, internal_host)
+
+
+def test_no_cluster_forms_beside_a_broker_0_that_runs_alone(monkeypatch):
+    monkeypatch.setattr(zookeeper, "_exists", lambda host: host == "kafka0")
+    with pytest.raises(SettingError, match="WALRUS_JOIN=OTHER:9500"):
+        numbered("kafka2", 2)
+
+
+def test_segments_that_only_kafka_3_allowed_are_raised_to_the_minimum():
+    settings = in_image(KAFKA_LOG_SEGMENT_BYTES="100000")
+    assert settings.log_segment_bytes == 1 << 20
+    assert "KAFKA_LOG_SEGMENT_BYTES is raised from 100000" in said(settings)
+    with pytest.raises(SettingError, match="KAFKA_LOG_SEGMENT_BYTES"):
+        in_image(KAFKA_LOG_SEGMENT_BYTES="13")
+
+
+def test_only_a_node_that_stands_in_for_kafka_has_lines_for_those_who_wait():
+    assert not in_image().awaited_lines
+    assert "Kafka Server started" in in_image(KAFKA_NODE_ID="1").awaited_lines[-1]
 
 
 @pytest.mark.parametrize(

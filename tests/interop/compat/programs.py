@@ -66,6 +66,9 @@ TOOLS = {
     "old_python": (),
     "queues": ("java", "javac", "mvn", "go"),
     "schemas": ("node", "npm"),
+    "testcontainers_go": ("go",),
+    "testcontainers_java": ("java", "javac", "mvn"),
+    "testcontainers_node": ("node", "npm"),
     "tools": ("java", "javac", "mvn"),
 }
 

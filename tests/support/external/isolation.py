@@ -29,15 +29,16 @@ default_network = f"walrusmq-{uuid.uuid4().hex}"
 _targets: dict[int, tuple[str, int]] = {}
 """The container and port behind each port of this machine."""
 _listeners: list[socket.socket] = []
+_create_network = APIClient.create_network
 
 
 @contextlib.contextmanager
 def isolated(engine: docker.DockerClient) -> Iterator[None]:
     """In this context, the process creates only internal networks, and starts containers only on such networks."""
-    create_network, create, start = APIClient.create_network, APIClient.create_container_from_config, APIClient.start
+    create, start = APIClient.create_container_from_config, APIClient.start
 
     def create_internal(api: APIClient, name: str, **options: Any) -> Any:
-        return create_network(api, name, **options | {"internal": True})
+        return _create_network(api, name, **options | {"internal": True})
 
     def create_inside(api: APIClient, config: dict[str, Any], *more: Any) -> Any:
         host = config["HostConfig"]
@@ -67,6 +68,28 @@ def isolated(engine: docker.DockerClient) -> Iterator[None]:
                 with _listeners.pop() as listener:
                     listener.shutdown(socket.SHUT_RDWR)
             network.remove()
+
+
+@contextlib.contextmanager
+def publishing_network(engine: docker.DockerClient) -> Iterator[str]:
+    """The name of a network whose ports Docker itself publishes, for programs in other languages.
+
+    It can't be an internal network. So this machine is told not to forward its packets, which needs root.
+    """
+    name = f"walrusmq-{uuid.uuid4().hex}"
+    _create_network(engine.api, name, options={"com.docker.network.bridge.enable_ip_masquerade": "false"})
+    network = engine.networks.get(name)
+    try:
+        try:
+            Path(f"/proc/sys/net/ipv4/conf/br-{network.id[:12]}/forwarding").write_text("0")
+        except OSError as error:
+            pytest.skip(f"can't cut the containers off from the outside: {error}")
+        yield name
+    finally:
+        network.reload()
+        for container in network.containers:
+            container.remove(force=True, v=True)
+        network.remove()
 
 
 def publish(api: APIClient, container: str) -> None:

@@ -169,6 +169,13 @@ def _announce(node: Node, as_json: bool) -> None:
     else:
         say(json.dumps(readiness) if as_json else _start_line(node))
 
+    if awaited := "; ".join(node.settings.awaited_lines).format(id=node.node_id):
+        line = f"for tools that wait for another broker's log: {awaited}"
+        if node.settings.log_format == "json" or as_json:
+            logger.info("%s", line)
+        else:
+            say(line)
+
 
 async def _manage_freed_memory() -> None:
     await asyncio.sleep(ALLOCATOR_DELAY_S)

@@ -41,6 +41,10 @@ _IGNORED_SECURITY = {
     (re.compile(r"\bkafka-acls\b"),): (
         "calls kafka-acls, which this image lacks: replace it with `walrusmq acls`. See docs/acls.md"
     ),
+    (re.compile(r"\brpk\s+(?:acl|security)\b|\bconfig\s+set\s.*(?:sasl|_tls|authorization|authentication)"),): (
+        "sets up Redpanda's security with rpk, which this image can't: use WALRUS_* variables, `walrusmq users` and "
+        "`walrusmq acls`. See docs/logins.md"
+    ),
     (
         re.compile(r"\bsed\b"),
         re.compile(r"/etc/(?:confluent|kafka)/docker/|/opt/bitnami/scripts/"),
@@ -104,7 +108,8 @@ SCRIPTS = {
     f"{BITNAMI}/setup.sh": f"set -e\n. {BITNAMI}-env.sh\nfor script in /docker-entrypoint-initdb.d/*.sh; do\n"
     '  if [[ -x $script ]]; then "$script"; elif [[ -e $script ]]; then . "$script"; fi\ndone',
     f"{BITNAMI}/run.sh": f'{_START} {BITNAMI_FILE} ${{KAFKA_EXTRA_FLAGS:-}} "$@"',
-    "/entrypoint.sh": f'exec {BITNAMI}/entrypoint.sh "$@"',
+    # Bitnami's and Redpanda's images both have this script. Redpanda's splits its arguments at spaces.
+    "/entrypoint.sh": f'[[ $1 != redpanda* ]] || exec rpk $@\nexec {BITNAMI}/entrypoint.sh "$@"',
     "/run.sh": f'exec {BITNAMI}/run.sh "$@"',
 }
 
@@ -128,6 +133,7 @@ def install() -> None:
     edited_folders = {os.path.dirname(path) for path in (*SAMPLES, *SCRIPTS)} - {"/"}
     for folder in edited_folders.union(OTHER_FOLDERS):
         os.chmod(folder, 0o777)
+    os.chmod("/opt/kafka", 0o1777)  # Testcontainers for Rust writes its start script there
 
 
 def _install_tools() -> None:
@@ -138,6 +144,8 @@ def _install_tools() -> None:
     links = [f"{folder}/kafka-{name}.sh" for name in TOOLS for folder in ("/opt/kafka/bin", "/usr/local/bin")]
     links += [f"/usr/bin/kafka-{name}" for name in TOOLS]
     links += [f"/usr/bin/{name}" for name in ("cub", "dub", "nc") if shutil.which(name) is None]
+    links += [f"/usr/bin/{name}" for name in ("redpanda", "rpk", "zookeeper-server-start")]
+    links += ["/opt/kafka/bin/zookeeper-server-start.sh"]
 
     os.makedirs("/usr/local/bin", exist_ok=True)
     for link in links:
@@ -162,9 +170,16 @@ def _write_file(path: str, text: str, *, mode: int) -> None:
 @click.argument("words", nargs=-1, type=click.UNPROCESSED, metavar="[-daemon] FILE [--override NAME=VALUE]...")
 def kafka_server_start(words: tuple[str, ...]) -> int:
     """Run a broker. This is WalrusMQ."""
+    from walrusmq.kafka_images.settings import start_line
+
+    is_daemon = words[:1] == ("-daemon",)
+    return serve_with(start_line.VARIABLE, shlex.join(words[1:] if is_daemon else words), is_daemon=is_daemon)
+
+
+def serve_with(variable: str, arguments: str, *, is_daemon: bool = False) -> int:
+    """Run a node, whose settings find a start script's arguments in the variable. Returns the exit code."""
     from walrusmq.broker.settings.sources import IMAGE_VARIABLE, SWITCH_VARIABLE, SettingError, is_switched_on
     from walrusmq.cli import main
-    from walrusmq.kafka_images.settings import start_line
 
     _refuse_lost_protection()
     try:
@@ -173,9 +188,8 @@ def kafka_server_start(words: tuple[str, ...]) -> int:
     except SettingError as error:
         raise Failed(str(error)) from None
 
-    is_daemon = words[:1] == ("-daemon",)
     os.environ[IMAGE_VARIABLE] = "true"
-    os.environ[start_line.VARIABLE] = shlex.join(words[1:] if is_daemon else words)
+    os.environ[variable] = arguments
 
     if is_daemon and os.fork() != 0:
         return 0  # the child serves

@@ -19,6 +19,8 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.parsing.commands import Failed, Group, command, report, tell
 from walrusmq.cli.topics.command import config_option, existing
 from walrusmq.kafka_images.commands.kafka_start import kafka_server_start, kafka_storage
+from walrusmq.kafka_images.commands.rpk import redpanda, rpk
+from walrusmq.kafka_images.commands.zookeeper import zookeeper_server_start
 from walrusmq.runtime.dialing import dial_blocking
 
 #: How long ``nc -z`` waits without ``-w``.
@@ -221,7 +223,8 @@ def nc(only_connects: bool, timeout_s: float, host: str, port: int) -> None:
 
 
 _CHECKS = (kafka_broker_api_versions, kafka_cluster, kafka_metadata_quorum, cub, nc)
-TOOLS = {str(tool.name): tool for tool in (kafka_server_start, kafka_storage, kafka_topics, *_CHECKS)}
+_SERVERS = (kafka_server_start, redpanda, rpk, zookeeper_server_start)
+TOOLS = {str(tool.name): tool for tool in (*_SERVERS, kafka_storage, kafka_topics, *_CHECKS)}
 
 
 def main(words: Sequence[str]) -> int:

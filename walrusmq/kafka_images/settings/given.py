@@ -70,6 +70,8 @@ class KafkaSetup:
         self.own = own
         self.is_known = is_known
         self.warnings: list[str] = []
+        self.product = "Kafka"
+        """What the set-up was written for."""
         self.is_bitnami = False
         self.blanks: set[str] = set()
         """The names of the settings that were given with an empty value."""
@@ -196,7 +198,7 @@ class KafkaSetup:
                 more = f" and {len(labels) - MAX_NAMED} more" if len(labels) > MAX_NAMED else ""
                 named = ", ".join(label[:MAX_SHOWN_CHARACTERS] for label in labels[:MAX_NAMED])
                 parts.append(f"{outcome.value}: {named}{more}")
-        return f"Kafka's settings {'; '.join(parts)}" if parts else ""
+        return f"{self.product}'s settings {'; '.join(parts)}" if parts else ""
 
 
 def kafka_variables(environ: Mapping[str, str]) -> dict[str, str]:

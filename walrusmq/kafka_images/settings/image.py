@@ -28,8 +28,15 @@ CLIENT_PORT = 9092
 HTTP_PORT = 9094
 #: The HTTP port if one of Kafka's listeners already uses `HTTP_PORT`. The Dockerfile's health check tries both.
 SPARE_HTTP_PORT = 9404
-#: Where Kafka's images keep their data. The Dockerfile creates these, so that a new volume there is writable.
-KAFKA_FOLDERS = ("/var/lib/kafka/data", "/bitnami/kafka/data", "/tmp/kraft-combined-logs", "/tmp/kafka-logs")
+#: Where the images of Kafka and Redpanda keep their data. The Dockerfile creates these, so that a new volume there is
+#: writable.
+KAFKA_FOLDERS = (
+    "/var/lib/kafka/data",
+    "/bitnami/kafka/data",
+    "/tmp/kraft-combined-logs",
+    "/tmp/kafka-logs",
+    "/var/lib/redpanda/data",
+)
 #: Where Kafka's images look for a mounted file.
 KAFKA_FILES = (
     "/mnt/shared/config/server.properties",

@@ -12,14 +12,6 @@ from walrusmq.runtime.address import Address, is_loopback
 
 VOTERS = "controller.quorum.voters"
 SERVERS = "controller.quorum.bootstrap.servers"
-ZOOKEEPER = "zookeeper.connect"
-#: A value above 1 in any of these settings suggests a cluster of several brokers.
-REPLICA_COUNTS = (
-    "default.replication.factor",
-    "min.insync.replicas",
-    "offsets.topic.replication.factor",
-    "transaction.state.log.replication.factor",
-)
 CHOOSE = (
     "If this is the only broker, set WALRUS_JOIN_OR_FOUND=true. For a cluster, set WALRUS_JOIN: see docs/from-kafka.md"
 )
@@ -47,23 +39,9 @@ def translate_quorum(setup: KafkaSetup, *, is_protected: bool) -> bool:
         is_cluster = _join_quorum(setup, name, is_controller=roles != ["broker"], is_protected=is_protected)
     else:
         is_cluster = False
-        if ZOOKEEPER in setup.entries:
-            _refuse_one_of_several(setup)
 
     setup.drop(VOTERS, SERVERS)
     return is_cluster
-
-
-def _refuse_one_of_several(setup: KafkaSetup) -> None:
-    """Refuse a ZooKeeper-based configuration that seems to have other brokers, since we can't discover them."""
-    for name in ("broker.id", "node.id", *REPLICA_COUNTS):
-        if re.fullmatch(r"[0-9]{1,10}", text := setup.text(name)) and int(text) > 1:
-            why = f"is {text}, so this looks like one of several brokers, which can't find each other through ZooKeeper"
-            raise setup.refusal(setup.entries[name], f"{why}. {CHOOSE}")
-    setup.warnings.append(
-        "ZooKeeper isn't used, so this node is a cluster of its own. If there are other brokers, set WALRUS_JOIN: see "
-        "docs/from-kafka.md"
-    )
 
 
 def _join_quorum(setup: KafkaSetup, name: str, *, is_controller: bool, is_protected: bool) -> bool:
@@ -92,7 +70,7 @@ def _join_quorum(setup: KafkaSetup, name: str, *, is_controller: bool, is_protec
         setup.imply("join.or.found", "true", cause)
 
     if not setup.has("cluster.secret") and not is_loopback(own_address.host):
-        _imply_secret(setup, cause, sorted(members), is_protected=is_protected)
+        imply_secret(setup, cause, sorted(members), is_protected=is_protected)
     return True
 
 
@@ -123,13 +101,18 @@ def _is_mine(address: Address, listener: Port | None, setup: KafkaSetup) -> bool
     return True
 
 
-def _imply_secret(setup: KafkaSetup, cause: Entry, members: list[str], *, is_protected: bool) -> None:
+def may_be_protected(setup: KafkaSetup) -> bool:
+    """Whether our own settings may add logins, TLS or ACLs to the set-up."""
+    return "authorizer" in setup.own or "listeners" in setup.own
+
+
+def imply_secret(setup: KafkaSetup, cause: Entry, members: list[str], *, is_protected: bool) -> None:
     """Derive ``cluster.secret`` from the quorum's settings, for a cluster without security.
 
     Anybody can compute this secret, just as anybody can reach Kafka's plaintext controllers. A secured cluster must set
     its own secret.
     """
-    if is_protected or "authorizer" in setup.own or "listeners" in setup.own:
+    if is_protected or may_be_protected(setup):
         raise setup.refusal(
             cause,
             "makes this node one of a cluster that has logins, TLS or ACLs. Nodes log in to each other with a secret: "
@@ -138,6 +121,6 @@ def _imply_secret(setup: KafkaSetup, cause: Entry, members: list[str], *, is_pro
 
     setup.imply("cluster.secret", hashlib.sha256(repr((setup.text("cluster.id"), members)).encode()).hexdigest(), cause)
     setup.warnings.append(
-        "anybody who reaches the controller's port can join this cluster, as with Kafka's PLAINTEXT controllers: set "
-        "WALRUS_CLUSTER_SECRET, the same on all nodes"
+        f"anybody who reaches {setup.in_force('internal.listen')} can join this cluster, as in {setup.product} without "
+        "authentication: set WALRUS_CLUSTER_SECRET, the same on all nodes"
     )

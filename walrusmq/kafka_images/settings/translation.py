@@ -11,7 +11,7 @@ from walrusmq.broker.settings.listeners import OVERRIDE
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, SWITCH_VARIABLE, Setting, SettingError, Source
 from walrusmq.broker.settings.value_types import LOOPBACK
 from walrusmq.broker.settings.without_effect import SETTINGS_WITHOUT_EFFECT
-from walrusmq.kafka_images.settings import image, start_line
+from walrusmq.kafka_images.settings import awaited_lines, image, redpanda, start_line
 from walrusmq.kafka_images.settings.given import MAX_NAMED, Entry, KafkaSetup, Outcome, kafka_variables
 from walrusmq.kafka_images.settings.older_images import ListedTopic, imply_advertised_listener, listed_topics
 from walrusmq.kafka_images.settings.ports import imply_controller_listener, imply_listeners, name_advertised_hosts
@@ -22,6 +22,7 @@ from walrusmq.kafka_images.settings.protection import (
     translate_protection,
 )
 from walrusmq.kafka_images.settings.quorum import translate_quorum
+from walrusmq.kafka_images.settings.zookeeper import find_other_brokers
 from walrusmq.runtime.address import Address
 
 #: Where a setting has several names, the first that is given wins, as in Kafka.
@@ -32,6 +33,8 @@ SYNONYMS = (
     ("log.roll.ms", "log.roll.hours"),
     ("authorizer", "authorizer.class.name"),
 )
+#: The sizes of segments that Kafka 3 allowed, and Kafka 4 doesn't.
+SMALL_SEGMENT_BYTES = range(14, 1 << 20)
 #: Names that belong to the JVM, ZooKeeper, earlier versions of Kafka or the images' scripts. They aren't typos.
 _FOREIGN = re.compile(
     r"(?:zookeeper|confluent|jmx|log4j|tools|kraft|tls|controller|inter\.broker|client|certificate|ssl\.key)\..*"
@@ -47,6 +50,9 @@ class Translation(NamedTuple):
     users: dict[str, str]
     topics: list[ListedTopic]
     notes: list[tuple[int, str]]
+    awaited_lines: tuple[str, ...]
+    """What the server that this node stands in for would log once it is ready."""
+    more_registry_addresses: list[Address]
     addresses: dict[str, str]
     """The image's default addresses. `image.fitting_addresses` chooses among them, once all else is known."""
     blanks: set[str]
@@ -69,8 +75,19 @@ def translate(
     ``environ`` is None if Kafka's variables aren't read. ``own`` has the native settings, which have priority.
     ``wished_folder`` is the value of ``WALRUS_LOG_DIRS``. As with ``log.dirs``, the image may choose another folder.
     """
-    setup = _read(file, environ, own, known, is_in_image=is_in_image)
+    setup = KafkaSetup(own, lambda name: name in known or name in KAFKAS_NAMES or name in SETTINGS_WITHOUT_EFFECT)
+    if is_in_image and environ is not None and redpanda.is_meant(environ):
+        _read(setup, file, None, known, is_in_image=True)  # Redpanda doesn't read Kafka's variables
+        more_registry_addresses = redpanda.read_setup(setup, environ)
+        awaited: tuple[str, ...] = awaited_lines.REDPANDAS
+    else:
+        _read(setup, file, environ, known, is_in_image=is_in_image)
+        more_registry_addresses = []
+        stands_in = is_in_image and (setup.entries or start_line.VARIABLE in (environ or {}))
+        awaited = awaited_lines.KAFKAS if stands_in else ()
+
     _drop_unusable(setup, known)
+    _raise_small_segments(setup)
     topics = listed_topics(setup)
 
     imply_advertised_listener(setup)
@@ -79,6 +96,7 @@ def translate(
 
     refuse_protection_without_listeners(setup)
     is_protected = asks_for_security(setup)
+    find_other_brokers(setup, is_in_image=is_in_image, is_protected=is_protected)
     is_cluster = translate_quorum(setup, is_protected=is_protected)
     users = translate_protection(setup, is_cluster=is_cluster)
 
@@ -101,6 +119,8 @@ def translate(
         users=users,
         topics=topics,
         notes=_log_lines(setup),
+        awaited_lines=awaited,
+        more_registry_addresses=more_registry_addresses,
         addresses=addresses,
         blanks=setup.blanks,
         assumed_addresses=assumed_addresses,
@@ -130,14 +150,13 @@ def _is_kafkas(known: Mapping[str, Setting]) -> Callable[[str], bool]:
 
 
 def _read(
+    setup: KafkaSetup,
     file: str | None,
     environ: Mapping[str, str] | None,
-    own: Mapping[str, str],
     known: Mapping[str, Setting],
     *,
     is_in_image: bool,
-) -> KafkaSetup:
-    setup = KafkaSetup(own, lambda name: name in known or name in KAFKAS_NAMES or name in SETTINGS_WITHOUT_EFFECT)
+) -> None:
     start = start_line.StartLine.of(environ or {})
     variables = {name: text for name, text in (environ or {}).items() if name != start_line.VARIABLE}
 
@@ -147,7 +166,7 @@ def _read(
 
     if start:
         start_line.read_start(setup, start, variables, mounted=path, ours=file)
-        return setup
+        return
 
     if path:
         start_line.read_file(setup, path)
@@ -156,7 +175,6 @@ def _read(
         raise SettingError(f"there is no setting of a broker in the {first.where}, which begins with {first.label}")
 
     setup.read_variables(variables)
-    return setup
 
 
 def _drop_unusable(setup: KafkaSetup, known: Mapping[str, Setting]) -> None:
@@ -174,6 +192,18 @@ def _drop_unusable(setup: KafkaSetup, known: Mapping[str, Setting]) -> None:
     if not re.fullmatch(r"[A-Za-z0-9_-]{22}", setup.text("cluster.id")):  # Kafka accepts any text, but we need a UUID
         setup.drop("cluster.id")
     setup.drop("metadata.log.dir")
+
+
+def _raise_small_segments(setup: KafkaSetup) -> None:
+    """Kafka 3 allowed segments below 1 MB, and set-ups that demonstrate retention still ask for them."""
+    for name in ("log.segment.bytes", "offsets.topic.segment.bytes"):
+        text = setup.text(name)
+        if re.fullmatch(r"[0-9]{1,7}", text) and int(text) in SMALL_SEGMENT_BYTES:
+            least = SMALL_SEGMENT_BYTES.stop
+            setup.warnings.append(
+                f"{setup.entries[name].named} is raised from {text} to {least}, the minimum in Kafka 4"
+            )
+            setup.rewrite(name, str(least))
 
 
 def _choose_among_synonyms(setup: KafkaSetup) -> None:

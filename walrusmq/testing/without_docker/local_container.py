@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import IO, Any, NamedTuple
 
 from walrusmq import __version__
+from walrusmq.kafka_images.settings import awaited_lines
 from walrusmq.runtime.address import REGISTRY_PORT
 from walrusmq.schemas.formats import require
 from walrusmq.testing.broker import Broker, stand_in
@@ -28,15 +29,11 @@ TOOL_TIMEOUT_S = 60.0
 #: The values of ``kill``'s argument that end a server.
 ENDING_SIGNALS = ("NONE", "KILL", "9", "TERM", "15", "INT", "2")
 #: Tests wait for one of these lines before they connect.
-READY_LINES = """\
-walrusmq {version} ready. It stands in for a server that would say:
-Awaiting socket connections on its listeners.
-[KafkaServer id={id}] started (kafka.server.KafkaServer)
-[BrokerServer id={id}] Transition from STARTING to STARTED
-[KafkaRaftServer nodeId={id}] Kafka Server started
-Started Kafka API server
-Successfully started Redpanda!
-"""
+READY_LINES = (
+    "walrusmq {version} ready. It stands in for a server that would say:",
+    *awaited_lines.KAFKAS,
+    *awaited_lines.REDPANDAS,
+)
 #: As in Docker, a container keeps its ports and files until it is removed, even if a test has kept only its address.
 UNREMOVED: set[LocalContainer] = set()
 
@@ -218,7 +215,7 @@ class LocalContainer:
 
     def _report_ready(self) -> None:
         self.status = "running"
-        self._log += READY_LINES.format(version=__version__, id=self._started().node_id)
+        self._log += "\n".join(READY_LINES).format(version=__version__, id=self._started().node_id) + "\n"
 
 
 def _can_serve_schemas() -> bool:

@@ -11,19 +11,8 @@ import shlex
 
 from walrusmq.testing.without_docker import needs_docker
 
-REDPANDA_PORT = 9092
-#: The values of ``redpanda start --set`` that have a variable here. None is for a feature that is always on.
-REDPANDA_SETTINGS = {
-    "auto_create_topics_enabled": "KAFKA_AUTO_CREATE_TOPICS_ENABLE",
-    "default_topic_partitions": "KAFKA_NUM_PARTITIONS",
-    "log_retention_ms": "KAFKA_LOG_RETENTION_MS",
-    "enable_idempotence": None,
-    "enable_transactions": None,
-}
-
 #: Captures one shell command, which ends at a comment, a newline, ``;`` or ``&&`` outside of quotes.
 _COMMAND = re.compile(r"""#.*|&&|((?:'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?!&&|(?<!\S)#)[^;\n])+)""")
-_REDPANDA_SETTING = re.compile(rf"--set[= ]+['\"]?redpanda\.({'|'.join(REDPANDA_SETTINGS)})=(\w+)['\"]?")
 _INNER_SHELL = re.compile(r"(?:\S*sh\s+)?-c\s")
 _ASSIGNMENT = re.compile(r"(export\s+)?(\w+)=(.*)", re.DOTALL)
 _STARTS_SERVER = re.compile(
@@ -60,9 +49,10 @@ def _variables_of_command(command: str) -> dict[str, str]:
             raise needs_docker(f"work out {name} in a shell", "give the value to with_env")
         return {name: "".join(words)}
 
-    if not _CHANGES_SERVER.search(_REDPANDA_SETTING.sub("", command)):
-        if "redpanda start" in command:
-            return _variables_of_redpanda(command)
+    before, starts_redpanda, arguments = command.partition("redpanda start")
+    if not _CHANGES_SERVER.search(before):
+        if starts_redpanda:
+            return _variables_of_redpanda(arguments)
         if not command or _STARTS_SERVER.search(command):
             return {}
 
@@ -70,20 +60,23 @@ def _variables_of_command(command: str) -> dict[str, str]:
     raise needs_docker(f"run {' '.join(command.split())!r} from the start script", advice)
 
 
-def _variables_of_redpanda(command: str) -> dict[str, str]:
-    """Translate ``redpanda start``. Beside its ports, node id and settings, the flags only tune Redpanda itself."""
-    variables = {}
-    for setting, value in _REDPANDA_SETTING.findall(command):
-        if name := REDPANDA_SETTINGS[setting]:
-            variables[name] = value
+def _variables_of_redpanda(arguments: str) -> dict[str, str]:
+    """Translate the arguments of ``redpanda start`` as our image does. Raises NeedsDocker."""
+    from walrusmq.broker.settings import SettingError
+    from walrusmq.kafka_images.settings import redpanda
+    from walrusmq.kafka_images.settings.given import KafkaSetup
 
-    flags = dict(re.findall(r"(?<!\S)--([\w-]++)[= ]++([^\s-]\S*)", command))
-    if registry_ports := re.findall(r":([0-9]+)", flags.get("schema-registry-addr", "")):
-        # The address for clients outside the container is listed last.
-        variables["WALRUS_SCHEMA_REGISTRY_LISTEN"] = registry_ports[-1]
-    variables["KAFKA_NODE_ID"] = flags.get("node-id", "0")
+    # The broker advertises its local ports, so it doesn't matter if these flags need a shell's variables.
+    words = re.sub(r"--advertise-[\w-]++[= ]++\S+", "", arguments).split()
+    setup = KafkaSetup({}, is_known=lambda _: True)
+    try:
+        unknown = redpanda.read_command(setup, words, {}).unknown_properties
+    except SettingError as error:
+        raise needs_docker("run this command for Redpanda", str(error)) from None
+    if unknown:
+        raise needs_docker(f"use {unknown[0]} from the start script", "give its setting to with_env, and remove it")
 
-    ports = re.findall(r":([0-9]+)", flags.get("kafka-addr", f":{REDPANDA_PORT}"))
-    variables["KAFKA_LISTENERS"] = ",".join(f"PORT{port}://:{port}" for port in ports)
-    variables["KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"] = ",".join(f"PORT{port}:PLAINTEXT" for port in ports)
-    return variables
+    variables = {"KAFKA_NODE_ID": "0", "KAFKA_LISTENERS": f"PLAINTEXT://:{redpanda.CLIENT_PORT}"}
+    if registry := setup.consume("schema.registry.listen"):
+        variables["WALRUS_SCHEMA_REGISTRY_LISTEN"] = registry.text.rpartition(":")[2]
+    return variables | {f"KAFKA_{name.upper().replace('.', '_')}": setup.text(name) for name in setup.entries}

@@ -1,0 +1,175 @@
+"""A stand-in for Redpanda's ``rpk``: it starts a node, and has the commands that health checks call.
+
+An unsupported command or option is an error, never ignored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from walrusmq.cli.parsing.commands import Failed, Group, tell
+from walrusmq.kafka_images.commands.kafka_start import serve_with
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin
+
+#: How often, and for how long, ``cluster health --exit-when-healthy`` asks.
+RETRY_S = 0.5
+MAX_WAIT_S = 300
+
+
+@click.group("rpk", cls=Group)
+def rpk() -> None:
+    """WalrusMQ's stand-in for start scripts and health checks. The command `walrusmq` does more."""
+
+
+@rpk.group("redpanda", cls=Group)
+def redpanda() -> None:
+    """Run a broker."""
+
+
+@redpanda.command("start", context_settings={"ignore_unknown_options": True})
+@click.argument("words", nargs=-1, type=click.UNPROCESSED, metavar="[FLAG]...")
+def start(words: tuple[str, ...]) -> int:
+    """Run a broker with Redpanda's flags. This is WalrusMQ: see docs/from-kafka.md."""
+    from walrusmq.kafka_images.settings.redpanda import VARIABLE
+
+    return serve_with(VARIABLE, " ".join(words))
+
+
+rpk.add_command(start)
+
+
+def _broker_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    for option in (
+        click.option("--brokers", envvar=["RPK_BROKERS", "REDPANDA_BROKERS"], metavar="HOST:PORT,..."),
+        click.option("-X", "overrides", multiple=True, metavar="brokers=HOST:PORT,..."),
+        click.option("--api-urls", expose_value=False, help="Has no effect, like -X admin.hosts."),
+    ):
+        function = option(function)
+    return function
+
+
+def _connect(brokers: str | None, overrides: tuple[str, ...]) -> Admin:
+    """A client for the brokers that the options name, or else for the one in this container."""
+    from walrusmq.cli.connecting import local_brokers
+    from walrusmq.client.admin.admin import Admin
+
+    for override in overrides:
+        name, _, text = override.partition("=")
+        if name == "brokers":
+            brokers = text
+        elif name != "admin.hosts":
+            raise click.UsageError("-X takes only brokers here: use the command `walrusmq`")
+
+    try:
+        return Admin(brokers or os.environ.get("WALRUS_BOOTSTRAP") or local_brokers.find())
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+
+
+@rpk.group("cluster", cls=Group)
+def cluster() -> None:
+    """Check a cluster."""
+
+
+@cluster.command("health")
+@click.option("-e", "--exit-when-healthy", "waits", is_flag=True, help="Wait until the cluster is healthy.")
+@click.option("-w", "--watch", is_flag=True, help="Needs --exit-when-healthy.")
+@_broker_options
+async def print_health(waits: bool, watch: bool, **target: Any) -> None:
+    """Say whether each partition has a leader."""
+    if watch and not waits:
+        raise click.UsageError("--watch needs --exit-when-healthy")
+
+    async with _connect(**target) as admin:
+        for _ in range(int(MAX_WAIT_S / RETRY_S)):
+            topics = await admin.describe_topics()
+            leaderless = sum(partition.leader < 0 for topic in topics for partition in topic.partitions)
+            if not leaderless or not waits:
+                break
+            await asyncio.sleep(RETRY_S)
+
+    tell(f"{'Healthy:':<34}{'false' if leaderless else 'true'}")
+    if leaderless:
+        raise Failed(f"partitions without a leader: {leaderless}")
+
+
+@cluster.command("info")
+@_broker_options
+async def print_brokers(**target: Any) -> None:
+    """Print the cluster's id and its brokers."""
+    async with _connect(**target) as admin:
+        described = await admin.describe_cluster()
+
+    for line in ("CLUSTER", "=======", str(described.cluster_id), "", "BROKERS", "=======", "ID  HOST  PORT"):
+        tell(line)
+    for node in described.nodes:
+        tell(f"{node.node_id:<3} {node.host}  {node.port}")
+
+
+cluster.add_command(print_brokers, "metadata")
+cluster.add_command(print_brokers, "status")
+
+
+@rpk.group("topic", cls=Group)
+def topic() -> None:
+    """List or create topics."""
+
+
+@topic.command("list")
+@_broker_options
+async def list_topics(**target: Any) -> None:
+    """Print the topics."""
+    async with _connect(**target) as admin:
+        topics = await admin.describe_topics()
+
+    tell("NAME  PARTITIONS  REPLICAS")
+    for each in topics:
+        tell(f"{each.name}  {len(each.partitions)}  {len(each.partitions[0].replicas)}")
+
+
+topic.add_command(list_topics, "ls")
+
+
+@topic.command("create")
+@click.argument("names", nargs=-1, required=True, metavar="TOPIC...")
+@click.option("-p", "--partitions", type=int, default=-1, metavar="N")
+@click.option("-r", "--replicas", type=int, default=-1, metavar="N")
+@click.option("-c", "--topic-config", "assignments", multiple=True, metavar="NAME=VALUE")
+@click.option("--if-not-exists", is_flag=True)
+@_broker_options
+async def create_topics(
+    names: tuple[str, ...],
+    partitions: int,
+    replicas: int,
+    assignments: tuple[str, ...],
+    if_not_exists: bool,
+    **target: Any,
+) -> None:
+    """Create topics."""
+    from walrusmq.client.errors import BrokerError
+    from walrusmq.protocol.error_codes import ErrorCode
+
+    if not all("=" in assignment for assignment in assignments):
+        raise click.UsageError("--topic-config must be NAME=VALUE")
+    configs = dict(assignment.split("=", 1) for assignment in assignments)
+
+    existing = []
+    async with _connect(**target) as admin:
+        for name in names:
+            try:
+                await admin.create_topic(name, partitions=partitions, replication_factor=replicas, configs=configs)
+            except BrokerError as error:
+                if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                    raise
+                existing.append(name)
+            tell(f"{name}  {'TOPIC_ALREADY_EXISTS' if name in existing else 'OK'}")
+
+    if existing and not if_not_exists:
+        raise Failed(f"these topics exist already: {', '.join(existing)}")

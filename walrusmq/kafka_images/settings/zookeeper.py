@@ -1,0 +1,107 @@
+"""Finds the other brokers of a set-up with ZooKeeper, which a node never asks.
+
+The settings don't list the brokers. But Compose files usually name them after their ids: kafka1, kafka2 and so on. In
+our image, such brokers join broker 1, which exists whether the ids begin at 0 or at 1. Any other broker that seems to
+be one of several is refused, so that it doesn't silently run alone.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Callable
+
+from walrusmq.broker.settings.typed_values import ALL_INTERFACES
+from walrusmq.kafka_images.settings.given import KafkaSetup
+from walrusmq.kafka_images.settings.ports import ports_in
+from walrusmq.kafka_images.settings.quorum import SERVERS, VOTERS, imply_secret, may_be_protected
+from walrusmq.runtime.address import is_loopback
+
+ZOOKEEPER = "zookeeper.connect"
+#: The brokers reach each other on this port. Kafka's set-ups don't use it.
+INTERNAL_PORT = 9500
+#: A value above 1 in any of these settings suggests a cluster of several brokers.
+REPLICA_COUNTS = (
+    "default.replication.factor",
+    "min.insync.replicas",
+    "offsets.topic.replication.factor",
+    "transaction.state.log.replication.factor",
+)
+JOIN_BY_HAND = (
+    f"give each broker WALRUS_INTERNAL_LISTEN={ALL_INTERFACES}:{INTERNAL_PORT}, the same WALRUS_CLUSTER_SECRET and "
+    f"WALRUS_JOIN=OTHER:{INTERNAL_PORT},..., and one of them WALRUS_JOIN_OR_FOUND=true. See docs/from-kafka.md"
+)
+CHOOSE = f"If this is the only broker, set WALRUS_JOIN_OR_FOUND=true. For a cluster, {JOIN_BY_HAND}"
+
+
+def find_other_brokers(setup: KafkaSetup, *, is_in_image: bool, is_protected: bool) -> None:
+    """Add the settings that join the brokers. Raises SettingError if there seem to be others that can't be found."""
+    if ZOOKEEPER not in setup.entries or any(map(setup.has, ("join", "join.or.found", VOTERS, SERVERS))):
+        return
+
+    broker_id = _number(setup.in_force("node.id") or setup.text("broker.id"))
+    is_open = not (is_protected or may_be_protected(setup) or setup.has("internal.listen"))
+    host_of = _naming(setup, broker_id) if is_in_image and is_open else None
+    replicas = max(_number(setup.text(name)) for name in REPLICA_COUNTS)
+
+    # Without replicas, broker 0 may well be the only one, so it runs alone. The brokers from 2 on then refuse to start.
+    if host_of is not None and (replicas > 1 or broker_id == 1 or (broker_id > 1 and not _exists(host_of(0)))):
+        _join_first(setup, host_of, broker_id, replicas)
+        return
+
+    for name in ("broker.id", "node.id", *REPLICA_COUNTS):
+        if (number := _number(setup.text(name))) > 1:
+            why = (
+                f"is {number}, so this looks like one of several brokers, which can't find each other through ZooKeeper"
+            )
+            raise setup.refusal(setup.entries[name], f"{why}. {CHOOSE}")
+    setup.warnings.append(
+        f"ZooKeeper isn't used, so this node is a cluster of its own. If there are others, {JOIN_BY_HAND}"
+    )
+
+
+def _join_first(setup: KafkaSetup, host_of: Callable[[int], str], broker_id: int, replicas: int) -> None:
+    cause = setup.entries[ZOOKEEPER]
+    setup.imply("internal.listen", f"{ALL_INTERFACES}:{INTERNAL_PORT}", cause)
+
+    if broker_id != 1:
+        setup.imply("join", f"{host_of(1)}:{INTERNAL_PORT}", cause)
+        plan = f"joins {host_of(1)}"
+    elif replicas >= 3:  # then broker 2 exists too. Asking it first prevents a second cluster after a lost volume.
+        setup.imply("join", f"{host_of(2)}:{INTERNAL_PORT}", cause)
+        setup.imply("join.or.found", "true", cause)
+        plan = f"forms a cluster with {host_of(2)}"
+    else:
+        plan = f"lets {host_of(2)} and so on join it"
+    setup.warnings.append(f"ZooKeeper isn't used, so this node goes by the brokers' names, and {plan}. {CHOOSE}")
+
+    if not setup.has("cluster.secret"):
+        # The brokers may list ZooKeeper's servers differently, so only their names go into the secret.
+        imply_secret(setup, cause, [host_of(1)], is_protected=False)
+
+
+def _naming(setup: KafkaSetup, broker_id: int) -> Callable[[int], str] | None:
+    """A function from a broker's id to its host, if this broker advertises a name with its own id and no domain."""
+    if all(is_loopback(port.address.host) for port in ports_in(setup)) and setup.has("listeners"):
+        return None
+
+    hosts = [port.address.host for port in ports_in(setup, "advertised.listeners")]
+    for host in (*hosts, setup.text("advertised.listener").partition(":")[0]):
+        parts = re.fullmatch(r"([a-zA-Z][\w-]*?)([0-9]{1,3})([a-zA-Z_-]*)", host)
+        if parts is not None and int(parts[2]) == broker_id:
+            before, digits, after = parts.groups()
+            width = len(digits) if digits.startswith("0") else 1
+            return lambda other_id: f"{before}{other_id:0{width}}{after}"
+    return None
+
+
+def _number(text: str) -> int:
+    """-1 if the text isn't a number."""
+    return int(text) if re.fullmatch(r"[0-9]{1,10}", text) else -1
+
+
+def _exists(host: str) -> bool:
+    try:
+        return bool(socket.getaddrinfo(host, None))
+    except (OSError, UnicodeError):
+        return False
