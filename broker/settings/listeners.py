@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from itertools import count
+from itertools import combinations, count
 from typing import Any, NamedTuple, Protocol
 
 from walrusmq.broker.settings.sources import SettingError, Source, shown
@@ -165,6 +165,13 @@ def derive_ports(settings: Settings) -> None:
 
 def refuse_shared_addresses(settings: Settings) -> None:
     """Raise SettingError if two ports have the same address."""
+    for one, other in combinations(settings.client_listeners, 2):
+        if one.address == other.address and one.address.port and one.setting == other.setting:
+            raise SettingError(
+                f"the listeners {one.name} and {other.name} ({settings.origin(one.setting)}) are both {one.address}: "
+                f"each needs its own port, as in Kafka. Give one of them another port, and advertise that"
+            )
+
     addresses = [(listener.setting, listener.address) for listener in settings.client_listeners]
     addresses += [(name, settings.value(name)) for name in ("http.listen", "health.listen", "gateway.listen")]
     addresses += [(name, settings.value(name)) for name in ("schema.registry.listen",) if settings.schema_registry]

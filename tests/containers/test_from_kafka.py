@@ -56,7 +56,7 @@ def swapped(text: str, image: str) -> tuple[str, str]:
         pytest.param("confluent", 29092, [1], marks=pytest.mark.soak),
         pytest.param("bitnami", 9092, [0], marks=pytest.mark.soak),
         ("three", 19092, [1, 2, 3]),
-        ("redpanda", 9092, [0, 1]),
+        pytest.param("redpanda", 9092, [0, 1], marks=pytest.mark.soak),
         pytest.param("zookeeper", 19092, [1, 2, 3], marks=pytest.mark.soak),
     ],
 )
@@ -96,6 +96,20 @@ def test_with_only_the_image_changed_both_kinds_of_clients_work_and_the_records_
     assert sorted(read.splitlines()) == [b"from inside", b"from the host"]
     cluster = AdminClient({"bootstrap.servers": bootstrap}).list_topics(timeout=60)
     assert (sorted(cluster.brokers), len(cluster.topics["orders"].partitions)) == (node_ids, 3)
+
+
+def test_redpandas_command_starts_a_node_whose_health_check_passes_behind_another_port(
+    image: str, engine: docker.DockerClient
+) -> None:
+    port = free_port()
+    command = ["redpanda", "start", "--smp 1", f"--advertise-kafka-addr localhost:{port}"]
+    node = engine.containers.run(image, command, ports={9092: port}, detach=True)
+    try:
+        until(lambda: b"Successfully started Redpanda!" in node.logs())
+        produce(f"127.0.0.1:{port}", "orders", [Sample(b"k", b"from the host")])
+        assert run(node, "rpk", "cluster", "health").split() == ["Healthy:", "true"]
+    finally:
+        node.remove(force=True, v=True)
 
 
 LOGINS = "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092 KAFKA_SASL_ENABLED_MECHANISMS=SCRAM-SHA-256"

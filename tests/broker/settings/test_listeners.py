@@ -94,7 +94,7 @@ def test_a_listener_can_have_tls_settings_of_its_own():
         ({"listeners": "INSIDE://a:1"}, "INSIDE has no protocol: add INSIDE:PLAINTEXT"),
         ({"listeners": "PLAINTEXT://a:1,CONTROLLER://a:2"}, "leave it out"),
         ({"listeners": "a:1,a:2"}, "PLAINTEXT twice"),
-        (FILES | {"listeners": "PLAINTEXT://a:1,SSL://a:1"}, "each needs its own port"),
+        (FILES | {"listeners": "PLAINTEXT://a:1,SSL://a:1"}, "PLAINTEXT and SSL .* each needs its own port"),
         ({"listeners": "X://a:1", MAP: "X:TLS"}, "NAME:PROTOCOL"),
         ({"listeners": "PLAINTEXT://a"}, "NAME://host:port"),
         ({"advertised.listeners": "SSL://a:1"}, "listeners has no SSL"),

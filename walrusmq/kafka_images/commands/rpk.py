@@ -16,8 +16,10 @@ from walrusmq.cli.parsing.commands import Failed, Group, tell
 from walrusmq.kafka_images.commands.kafka_start import serve_with
 
 if TYPE_CHECKING:
-    from walrusmq.client.admin.admin import Admin
+    from walrusmq.protocol.messages.metadata import MetadataResponse
 
+#: The time limit for connecting, and for an answer.
+TIMEOUT_S = 10.0
 #: How often, and for how long, ``cluster health --exit-when-healthy`` asks.
 RETRY_S = 0.5
 MAX_WAIT_S = 300
@@ -55,10 +57,10 @@ def _broker_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return function
 
 
-def _connect(brokers: str | None, overrides: tuple[str, ...]) -> Admin:
-    """A client for the brokers that the options name, or else for the one in this container."""
+def _servers(brokers: str | None, overrides: tuple[str, ...]) -> str:
+    """The brokers that the options name, or else the one in this container."""
     from walrusmq.cli.connecting import local_brokers
-    from walrusmq.client.admin.admin import Admin
+    from walrusmq.client.network.addresses import parse_addresses
 
     for override in overrides:
         name, _, text = override.partition("=")
@@ -67,10 +69,27 @@ def _connect(brokers: str | None, overrides: tuple[str, ...]) -> Admin:
         elif name != "admin.hosts":
             raise click.UsageError("-X takes only brokers here: use the command `walrusmq`")
 
+    servers = brokers or os.environ.get("WALRUS_BOOTSTRAP") or local_brokers.find()
     try:
-        return Admin(brokers or os.environ.get("WALRUS_BOOTSTRAP") or local_brokers.find())
+        parse_addresses(servers)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
+    return servers
+
+
+async def _fetch_metadata(servers: str) -> MetadataResponse:
+    """Ask the first broker itself. Inside a container, the address that it advertises may not work."""
+    from walrusmq.client.network.addresses import parse_addresses
+    from walrusmq.client.network.connection import Connection
+    from walrusmq.protocol.messages.metadata import MetadataRequest
+
+    address = parse_addresses(servers)[0]
+    connection = await Connection.open(address.host, address.port, client_id="rpk", timeout_s=TIMEOUT_S)
+    try:
+        response: MetadataResponse = await connection.send(MetadataRequest(topics=None), TIMEOUT_S)
+    finally:
+        connection.close()
+    return response
 
 
 @rpk.group("cluster", cls=Group)
@@ -87,13 +106,13 @@ async def print_health(waits: bool, watch: bool, **target: Any) -> None:
     if watch and not waits:
         raise click.UsageError("--watch needs --exit-when-healthy")
 
-    async with _connect(**target) as admin:
-        for _ in range(int(MAX_WAIT_S / RETRY_S)):
-            topics = await admin.describe_topics()
-            leaderless = sum(partition.leader < 0 for topic in topics for partition in topic.partitions)
-            if not leaderless or not waits:
-                break
-            await asyncio.sleep(RETRY_S)
+    servers = _servers(**target)
+    for _ in range(int(MAX_WAIT_S / RETRY_S)):
+        metadata = await _fetch_metadata(servers)
+        leaderless = sum(partition.leader_id < 0 for each in metadata.topics for partition in each.partitions)
+        if not leaderless or not waits:
+            break
+        await asyncio.sleep(RETRY_S)
 
     tell(f"{'Healthy:':<34}{'false' if leaderless else 'true'}")
     if leaderless:
@@ -104,12 +123,11 @@ async def print_health(waits: bool, watch: bool, **target: Any) -> None:
 @_broker_options
 async def print_brokers(**target: Any) -> None:
     """Print the cluster's id and its brokers."""
-    async with _connect(**target) as admin:
-        described = await admin.describe_cluster()
+    metadata = await _fetch_metadata(_servers(**target))
 
-    for line in ("CLUSTER", "=======", str(described.cluster_id), "", "BROKERS", "=======", "ID  HOST  PORT"):
+    for line in ("CLUSTER", "=======", str(metadata.cluster_id), "", "BROKERS", "=======", "ID  HOST  PORT"):
         tell(line)
-    for node in described.nodes:
+    for node in metadata.brokers:
         tell(f"{node.node_id:<3} {node.host}  {node.port}")
 
 
@@ -126,12 +144,12 @@ def topic() -> None:
 @_broker_options
 async def list_topics(**target: Any) -> None:
     """Print the topics."""
-    async with _connect(**target) as admin:
-        topics = await admin.describe_topics()
+    metadata = await _fetch_metadata(_servers(**target))
 
     tell("NAME  PARTITIONS  REPLICAS")
-    for each in topics:
-        tell(f"{each.name}  {len(each.partitions)}  {len(each.partitions[0].replicas)}")
+    for each in metadata.topics:
+        if each.partitions and not each.is_internal:
+            tell(f"{each.name}  {len(each.partitions)}  {len(each.partitions[0].replica_nodes)}")
 
 
 topic.add_command(list_topics, "ls")
@@ -153,6 +171,7 @@ async def create_topics(
     **target: Any,
 ) -> None:
     """Create topics."""
+    from walrusmq.client.admin.admin import Admin
     from walrusmq.client.errors import BrokerError
     from walrusmq.protocol.error_codes import ErrorCode
 
@@ -161,7 +180,7 @@ async def create_topics(
     configs = dict(assignment.split("=", 1) for assignment in assignments)
 
     existing = []
-    async with _connect(**target) as admin:
+    async with Admin(_servers(**target)) as admin:
         for name in names:
             try:
                 await admin.create_topic(name, partitions=partitions, replication_factor=replicas, configs=configs)

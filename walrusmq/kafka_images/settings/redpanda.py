@@ -132,7 +132,7 @@ def read_setup(setup: KafkaSetup, environ: Mapping[str, str]) -> list[Address]:
     _join_seeds(setup, command.addresses)
 
     # These are the defaults of Redpanda's image.
-    default = _flag("redpanda start", "")
+    default = _flag("its defaults", "")
     setup.imply("group.initial.rebalance.delay.ms", "0", default)
     setup.imply("schema.registry.listen", f"{ALL_INTERFACES}:{REGISTRY_PORT}", default)
 
