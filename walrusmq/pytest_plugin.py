@@ -177,10 +177,14 @@ def pytest_runtest_call(item: pytest.Item) -> None:
 
 @pytest.hookimpl(hookwrapper=True)  # the newer kind of wrapper would break every run of an older pytest
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
-    """Show the broker's log, topics and groups when a test fails."""
+    """Show the broker's log, topics and groups when a test fails. Note the crash tests that it has passed."""
     if (log := getattr(sys.modules.get("walrusmq.testing.process.child"), "LOG", None)) is not None:
         item.add_report_section(call.when, "walrus log", log.unreported())
     report = (yield).get_result()
+    if (progress := sys.modules.get("walrusmq.testing.crashes.progress")) is not None and progress.PASSES:
+        report.walrus_crash_tests = list(progress.PASSES)  # xdist sends a report's attributes along
+        progress.PASSES.clear()
+
     for fixture in ("walrus", "walrus_cluster", "walrus_session"):
         broker = getattr(item, "funcargs", {}).get(fixture)
         if broker is not None and report.when == "call" and report.failed:
@@ -188,3 +192,15 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
                 report.sections.append((fixture, broker.summary()))
             except Exception as error:
                 report.sections.append((fixture, f"can't inspect {broker!r}: {error}"))
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Say what each crash test that has passed has tried."""
+    lines = [
+        f"{report.nodeid}: {text}"
+        for report in terminalreporter.stats.get("passed", ())
+        for text in getattr(report, "walrus_crash_tests", ())
+    ]
+    if lines:
+        terminalreporter.section("crash tests")
+        terminalreporter.line("\n".join(lines))

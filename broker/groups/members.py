@@ -219,6 +219,9 @@ class PendingMembers:
     def __len__(self) -> int:
         return len(self._pending)
 
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._pending)
+
     def __contains__(self, member_id: str) -> bool:
         return member_id in self._pending
 

@@ -11,6 +11,7 @@ import pytest
 from support.clients.crash_tests import service, side_by_side, verdict
 from support.processes.postgresql import running_postgresql
 
+from walrusmq.runtime.system.process_tree import STOP_SIGNALS
 from walrusmq.testing import Broker
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -76,11 +77,15 @@ def quick_verdict(program, hold_s):
     return None
 
 
-def test_each_safe_service_survives_crashes():
+@pytest.mark.parametrize(
+    ("kills", "signals"), [(1, STOP_SIGNALS[:1]), pytest.param(10, STOP_SIGNALS, marks=pytest.mark.soak)]
+)
+def test_each_safe_service_survives_crashes(kills, signals, caplog):
     def crash(library):
-        return verdict([sys.executable, "-c", safe_service(library)], record=order)
+        return verdict([sys.executable, "-c", safe_service(library)], record=order, kills=kills, stop_timeout=45)
 
-    assert side_by_side(crash, PRECAUTIONS) == dict.fromkeys(PRECAUTIONS)
+    assert side_by_side(crash, PRECAUTIONS, signals) == dict.fromkeys(PRECAUTIONS)
+    assert "still runs" not in caplog.text
 
 
 @pytest.mark.parametrize("libraries", [["confluent-kafka"], pytest.param(list(PRECAUTIONS), marks=pytest.mark.soak)])
@@ -126,12 +131,13 @@ def test_the_readme_shows_the_pages_test_and_it_passes_as_pasted(tmp_path):
     (tmp_path / "pytest.ini").touch()
     output = run_pytest(tmp_path, test, cwd=ROOT)
     assert "\n1 passed" in output, output
+    assert re.search(r"::test_no_order_is_lost: no input was lost in \d+ kills: .* 3 with Ctrl-C.*seed=\d", output)
 
 
 @pytest.mark.posix("starts PostgreSQL")
 def test_a_loss_in_postgresql_is_found_and_the_mended_service_passes(tmp_path):
     psycopg = pytest.importorskip("psycopg")
-    test = file_on_page("test_billing_database.py").replace("stall=", "grace=3, stall_for=3, stall=")
+    test = file_on_page("test_billing_database.py").replace("stall=", "kills=1, grace=3, stall_for=3, stall=")
 
     def crash(name):
         with psycopg.connect(f"{server}/postgres", autocommit=True) as db:

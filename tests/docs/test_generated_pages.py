@@ -45,12 +45,20 @@ def test_every_file_and_heading_that_a_page_links_to_exists(page: Path) -> None:
         assert not anchor or anchor in anchors(target), f"{name}#{anchor}"
 
 
-def test_every_page_that_a_message_or_a_deployment_file_names_exists() -> None:
-    sources = [*ROOT.glob("broker/**/*.py"), *ROOT.glob("walrusmq/**/*.py"), *ROOT.glob("deploy/**/*.*")]
-    texts = [source.read_text(errors="replace") for source in (*sources, ROOT / "Dockerfile") if source.is_file()]
-    named = {name for text in texts for name in re.findall(r"docs/[\w-]+\.md", text)}
-    assert named
-    assert [name for name in named if not (ROOT / name).exists()] == []
+def test_every_page_and_heading_that_a_message_or_a_deployment_file_names_exists() -> None:
+    packages = ("broker", "consensus", "examples", "metrics", "protocol", "scripts", "segments", "walrusmq")
+    sources = [source for package in packages for source in ROOT.glob(f"{package}/**/*.*")]
+    sources += [*ROOT.glob("deploy/**/*.*"), ROOT / "Dockerfile", ROOT / "run"]
+    texts = [source.read_text(errors="replace") for source in sources if source.is_file() and source.suffix != ".pyc"]
+
+    links = {link for text in texts for link in re.findall(r"(docs/[\w-]+\.md)(?:#([\w-]*))?", text)}
+    assert any(anchor for _, anchor in links)
+    assert [name for name, _ in links if not (ROOT / name).exists()] == []
+    assert [(name, anchor) for name, anchor in links if anchor and anchor not in anchors(ROOT / name)] == []
+
+    # A link that is put together from parts would escape these checks.
+    in_parts = r"""\.md#["{]|(?:PAGE|page)\w*\}#|docs/\{"""
+    assert [part for text in texts for part in re.findall(in_parts, text)] == []
 
 
 def test_the_compatibility_page_gives_a_reason_for_each_api_of_kafka_that_isnt_served() -> None:

@@ -13,9 +13,12 @@ import pytest
 from support.clients.crash_tests import service, side_by_side, verdict
 from support.waiting import eventually
 
+from walrusmq.runtime.system.process_tree import STOP_SIGNALS
 from walrusmq.testing import Cluster
+from walrusmq.testing.at_least_once.fixes import early_commit_fix, library_of
 from walrusmq.testing.crashes.inputs import MIN_BACKLOG, Inputs
-from walrusmq.testing.crashes.status import Position
+from walrusmq.testing.crashes.schedule import Schedule, find_delay_s
+from walrusmq.testing.crashes.status import SIGNAL_NAMES, Position
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -39,6 +42,8 @@ def test_safe_services_pass():
         "assigned_with_commits": {},
         "with_own_offsets": {"group": None},
         "with_slow_outbox": {},
+        "relies_on_key_order": {"key": lambda n: f"customer-{n % 10}"},
+        "in_two_groups": {},
     }
     failures = side_by_side(lambda name: verdict(service(name), **arguments[name]), arguments)
     assert failures == dict.fromkeys(arguments)
@@ -58,6 +63,50 @@ def test_a_loss_is_reported_with_its_inputs_its_kill_and_its_fix():
     assert_match(failures, patterns)
 
 
+@pytest.mark.parametrize("signal", STOP_SIGNALS)
+def test_a_commit_in_finally_is_found(signal):
+    failures = side_by_side(lambda name: verdict(service(name), grace=2), ["commits_in_finally"], [signal])
+    assert_match(failures, {"commits_in_finally": rf"with {SIGNAL_NAMES[signal]} .*#shut-down-safely.*seed=\d"})
+
+
+def test_a_service_that_ignores_a_signal_is_killed_and_each_kill_is_logged(caplog):
+    failures = side_by_side(lambda name: verdict(service(name), stop_timeout=0.2, seed=7), ["ignores_signals"])
+    assert failures == {"ignores_signals": None}
+
+    assert "the service still runs 0.2 s after" in caplog.text
+    count = int(re.search(r"no input was lost in (\d+) kills: .*seed=7", caplog.text)[1])
+    assert re.findall(r"kill number (\d+)", caplog.text) == [str(number + 1) for number in range(count)]
+
+
+@pytest.mark.soak
+def test_random_kills_find_a_gap_that_no_request_shows():
+    assert "after the restart, and skipped it" in verdict(service("has_a_hidden_gap"), kills=10, grace=2)
+
+
+def test_a_seed_repeats_its_moments():
+    assert Schedule(1).draw_shares(10) == Schedule(1).draw_shares(10) != Schedule(2).draw_shares(10)
+
+
+@pytest.mark.parametrize("cycle_s", [0.01, 0.1, 0.2, 0.3, 1, 2, 8])
+def test_ten_moments_hit_either_half_of_a_cycle_99_times_in_100(cycle_s):
+    def hit_halves(seed):
+        delays_s = [find_delay_s(share, result_pause_s=cycle_s) for share in Schedule(seed).draw_shares(10)]
+        return {delay_s % cycle_s < cycle_s / 2 for delay_s in delays_s}
+
+    assert sum(len(hit_halves(seed)) == 2 for seed in range(1000)) >= 990
+
+
+def test_dicts_are_encoded_with_the_schema_and_the_service_finds_the_registry():
+    schema = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}
+    failure = verdict(service("with_avro"), record=lambda n: {"id": n}, schema=schema)
+    assert re.search(r"got \{'id': \d+\}", failure)
+
+
+def test_kafka_go_is_told_to_fetch_and_then_commit():
+    library = library_of("billing@host (github.com/segmentio/kafka-go)", "")
+    assert "FetchMessage" in str(early_commit_fix(library, is_share_group=False, is_transactional=False))
+
+
 def test_a_repeated_result_fails_if_duplicates_are_forbidden():
     assert re.search(r"duplicates results.*\n +repeated: inputs? \d", verdict(service("safe"), duplicates=False))
 
@@ -74,11 +123,12 @@ def test_it_never_passes_in_vain():
         "can't be started.*no-such-program": (["no-such-program"], {}),
         "has exited with status 1.*no settings": (python("raise SystemExit('no settings')"), {}),
         "didn't read 'orders' within 1 s": (python("input()"), {"timeout": 1}),
-        "reads as the group 'billing', not 'biling'": (service("safe"), {"group": "biling"}),
+        "reads as the group 'billing', not 'biling'": (service("safe"), {"group": "biling", "timeout": 10}),
         "stored no result for inputs 1, 2": (service("writes_nothing"), {"timeout": 10}),
         "raises LookupError.*no such table": (service("writes_nothing"), {"timeout": 10, "results": no_table}),
         "committed nothing": (service("never_commits"), {"timeout": 10}),
         "even without a crash": (service("filters"), {"grace": 2}),
+        "has disappeared.*upsert": (service("upserts"), {}),
         "names input 7, which this test hasn't sent": (service("safe"), {"results": lambda: [7]}),
     }
 
@@ -110,7 +160,10 @@ def test_a_stall_that_blocks_nothing_gets_a_warning():
     "wrong",
     [
         {"command": "python billing.py"},
-        {"record": lambda n: {"id": n}},
+        {"record": lambda n: n},
+        {"kills": 0},
+        {"seed": "7"},
+        {"stop_timeout": 0},
         {"results": []},
         {"results": lambda: [(1,)]},
         {"results": lambda: None},
@@ -185,12 +238,18 @@ def test_ctrl_c_leaves_no_process(walrus, tmp_path):
             raise KeyboardInterrupt
         return []
 
-    arguments = ARGUMENTS | {"results": interrupt, "key": str, "headers": lambda n: {"number": str(n)}}
+    arguments = ARGUMENTS | {
+        "results": interrupt,
+        "record": lambda n: {"id": n},
+        "key": str,
+        "headers": lambda n: {"number": str(n)},
+    }
     with pytest.raises(KeyboardInterrupt):
         walrus.assert_survives_crashes(service("with_worker_process"), cwd=tmp_path, **arguments)
 
     wait_for_end_of_service(tmp_path)
     first = walrus.records("orders")[0]
+    assert first.value == b'{"id": 1}'
     assert first.key == first.header("number") == b"1"
 
 

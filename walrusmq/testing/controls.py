@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self, overload
 from walrusmq.client.records import HeadersLike, Record, encode_headers
 from walrusmq.testing.at_least_once.block import AtLeastOnce
 from walrusmq.testing.crashes.crash_test import CrashTest
-from walrusmq.testing.crashes.options import Options, checked_command
+from walrusmq.testing.crashes.options import REGISTRY_VARIABLE, Options, checked_command, load_serializer
 from walrusmq.testing.errors import ProcessDied
 from walrusmq.testing.faults.planned_fault import Fault, Request
 from walrusmq.testing.hints import hint
@@ -228,7 +228,7 @@ class Controls(Waits):
         *,
         group: str | None,
         topic: str,
-        record: Callable[[int], bytes | str],
+        record: Callable[[int], object],
         results: Callable[[], Iterable[object]],
         key: Callable[[int], bytes | str | None] | None = None,
         headers: Callable[[int], HeadersLike] | None = None,
@@ -239,8 +239,14 @@ class Controls(Waits):
         stall_for: float = 12,
         grace: float = 30,
         timeout: float = 45,
+        stop_timeout: float = 10,
+        kills: int = 10,
+        seed: int | None = None,
+        schema: str | os.PathLike[str] | Mapping[str, Any] | type | None = None,
     ) -> None:
         """Start a service, keep it busy, kill it at the worst moments, and check that each input gets a result.
+
+        It also stops the service with SIGTERM and Ctrl-C, or on Windows only with Ctrl-C. Each kill is logged.
 
         Raises AssertionError if an input is lost, or if the service doesn't start, read, write or commit.
 
@@ -249,9 +255,9 @@ class Controls(Waits):
                 ``KAFKA_BOOTSTRAP_SERVERS``.
             group: The service's consumer group or share group, or None if it has none.
             topic: The topic that it reads. It must be empty, and is created if it doesn't exist.
-            record: Returns the value of input n, for n = 1, 2, 3 and so on.
+            record: Returns the value of input n, for n = 1, 2, 3 and so on. A dict is sent as JSON.
             results: Returns the n of each result that is stored so far, with repeats.
-            key: Returns the key of input n.
+            key: Returns the key of input n. It chooses the partition, as in Kafka's Java producer.
             headers: Returns the headers of input n.
             stall: Returns a context manager in which no result can be stored, such as a lock on a table. Output to
                 Kafka is stalled without it.
@@ -261,11 +267,17 @@ class Controls(Waits):
             stall_for: How many seconds a stall lasts. It must be longer than the service's commit interval.
             grace: How many seconds a result may come after the results of later inputs.
             timeout: How many seconds the service may take to begin reading, to store a result, or to commit.
+            stop_timeout: How many seconds it gets to exit after a signal, before it is killed.
+            kills: How many kills come at random moments. A fifth as many of each signal do.
+            seed: Repeats the random moments of the test whose message has named it.
+            schema: Encodes the values, as in `SchemaSerializer`. It is registered in this broker's registry, whose URL
+                the service finds in ``SCHEMA_REGISTRY_URL``.
         """
         options = Options(
             group=group,
             topic=topic,
             record=record,
+            serialize=None if schema is None else load_serializer(schema, self.schema_registry_url, topic),
             key=key,
             headers=headers,
             results=results,
@@ -274,8 +286,18 @@ class Controls(Waits):
             stall_s=stall_for,
             grace_s=grace,
             timeout_s=timeout,
+            stop_timeout_s=stop_timeout,
+            random_kills=kills,
+            seed=int.from_bytes(os.urandom(3)) if seed is None else seed,  # tests seed the module `random`
         )
-        service = checked_command(command, cwd=cwd, env=env, bootstrap_servers=self.bootstrap_servers)
+
+        registry_url = None
+        if schema is not None or REGISTRY_VARIABLE not in os.environ:  # the inputs may name another registry's schemas
+            with suppress(ImportError):  # without its extra, the broker has no registry
+                registry_url = self.schema_registry_url
+        service = checked_command(
+            command, cwd=cwd, env=env, bootstrap_servers=self.bootstrap_servers, registry_url=registry_url
+        )
 
         test = CrashTest(self._handle.call("supervisor", service, group=group, topic=topic), options)
         test.run()

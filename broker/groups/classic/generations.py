@@ -80,6 +80,11 @@ class Generations:
         """Whether the group has no members, and none is about to join."""
         return not self.members and not self._pending
 
+    @property
+    def pending_member_ids(self) -> list[str]:
+        """The ids that were handed out, and that nobody has joined with yet."""
+        return list(self._pending)
+
     def pop_effects(self) -> list[Effect]:
         """Return the effects since the last call, in order."""
         return self._answers.pop_effects()

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from walrusmq.runtime.system.process_tree import STOP_SIGNALS
 from walrusmq.testing import Broker
 
 
@@ -30,7 +31,7 @@ def verdict(command, *, new_broker=Broker, topic="orders", output="invoices", **
             values = whole_lines + [record.value for record in broker.records(output)]
             return [found[0] for value in values if (found := re.search(rb"\d+", value))]
 
-        defaults = {"group": "billing", "record": str, "results": results, "stall_for": 1}
+        defaults = {"group": "billing", "record": str, "results": results, "stall_for": 1, "kills": 1}
         try:
             broker.assert_survives_crashes(command, topic=topic, cwd=folder, **(defaults | arguments))
         except AssertionError as failure:
@@ -38,11 +39,12 @@ def verdict(command, *, new_broker=Broker, topic="orders", output="invoices", **
     return None
 
 
-def side_by_side(function, cases):
+def side_by_side(function, cases, signals=STOP_SIGNALS[:1]):
     """The function's result for each case. Crash tests mostly wait, so they run in threads.
 
-    Starting services takes most of their CPU time, so the kill at a commit isn't repeated here.
+    Starting services takes most of their CPU time, so the kill at a commit isn't repeated, and only one signal is sent.
     """
     with pytest.MonkeyPatch.context() as patch, ThreadPoolExecutor(len(cases)) as threads:
         patch.setattr("walrusmq.testing.crashes.crash_test.MORE_COMMIT_KILLS", 0)
+        patch.setattr("walrusmq.testing.crashes.crash_test.STOP_SIGNALS", signals)
         return dict(zip(cases, threads.map(function, cases), strict=True))

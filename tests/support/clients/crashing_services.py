@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import subprocess
 import sys
 import threading
@@ -83,6 +84,85 @@ def marks_as_seen_first():
         if not mark.exists():
             mark.touch()
             send(record)
+
+    commit_after(handle)
+
+
+def commits_in_finally():
+    """It is safe until a signal raises an exception in a batch."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    consumer = subscribed()
+    try:
+        while True:
+            if batch := consumer.consume(100, 0.1):
+                for record in batch:
+                    producer_for("invoices").produce("invoices", record.value())
+                    while producer_for("invoices").flush(0.05):
+                        pass
+                consumer.commit(asynchronous=False)
+    finally:
+        consumer.commit(asynchronous=False)
+
+
+def ignores_signals():
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, signal.SIG_IGN)
+    safe()
+
+
+def has_a_hidden_gap():
+    """Half of its time lies between a mark and the result, where no request shows it."""
+
+    def handle(record):
+        mark = Path(record.value().decode())
+        if not mark.exists():
+            time.sleep(0.02)
+            mark.touch()
+            time.sleep(0.02)
+            append(record.value())
+
+    commit_after(handle)
+
+
+def relies_on_key_order():
+    """It ignores an update that is older than its key's newest. The size of a key's file is its version."""
+
+    def handle(record):
+        file = Path(record.key().decode())
+        file.touch()
+        if int(record.value()) > file.stat().st_size:
+            send(record)
+            os.truncate(file, int(record.value()))
+
+    commit_after(handle)
+
+
+def in_two_groups():
+    """A second group, in a thread, reads the same topic. Each result needs both, and its session outlasts the test."""
+    has_read = threading.Event()
+
+    def audit():
+        for _ in records(subscribed({"group.id": "audit", "session.timeout.ms": 300_000})):
+            has_read.set()
+
+    threading.Thread(target=audit, daemon=True).start()
+    time.sleep(0.3)
+    commit_after(lambda record: has_read.wait() and send(record))
+
+
+def with_avro():
+    from confluent_kafka.schema_registry import SchemaRegistryClient
+    from confluent_kafka.schema_registry.avro import AvroDeserializer
+
+    decode = AvroDeserializer(SchemaRegistryClient({"url": os.environ["SCHEMA_REGISTRY_URL"]}))
+    for record in records(subscribed()):
+        sys.exit(f"got {decode(record.value(), None)}")
+
+
+def upserts():
+    def handle(record):
+        Path("new").write_bytes(record.value() + b"\n")
+        os.replace("new", "results.txt")
 
     commit_after(handle)
 

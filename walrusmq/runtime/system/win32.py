@@ -35,6 +35,14 @@ if sys.platform == "win32":  # elsewhere this module is empty
     #: From winnt.h: JOBOBJECT_EXTENDED_LIMIT_INFORMATION's class, and a value with JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE.
     JOB_LIMITS = 9
     KILL_ON_JOB_CLOSE = struct.pack("2qI2NIN2I6Q4N", 0, 0, 0x2000, *[0] * 16)
+    PRESS_CTRL_C = """
+import ctypes, sys
+kernel = ctypes.WinDLL("kernel32", use_last_error=True)
+kernel.FreeConsole()
+is_ready = kernel.AttachConsole(int(sys.argv[1])) and kernel.SetConsoleCtrlHandler(None, True)
+if not (is_ready and kernel.GenerateConsoleCtrlEvent(0, 0)):
+    sys.exit(ctypes.FormatError(ctypes.get_last_error()))
+"""
     _winsock = ctypes.WinDLL("ws2_32")
     _kernel = ctypes.WinDLL("kernel32", use_last_error=True)
     _kernel.CreateFileW.restype = HANDLE
@@ -166,6 +174,22 @@ if sys.platform == "win32":  # elsewhere this module is empty
         """Kill the processes of a job, and close its handle."""
         _kernel.TerminateJobObject(HANDLE(job), 1)
         _winapi.CloseHandle(job)
+
+    def enable_ctrl_c() -> None:
+        """Stop ignoring Ctrl-C, because child processes inherit that (Microsoft, "SetConsoleCtrlHandler")."""
+        _kernel.SetConsoleCtrlHandler(None, False)
+
+    def press_ctrl_c(pid: int) -> None:
+        """Send Ctrl-C to all processes in another process's console. Raises OSError.
+
+        Only a process in that console can do so (Microsoft, "GenerateConsoleCtrlEvent"), so a helper joins it.
+        """
+        import subprocess
+
+        words = [sys.executable, "-I", "-c", PRESS_CTRL_C, str(pid)]
+        done = subprocess.run(words, input=b"", capture_output=True, creationflags=subprocess.CREATE_NO_WINDOW)
+        if done.returncode:
+            raise OSError(f"can't send Ctrl-C to process {pid}: {done.stderr.decode(errors='replace').strip()}")
 
     def enable_escape_sequences(console: int) -> bool:
         handle = HANDLE(msvcrt.get_osfhandle(console))

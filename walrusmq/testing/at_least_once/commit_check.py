@@ -20,7 +20,6 @@ from walrusmq.runtime.clock import perf_counter
 from walrusmq.testing.arguments import check_seconds
 from walrusmq.testing.at_least_once.fixes import (
     COMMIT_WHOLE_BATCHES,
-    PAGE,
     START_AT_EARLIEST,
     Fix,
     early_commit_fix,
@@ -350,7 +349,8 @@ class CommitCheck:
         )
 
     def _unchecked(self, what: str) -> str:
-        return f"nothing was checked: the service of the group {self._name!r} {what}. See {PAGE}#if-nothing-was-checked"
+        link = "docs/at-least-once.md#if-nothing-was-checked"
+        return f"nothing was checked: the service of the group {self._name!r} {what}. See {link}"
 
 
 def _either(topics: list[str], word: str = "or") -> str:

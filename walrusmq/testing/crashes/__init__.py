@@ -1,10 +1,11 @@
-"""``assert_survives_crashes``: kills a busy service again and again, and looks for inputs without a result.
+"""``assert_survives_crashes``: ends a busy service again and again, and looks for inputs without a result.
 
 In the test's process, which has the test's functions:
 
 - ``crash_test`` has the sequence of kills. Begin there.
 - ``inputs`` knows which inputs have results, and how many more keep the service busy.
-- ``options`` checks the arguments, and ``failures`` words the verdicts.
+- ``schedule`` chooses the random moments.
+- ``options`` checks the arguments, ``failures`` words the verdicts, and ``progress`` logs the steps.
 
 In the brokers' process, where a request's handler can kill without delay:
 

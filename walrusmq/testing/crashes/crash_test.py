@@ -9,15 +9,18 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from random import Random
+from signal import Signals
 
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.system.process_tree import STOP_SIGNALS
 from walrusmq.testing.crashes import failures
 from walrusmq.testing.crashes.failures import Failure, Kill, NoVerdict, listed
-from walrusmq.testing.crashes.inputs import BATCH_RECORDS, Inputs, whole_batches
+from walrusmq.testing.crashes.inputs import BATCH_RECORDS, MIN_BACKLOG, Inputs, whole_batches
 from walrusmq.testing.crashes.options import Options, input_number
-from walrusmq.testing.crashes.status import Moment, Status
-from walrusmq.testing.errors import Unreachable
+from walrusmq.testing.crashes.progress import report_pass, report_step
+from walrusmq.testing.crashes.schedule import Schedule, find_delay_s
+from walrusmq.testing.crashes.status import SIGNAL_NAMES, Moment, Status
+from walrusmq.testing.errors import Unreachable, shown
 from walrusmq.testing.process.handles import Handle
 from walrusmq.testing.process.unpatched import running_library, sleep
 
@@ -28,7 +31,18 @@ GRACE_POLLS = 30
 """How often the results are read during the grace period."""
 FIRST_RUN_S = 1.0
 """How long the first run reads, unless it has a result or commits before."""
-MAX_RANDOM_S = 0.3
+QUIET_S = 0.03
+"""The test leaves the broker alone for this long before a random kill, so that it doesn't bias the moment."""
+MAX_BURST = 1024
+"""The most inputs that a fast service gets on top before a random kill, so that the kill finds it busy."""
+RANDOM_KILLS_PER_SIGNAL = 5
+"""For this many random kills, each signal comes once at a random moment."""
+SIGNAL_STALL_S = 1.0
+"""How long output stays stalled after a signal. A service that doesn't wait for it commits in this time."""
+OTHER_GROUP_S = 15.0
+"""Once another group reads the topic, the service has this long to start the one that the test has named."""
+PATIENCE_S = 3.0
+"""After this long, the log says which results are late, and a result that has vanished counts as replaced."""
 MORE_COMMIT_KILLS = 4
 """One kill at a commit finds most mistakes. But threads that finish out of order can be lucky."""
 COMMIT_TIMER_S = 1.0
@@ -52,24 +66,29 @@ class CrashTest:
         self._results_error: Exception | None = None
         """The error of the latest call of ``results``."""
         self._resumes_without_commits = False
-        self._read_partitions: set[int] = set()
+        self._schedule = Schedule(options.seed)
+        self._burst = 0
+        self._began_s = perf_counter()
         self._status: Status
 
     def run(self) -> None:
         """Carry out all kills. Raises AssertionError."""
         try:
-            partition_count = self._supervisor.call("open")
+            self._inputs.unread_partitions = set(range(self._supervisor.call("open")))
             self._read_results()
             self._crash_at_each_moment()
         except Failure as failure:
             self._supervisor.call("kill")  # this waits for the rest of the output
-            message = failures.with_output(failure, self._supervisor.call("output"))
+            message = failures.describe_failure(failure, self._options.seed, self._supervisor.call("output"))
             raise AssertionError(message) from self._results_error
         finally:
             self._supervisor.clean_up("close")
 
-        if unread := sorted(set(range(partition_count)) - self._read_partitions):
+        if unread := sorted(self._inputs.unread_partitions):
             self.warnings.append(f"the service doesn't read the partitions {unread} of {self._options.topic!r}")
+
+        input_count = len(self._inputs.result_counts)
+        report_pass(failures.describe_pass(self._kills, input_count, len(self._inputs.repeated()), self._options.seed))
 
     def _crash_at_each_moment(self) -> None:
         # The kills that find the most come first, because a loss costs a whole grace period on top.
@@ -79,6 +98,10 @@ class CrashTest:
         output_topics = sorted(self._status.behaviour.output_topics)
         self._crash_in_stalls(output_topics)
         has_stalled = bool(output_topics) or self._options.stall is not None
+        self._inputs.fit_backlog()
+
+        for signal in STOP_SIGNALS:
+            self._stop_at_each_moment(signal, has_kafka_output=bool(output_topics))
 
         for _ in range(MORE_COMMIT_KILLS):
             waited_s = self._crash_at_commit()
@@ -87,7 +110,8 @@ class CrashTest:
 
         for topic in output_topics[:MAX_OUTPUT_TOPICS]:
             self._crash_at_produce(topic)
-        self._crash_at_random()
+        for share in self._schedule.draw_shares(self._options.random_kills):
+            self._crash_at_random(share)
 
     def _crash_before_first_commit(self) -> None:
         self._start(kill_moment=Moment.BEFORE_COMMIT)
@@ -101,7 +125,7 @@ class CrashTest:
         """Returns how many seconds it has waited for the commit."""
         has_waited_in_vain = any(kill.moment is Moment.RANDOM for kill in self._kills)
         if self._keeps_own_offsets() and has_waited_in_vain:
-            self._crash_at_random()
+            self._crash_at_random(*self._schedule.draw_shares(1))
             return 0.0
 
         # A service with offsets of its own gets the time to save them once.
@@ -169,24 +193,105 @@ class CrashTest:
         while perf_counter() < ends_s and self._supervisor.call("status").exit_status is None:
             sleep(POLL_S)
 
-    def _crash_at_random(self) -> None:
-        random = Random()
-        self._feed_until(lambda: False, random.uniform(0, MAX_RANDOM_S))
+    def _crash_at_random(self, share: float) -> None:
+        """A kill that finds the service idle proves little, so it is repeated with more inputs."""
+        while True:
+            self._wait_for_moment(share)
+            self._supervisor.call("kill")
+            self._read_results()
+            was_busy = self._inputs.count_backlog() > 0
+            self._kill_and_recover(Moment.RANDOM)
 
-        self._send(BATCH_RECORDS)
-        sleep(random.uniform(0, POLL_S))
-        self._kill_and_recover(Moment.RANDOM)
+            if was_busy or self._burst >= MAX_BURST:
+                return
+            self._burst = max(MIN_BACKLOG, 4 * self._burst)
 
-    def _kill_and_recover(self, moment: Moment) -> None:
-        """Kill the service unless a request has done that, start it again, and judge the results."""
+    def _wait_for_moment(self, share: float) -> None:
+        """Keep the service busy up to this point of its cycle."""
+        ends_s = perf_counter() + QUIET_S + find_delay_s(share, self._inputs.result_pause_s)
+        self._feed_until(lambda: False, ends_s - perf_counter() - 2 * POLL_S - QUIET_S)
+
+        self._send(self._inputs.shortfall(perf_counter()) + self._burst)
+        sleep(max(QUIET_S, ends_s - perf_counter()))
+
+    def _stop_at_each_moment(self, signal: Signals, *, has_kafka_output: bool) -> None:
+        """Stop the service in the middle of its work, as a deploy does. That runs its cleanup, which no kill does."""
+        if self._options.stall is not None:
+            self._stop_in_own_stall(signal, self._options.stall)
+
+        # Each further stop of a service that doesn't exit would cost the whole time limit.
+        if has_kafka_output and not self._stop_in_kafka_stall(signal):
+            return
+
+        count = self._options.random_kills // RANDOM_KILLS_PER_SIGNAL
+        if not has_kafka_output:
+            count += 1  # no stop has let the service finish its cleanup yet
+        for share in self._schedule.draw_shares(count):
+            self._wait_for_moment(share)
+            self._send_signal(signal)
+            if not self._finish_stop(Moment.RANDOM, signal):
+                return
+
+    def _stop_in_own_stall(self, signal: Signals, stall: Callable[[], AbstractContextManager[object]]) -> None:
+        """The end of such a stall may fail what waits in it, so the service must be dead by then."""
+        with stall():
+            self._send(whole_batches(self._inputs.usual_backlog))
+            sleep(find_delay_s(1, self._inputs.result_pause_s))
+            self._send_signal(signal)
+            self._wait_for_exit(SIGNAL_STALL_S)
+            self._supervisor.call("kill")
+        self._kill_and_recover(Moment.STALLED, signal)
+
+    def _stop_in_kafka_stall(self, signal: Signals) -> bool:
+        """Returns whether the service has exited by itself."""
+        self._supervisor.call("stall", None, self._options.timeout_s)
+        limit_s = SIGNAL_STALL_S + find_delay_s(1, self._inputs.result_pause_s)
+        is_stalled = self._feed_until(lambda: self._status.is_output_held, limit_s)
+
+        # A service may commit first, and wait for its output afterwards. Its time could run out in between.
+        if is_stalled:
+            self._supervisor.call("kill_at", Moment.AT_COMMIT)
+        self._send_signal(signal)
+        self._wait_for_exit(SIGNAL_STALL_S)
+        self._supervisor.call("end_stall")
+        return self._finish_stop(Moment.STALLED if is_stalled else Moment.RANDOM, signal)
+
+    def _send_signal(self, signal: Signals) -> None:
+        try:
+            self._supervisor.call("send_signal", signal.value)
+        except OSError as error:
+            self.warnings.append(f"{SIGNAL_NAMES[signal]} didn't reach the service: {error}")
+
+    def _wait_for_exit(self, limit_s: float) -> bool:
+        ends_s = perf_counter() + limit_s
+        while not self._supervisor.call("status").has_ended:
+            if perf_counter() > ends_s:
+                return False
+            sleep(POLL_S)
+        return True
+
+    def _finish_stop(self, moment: Moment, signal: Signals) -> bool:
+        """Give the service its time to exit, and start it again. Returns whether it has exited by itself."""
+        limit_s = self._options.stop_timeout_s
+        has_exited = self._wait_for_exit(limit_s)
+        if not has_exited:
+            self._report(f"the service still runs {limit_s:g} s after {SIGNAL_NAMES[signal]}, so it is killed")
+
+        self._kill_and_recover(moment, signal)
+        return has_exited
+
+    def _kill_and_recover(self, moment: Moment, signal: Signals | None = None) -> None:
+        """Kill the service unless it is dead, start it again, and judge the results."""
         self._supervisor.call("kill")
         kill = Kill(
             number=len(self._kills) + 1,
             moment=moment,
+            signal=signal,
             committed_offsets=self._supervisor.call("committed_offsets"),
             stored_results=self._inputs.result_counts,
         )
         self._kills.append(kill)
+        self._report(f"kill {kill}, after {len(self._inputs.positions)} inputs")
 
         self._send(BATCH_RECORDS)  # input goes on while a service is down
         self._start()
@@ -220,7 +325,18 @@ class CrashTest:
             sleep(POLL_S)
             self._refresh_status()
 
+        self._wait_for_group()
         self._inputs.begin_run(perf_counter())
+
+    def _wait_for_group(self) -> None:
+        """A service may read the topic with several groups, and another may be the first to start."""
+        group = self._options.group
+        ends_s = perf_counter() + min(OTHER_GROUP_S, self._options.timeout_s)
+        while (groups := self._status.behaviour.groups) and group not in groups:
+            if perf_counter() > ends_s:
+                raise NoVerdict(f"the service reads as the group {min(groups)!r}, not {group!r}")
+            sleep(POLL_S)
+            self._refresh_status()
 
     def _wait_for_results(self, kill: Kill) -> None:
         """Wait until the inputs from before the restart have results. Each of those results renews the time limits."""
@@ -230,6 +346,7 @@ class CrashTest:
         arrived: set[int] = set()
         progress_s = perf_counter()
         pause_s = POLL_S
+        has_reported = False
 
         while True:
             now_s = perf_counter()  # before the results are read, which may take long
@@ -243,6 +360,10 @@ class CrashTest:
                 arrived |= newly_arrived
                 progress_s = perf_counter()
 
+            if not has_reported and (late := inputs.overtaken_by(now_s - PATIENCE_S)):
+                has_reported = True
+                self._report_late(late)
+
             limit_s = options.timeout_s
             if missing and missing <= inputs.overtaken_by(now_s):
                 limit_s += options.grace_s
@@ -253,11 +374,16 @@ class CrashTest:
             if now_s > progress_s + limit_s:
                 raise self._timed_out(f"stored no result for {listed(missing or inputs.missing)}")
 
+    def _report_late(self, late: set[int]) -> None:
+        text = f"later inputs have results, but not {listed(late)}. Waiting for up to {self._options.grace_s:g} s"
+        if max(late) >= self._inputs.first_of_run:
+            text += ". No kill has caused this: if the service filters its inputs, send only those that get results"
+        self._report(text)
+
     def _has_new_results(self) -> bool:
         """Whether this run has got beyond the records that it may repeat."""
-        if self._options.allows_duplicates:
-            return bool(self._inputs.newest_results)
-        return self._inputs.newest_results.keys() >= self._status.start_offsets.keys()
+        newest = self._inputs.newest_results
+        return bool(newest) and (self._options.allows_duplicates or newest.keys() >= self._inputs.partitions_of_run())
 
     def _fail_if_lost(self, missing: set[int], kill: Kill, now_s: float) -> None:
         """Raise if the service has left all these inputs behind, a whole grace period ago."""
@@ -312,22 +438,26 @@ class CrashTest:
             raise NoVerdict(f"results() names {listed(unsent)}, which this test hasn't sent")
         self._inputs.update(result_counts, perf_counter())
 
+        if replaced := self._inputs.vanished_by(perf_counter() - min(PATIENCE_S, self._options.grace_s)):
+            advice = "If results replace each other, as in an upsert, give each input an id of its own"
+            raise NoVerdict(f"without a crash, the result of {listed(replaced)} has disappeared. {advice}")
+
     def _refresh_status(self) -> None:
         self._status = self._supervisor.call("status")
-        self._read_partitions.update(self._status.start_offsets)
+        self._inputs.unread_partitions -= self._status.start_offsets.keys()
         if self._status.exit_status is not None and not self._status.is_killed:
             raise NoVerdict(f"the service has exited with status {self._status.exit_status}{self._after_kill()}")
 
-        behaviour = self._status.behaviour
-        if behaviour.has_survived:
+        if self._status.behaviour.has_survived:
             raise NoVerdict("the service has survived its kill, as a container or a daemon does")
-        if behaviour.groups and self._options.group not in behaviour.groups:
-            raise NoVerdict(f"the service reads as the group {min(behaviour.groups)!r}, not {self._options.group!r}")
+
+    def _report(self, text: str) -> None:
+        report_step(f"{perf_counter() - self._began_s:.1f} s: {text}")
 
     def _timed_out(self, what: str) -> NoVerdict:
         reason = f"the service {what} within {self._options.timeout_s:g} s{self._after_kill()}"
         if self._results_error is not None:
-            reason += f". results() raises {self._results_error!r}"
+            reason += f". results() raises {shown(self._results_error)}"
         if running_library() is not None:
             reason += ". This call blocked the event loop: if the service needs that, use asyncio.to_thread"
         return NoVerdict(reason)

@@ -1,16 +1,24 @@
-"""The words of a crash test's failures."""
+"""The words of a crash test's verdicts."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from signal import Signals
 from typing import NamedTuple
 
-from walrusmq.testing.at_least_once.fixes import PAGE, START_AT_EARLIEST, Fix, early_commit_fix
-from walrusmq.testing.crashes.status import Moment, Position, Status
+from walrusmq.testing.at_least_once.fixes import START_AT_EARLIEST, Fix, early_commit_fix
+from walrusmq.testing.crashes.status import SIGNAL_NAMES, Moment, Position, Status
 
 SHOWN_INPUTS = 10
 SHOWN_LINES = 20
-REPEATS_FIX = Fix("store each result under a unique key, or use a transaction", "check-for-duplicates")
+DUPLICATES_LINK = "docs/at-least-once.md#check-for-duplicates"
+RULES_LINK = "docs/at-least-once.md#fix-your-service"
+REPEATS_FIX = Fix("store each result under a unique key, or use a transaction", DUPLICATES_LINK)
+SHUTDOWN_FIX = Fix(
+    "don't commit unfinished records while shutting down, as in `finally`, or in close() with automatic commits",
+    "docs/at-least-once.md#shut-down-safely",
+)
 
 
 class Kill(NamedTuple):
@@ -18,12 +26,16 @@ class Kill(NamedTuple):
 
     number: int
     moment: Moment
+    signal: Signals | None
+    """What has asked the service to stop before the kill."""
     committed_offsets: Mapping[int, int]
     stored_results: Collection[int]
     """The inputs that were known to have results."""
 
     def __str__(self) -> str:
-        return f"number {self.number}, {self.moment.value}"
+        if self.signal is None:
+            return f"number {self.number}, {self.moment.value}"
+        return f"number {self.number}, with {SIGNAL_NAMES[self.signal]} {self.moment.value}"
 
 
 class Failure(Exception):
@@ -34,7 +46,20 @@ class NoVerdict(Failure):
     """The test couldn't be carried out."""
 
     def __init__(self, reason: str) -> None:
-        super().__init__(f"the crash test has no verdict: {reason}. See {PAGE}#if-there-is-no-verdict")
+        link = "docs/at-least-once.md#if-the-test-is-inconclusive"
+        super().__init__(f"the crash test has no verdict: {reason}. See {link}")
+
+
+def describe_pass(kills: Sequence[Kill], input_count: int, repeated_count: int, seed: int) -> str:
+    """What a test that has passed has tried."""
+    moments = Counter(kill.moment for kill in kills if kill.signal is None)
+    signals = Counter(kill.signal for kill in kills if kill.signal is not None)
+    tried = [f"{count} {moment.value}" for moment, count in moments.items()]
+    tried += [f"{count} with {SIGNAL_NAMES[signal]}" for signal, count in signals.items()]
+    return (
+        f"no input was lost in {len(kills)} kills: {', '.join(tried)}. "
+        f"{input_count} inputs got results, {repeated_count} of them more than one (seed={seed})"
+    )
 
 
 def loss(lost: Mapping[int, Position], kill: Kill, status: Status, grace_s: float) -> Failure:
@@ -60,12 +85,13 @@ def repeats(repeated: Collection[int], kill: Kill) -> Failure:
     )
 
 
-def with_output(failure: Failure, output: str) -> str:
-    """A failure's text, and the end of the service's output."""
+def describe_failure(failure: Failure, seed: int, output: str) -> str:
+    """A failure's text, its seed, and the end of the service's output."""
+    text = f"{failure}\nTo repeat this schedule of kills, pass seed={seed}."
     lines = output.splitlines()[-SHOWN_LINES:]
     if not lines:
-        return f"{failure}\nThe service has printed nothing."
-    return "\n  ".join([f"{failure}\nThe end of the service's output:", *lines])
+        return f"{text}\nThe service has printed nothing."
+    return "\n  ".join([f"{text}\nThe end of the service's output:", *lines])
 
 
 def listed(numbers: Collection[int]) -> str:
@@ -84,11 +110,14 @@ def _diagnose(number: int, position: Position, kill: Kill, status: Status) -> tu
 
     if number in kill.stored_results:
         advice = "keep the results across a restart, and let results() return all of them each time"
-        return f"{name} had a result, which has disappeared", Fix(advice, "fix-your-service")
+        return f"{name} had a result, which has disappeared", Fix(advice, RULES_LINK)
 
     # A share group's start offset doesn't show the records that were accepted out of order.
-    was_accepted = behaviour.is_share_group and kill.moment is Moment.AT_COMMIT
+    was_accepted = behaviour.is_share_group and (kill.moment is Moment.AT_COMMIT or kill.signal is not None)
     if was_accepted or offset < kill.committed_offsets.get(partition, 0):
+        if kill.signal is not None:
+            return f"{name} was committed, but the service stopped before its result was stored", SHUTDOWN_FIX
+
         fix = early_commit_fix(
             behaviour.library,
             is_share_group=behaviour.is_share_group,
@@ -99,10 +128,10 @@ def _diagnose(number: int, position: Position, kill: Kill, status: Status) -> tu
     start_offset = status.start_offsets.get(partition, 0)
     if start_offset <= offset:
         advice = "mark a record as seen only after its result is stored, or in the same transaction"
-        return f"the service got {name} after the restart, and skipped it", Fix(advice, "check-for-duplicates")
+        return f"the service got {name} after the restart, and skipped it", Fix(advice, DUPLICATES_LINK)
 
     cause = f"{name} wasn't committed, but the service started again at offset {start_offset}"
     if behaviour.groups and partition not in kill.committed_offsets:
         return cause, START_AT_EARLIEST
     advice = "start at a saved offset or at the beginning, and save an offset only with its result or after it"
-    return cause, Fix(advice, "fix-your-service")
+    return cause, Fix(advice, RULES_LINK)

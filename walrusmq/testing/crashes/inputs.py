@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Iterable, Sequence
+from statistics import median
 
 from walrusmq.testing.crashes.status import Position
 
 BATCH_RECORDS = 4
-"""Inputs go to a partition in batches of this size, because a poll of a single record hides many mistakes."""
+"""Inputs without keys go to a partition in batches of this size, because a poll of one record hides mistakes."""
 MIN_BACKLOG = 16
-"""A slow service has to work off this many inputs after each kill."""
+"""A service has to work off this many inputs after each kill, until it has turned out to be slow."""
 MAX_BACKLOG = 5000
 MAX_BUSY_BACKLOG = 100
 """The most that a fast service gets on top. Each look at the results reads all of them, so they must stay few."""
@@ -31,20 +32,41 @@ class Inputs:
         self.positions: dict[int, Position] = {}
         self.result_counts: Counter[int] = Counter()
         self.missing: set[int] = set()
-        """The inputs without a result."""
+        """The inputs without a result, in the partitions that the service reads."""
+        self.unread_partitions: set[int] = set()
+        """A key may belong to a partition that the service has never fetched."""
         self.first_of_run = 1
         """The first input after the last restart."""
         self.newest_results: dict[int, int] = {}
         """For each partition, the highest input since the restart that has a result."""
-        self.usual_backlog = MIN_BACKLOG
-        """A backlog that is enough to make the service write. It grows to the size of the largest bulk write."""
 
+        self._min_backlog = MIN_BACKLOG
+        self._largest_bulk = 0
+        self._most_recent_results = 0
+        """The most results that have come within `BUSY_S`."""
         self._overtaken_at_s: dict[int, float] = {}
+        self._vanished_at_s: dict[int, float] = {}
         self._recent_results_s: deque[float] = deque(maxlen=MAX_BUSY_BACKLOG)
         self._last_result_s = 0.0
+        self._longest_pauses_s = [0.0]
+        """For each run, the longest time without a new result."""
+
+    @property
+    def usual_backlog(self) -> int:
+        """A backlog that is enough to make the service write. It grows to the size of the largest bulk write."""
+        return max(self._min_backlog, self._largest_bulk)
+
+    @property
+    def result_pause_s(self) -> float:
+        """How long the service usually goes without a new result."""
+        return median([pause_s for pause_s in self._longest_pauses_s if pause_s] or [0.0])
+
+    def fit_backlog(self) -> None:
+        """From now on, give a slow service no more than keeps it busy, because each kill costs it a whole backlog."""
+        self._min_backlog = max(BATCH_RECORDS, min(self._most_recent_results, MIN_BACKLOG))
 
     def plan(self, count: int, partitions: Sequence[int]) -> dict[int, int]:
-        """The numbers of the next inputs, each with its partition."""
+        """The numbers of the next inputs, each with the partition that it goes to if it has no key."""
         sent = len(self.positions)
         return {index + 1: partitions[index // BATCH_RECORDS % len(partitions)] for index in range(sent, sent + count)}
 
@@ -52,20 +74,28 @@ class Inputs:
         """Note where the next inputs were stored."""
         for number, position in enumerate(positions, len(self.positions) + 1):
             self.positions[number] = position
-            self.missing.add(number)
+            if position.partition not in self.unread_partitions:
+                self.missing.add(number)
 
     def begin_run(self, now_s: float) -> None:
         """Note that a new run of the service has begun to read."""
         self.first_of_run = len(self.positions) + 1
         self.newest_results.clear()
         self._overtaken_at_s.clear()
+        self._vanished_at_s.clear()
+        self._longest_pauses_s.append(0.0)
         self._last_result_s = now_s
 
     def update(self, result_counts: Counter[int], now_s: float) -> None:
         """Replace the results. One that has disappeared is missing again."""
         found = self.missing & result_counts.keys()
+        self._note_vanished(result_counts, now_s)
         self.result_counts = result_counts
-        self.missing = self.positions.keys() - result_counts.keys()
+        self.missing = {
+            number
+            for number in self.positions.keys() - result_counts.keys()
+            if self.positions[number].partition not in self.unread_partitions
+        }
 
         found_in_run = [number for number in found if number >= self.first_of_run]
         for number in found_in_run:
@@ -79,10 +109,36 @@ class Inputs:
         }
 
         if found:
-            if now_s > self._last_result_s + BURST_GAP_S:
-                self.usual_backlog = max(self.usual_backlog, len(found_in_run))
-            self._recent_results_s.extend([now_s] * len(found))
+            pause_s = now_s - self._last_result_s
+            if pause_s > BURST_GAP_S:
+                self._largest_bulk = max(self._largest_bulk, len(found_in_run))
+            self._longest_pauses_s[-1] = max(self._longest_pauses_s[-1], pause_s)
             self._last_result_s = now_s
+
+            self._recent_results_s.extend([now_s] * len(found))
+            self._most_recent_results = max(self._most_recent_results, self._count_recent_results(now_s))
+
+    def _note_vanished(self, result_counts: Counter[int], now_s: float) -> None:
+        if self.newest_results:  # until this run has a result, the restart may be the cause
+            self._vanished_at_s |= dict.fromkeys(self.result_counts.keys() - result_counts.keys(), now_s)
+        for number in self._vanished_at_s.keys() & result_counts.keys():
+            del self._vanished_at_s[number]
+
+    def _count_recent_results(self, now_s: float) -> int:
+        return sum(at_s > now_s - BUSY_S for at_s in self._recent_results_s)
+
+    def vanished_by(self, time_s: float) -> set[int]:
+        """The inputs whose results have been gone since that time, although the service was running."""
+        return {number for number, at_s in self._vanished_at_s.items() if at_s <= time_s}
+
+    def partitions_of_run(self) -> set[int]:
+        """The partitions that the service reads, and that have got inputs since the last restart."""
+        numbers = range(self.first_of_run, len(self.positions) + 1)
+        return {self.positions[number].partition for number in numbers} - self.unread_partitions
+
+    def count_backlog(self) -> int:
+        """How many inputs since the last restart the service hasn't reached yet."""
+        return sum(number >= self.first_of_run for number in self.missing - self._overtaken_at_s.keys())
 
     def missing_from_earlier_runs(self) -> set[int]:
         """The inputs without a result that were sent before the last restart."""
@@ -98,14 +154,12 @@ class Inputs:
 
     def shortfall(self, now_s: float) -> int:
         """How many inputs to send now, to keep the service busy."""
-        recent_results = sum(at_s > now_s - BUSY_S for at_s in self._recent_results_s)
-
         # A silent service may be waiting for a full batch, or just be slow. So its backlog grows slowly at first.
         silent_s = now_s - self._last_result_s
-        wanted = max(self.usual_backlog, MIN_BACKLOG + recent_results + int(2 * silent_s**2))
+        busy_backlog = self._min_backlog + self._count_recent_results(now_s) + int(2 * silent_s**2)
 
-        backlog = sum(number >= self.first_of_run for number in self.missing - self._overtaken_at_s.keys())
-        return whole_batches(min(wanted, MAX_BACKLOG) - backlog)
+        wanted = min(max(self.usual_backlog, busy_backlog), MAX_BACKLOG)
+        return whole_batches(wanted - self.count_backlog())
 
 
 def whole_batches(count: int) -> int:

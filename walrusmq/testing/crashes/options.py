@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import json
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, suppress
@@ -14,8 +15,11 @@ from walrusmq.runtime.address import BOOTSTRAP_VARIABLES
 from walrusmq.runtime.system.piped_process import working_folder
 from walrusmq.testing.arguments import check_seconds
 from walrusmq.testing.crashes.status import Command
+from walrusmq.testing.errors import shown
 
 __tracebackhide__ = True
+
+REGISTRY_VARIABLE = "SCHEMA_REGISTRY_URL"
 
 PathLike = str | os.PathLike[str]
 
@@ -26,7 +30,9 @@ class Options:
 
     group: str | None
     topic: str
-    record: Callable[[int], bytes | str]
+    record: Callable[[int], object]
+    serialize: Callable[[object], bytes] | None
+    """Encodes a value with the test's schema."""
     key: Callable[[int], bytes | str | None] | None
     headers: Callable[[int], HeadersLike] | None
     results: Callable[[], Iterable[object]]
@@ -35,6 +41,9 @@ class Options:
     stall_s: float
     grace_s: float
     timeout_s: float
+    stop_timeout_s: float
+    random_kills: int
+    seed: int
 
     def __post_init__(self) -> None:
         if not isinstance(self.group, str | None):
@@ -54,32 +63,66 @@ class Options:
         check_seconds("stall_for", self.stall_s)
         check_seconds("grace", self.grace_s)
         check_seconds("timeout", self.timeout_s)
+        check_seconds("stop_timeout", self.stop_timeout_s)
+
+        if type(self.random_kills) is not int or self.random_kills < 1:
+            raise ValueError(f"kills must be a whole number from 1, not {shown(self.random_kills)}")
+        if type(self.seed) is not int:
+            raise TypeError(f"seed must be a whole number, not {shown(self.seed)}")
 
     def read_results(self) -> list[object]:
         """Call ``results``, which may raise anything."""
         results = self.results()
         if results is None or isinstance(results, str | bytes | int):
-            raise TypeError(f"results must return a list of numbers, not {results!r:.80}")
+            raise TypeError(f"results must return a list of numbers, not {shown(results)}")
         if not self.allows_duplicates and isinstance(results, Set | Mapping):
             raise TypeError("results must return a list with duplicates=False, because a set or a dict hides them")
         return list(results)
 
     def build_input(self, number: int, partition: int) -> dict[str, Any]:
-        """The producer's arguments for an input."""
-        value = self.record(number)
-        if not isinstance(value, bytes | bytearray | str):
-            raise TypeError(f"record must return bytes or text, as json.dumps does, not {value!r}")
-
+        """The producer's arguments for an input. It goes to ``partition`` unless it has a key, which then chooses."""
+        key = self.key(number) if self.key else None
         return {
-            "value": value,
-            "key": self.key(number) if self.key else None,
+            "value": self._encode_value(self.record(number)),
+            "key": key,
             "headers": encode_headers(self.headers(number)) if self.headers else None,
-            "partition": partition,
+            "partition": partition if key is None else None,
         }
+
+    def _encode_value(self, value: object) -> bytes | bytearray | str:
+        if self.serialize is not None:
+            return self.serialize(value)
+        if isinstance(value, bytes | bytearray | str):
+            return value
+        if not isinstance(value, dict | list):
+            raise TypeError(f"record must return bytes, text or a dict, unless you pass schema, not {shown(value)}")
+
+        try:
+            return json.dumps(value)
+        except TypeError as error:
+            raise TypeError(f"record must return a dict that fits JSON, unless you pass schema: {error}") from None
+
+
+def load_serializer(schema: Any, registry_url: str, topic: str) -> Callable[[object], bytes]:
+    """Register a topic's schema, and return the function that encodes its values."""
+    import asyncio
+    from concurrent.futures import ThreadPoolExecutor
+
+    from walrusmq.client import SchemaSerializer
+
+    serializer = SchemaSerializer(registry_url, schema)
+    with ThreadPoolExecutor(1) as thread:  # this one may run an event loop
+        thread.submit(asyncio.run, serializer.load(topic)).result()
+    return lambda value: serializer(value, topic)
 
 
 def checked_command(
-    command: Sequence[PathLike], *, cwd: PathLike | None, env: Mapping[str, str] | None, bootstrap_servers: str
+    command: Sequence[PathLike],
+    *,
+    cwd: PathLike | None,
+    env: Mapping[str, str] | None,
+    bootstrap_servers: str,
+    registry_url: str | None,
 ) -> Command:
     """How the brokers' process, which has another folder and environment, starts the service."""
     if isinstance(command, str | bytes | os.PathLike) or not command:
@@ -88,6 +131,8 @@ def checked_command(
 
     environment = dict(os.environ)
     environment.update(dict.fromkeys(BOOTSTRAP_VARIABLES, bootstrap_servers))
+    if registry_url is not None:
+        environment[REGISTRY_VARIABLE] = registry_url
     if os.path.basename(words[0]).startswith("python"):
         environment["PYTHONUNBUFFERED"] = "1"  # or a kill would discard what it has printed
 
@@ -105,11 +150,11 @@ def input_number(result: Any) -> int:
     """The input that a result names. Raises TypeError."""
     with suppress(TypeError, ValueError):
         return int(result)
-    raise TypeError(f"results must return the number n of each result's input, but one item is {result!r}")
+    raise TypeError(f"results must return the number n of each result's input, but one item is {shown(result)}")
 
 
 def _check_function(name: str, function: object) -> None:
     # What a @contextmanager function returns is callable too.
     is_function = callable(function) and not isinstance(function, AbstractContextManager)
     if not is_function or inspect.iscoroutinefunction(function):
-        raise TypeError(f"{name} must be a plain function, such as a lambda, not {function!r}")
+        raise TypeError(f"{name} must be a plain function, such as a lambda, not {shown(function)}")

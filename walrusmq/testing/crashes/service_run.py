@@ -8,6 +8,7 @@ from typing import Any
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.runtime.system.process_tree import ProcessTree
 from walrusmq.testing.at_least_once.commits import Commits
@@ -16,6 +17,8 @@ from walrusmq.testing.at_least_once.held_output import HeldOutput
 from walrusmq.testing.crashes.status import Behaviour, Moment
 from walrusmq.testing.faults.aims import api_name, fetch_offsets, groups_of, partitions_of
 from walrusmq.testing.faults.injection import Handler
+
+MEMBERS_REQUESTS = {"JoinGroup", "SyncGroup", "Heartbeat", "ConsumerGroupHeartbeat", "ShareGroupHeartbeat"}
 
 
 class ServiceRun:
@@ -26,6 +29,9 @@ class ServiceRun:
     ) -> None:
         self.processes = processes
         self.is_killed = False
+        self.is_signalled = False
+        self.memberships: set[tuple[Connection, str]] = set()
+        """The connections of groups' members, each with its group. Some may be the test's own consumers."""
         self.start_offsets: dict[int, int] = {}
         self.held_output: HeldOutput | None = None
         self.kill_moment: Moment | None = None
@@ -69,6 +75,9 @@ class ServiceRun:
 
     def _serve_or_drop(self, serve: Handler, request: Any, context: Context) -> Any:
         with self._lock:
+            if api_name(request) in MEMBERS_REQUESTS:
+                self.memberships.add((context.connection, request.group_id))
+
             if self.is_killed:
                 is_dropped = self._may_be_left_over(request)
             else:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import Enum
+from signal import Signals
 from typing import NamedTuple
 
 
@@ -15,6 +16,10 @@ class Moment(Enum):
     AT_PRODUCE = "at a Produce request"
     STALLED = "while its output was stalled"
     RANDOM = "at a random moment"
+
+
+SIGNAL_NAMES = {Signals.SIGTERM: "SIGTERM", Signals.SIGINT: "Ctrl-C"}
+"""The signals that ask a service to stop, in the words of a message."""
 
 
 class Command(NamedTuple):
@@ -53,6 +58,10 @@ class Status(NamedTuple):
 
     is_killed: bool
     exit_status: int | None
+    has_ended: bool
+    """Whether the command's child processes have gone too, as far as that can be seen."""
+    is_output_held: bool
+    """Whether a stall has caught some of its output."""
     start_offsets: dict[int, int]
     """The partitions that it reads, and where it began. A share group's member doesn't say, and has 0."""
     behaviour: Behaviour

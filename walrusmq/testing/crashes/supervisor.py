@@ -6,13 +6,16 @@ import copy
 import os
 import shutil
 import threading
+import time
 from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from signal import Signals
 from typing import IO, TYPE_CHECKING, Any
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.connection import Connection
+from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.guarded_command import guarding
 from walrusmq.runtime.system import system
 from walrusmq.runtime.system.process_tree import ProcessTree
@@ -20,7 +23,7 @@ from walrusmq.testing.at_least_once.held_output import HeldOutput
 from walrusmq.testing.crashes.service_run import ServiceRun
 from walrusmq.testing.crashes.status import Behaviour, Command, Moment, Position, Status
 from walrusmq.testing.faults.injection import Handler
-from walrusmq.testing.results import Member
+from walrusmq.testing.polling import POLL_S
 from walrusmq.testing.state.contents import OWN_CLIENT_ID
 from walrusmq.testing.state.readers import Watchable
 
@@ -35,14 +38,16 @@ EXIT_S = 30.0
 """How long a killed process may take to disappear."""
 OUTPUT_END_S = 2.0
 """How long to wait for the end of the output after that. A process that has escaped the kill keeps the pipe open."""
+DISCONNECT_S = 1.0
+"""How long the nodes may take to notice a dead process's connections. One that stays open isn't the service's."""
 
 
 class Supervisable(Watchable):
     """What a `Supervisor` needs from a broker or a cluster."""
 
     @abstractmethod
-    def expire_session(self, member: Member) -> None:
-        """Remove a member from its group. Raises LookupError."""
+    def _empty_group(self, group: str) -> None:
+        """Remove all members of a group, even those that are still joining. Raises LookupError."""
 
     @abstractmethod
     def expire_locks(self, group: str) -> int:
@@ -66,6 +71,8 @@ class Supervisor:
         self._run: ServiceRun | None = None
         self._runs_by_connection: dict[Connection, ServiceRun] = {}
         self._killed_member_ids: set[str] = set()
+        self._own_groups: set[str] = set() if group is None else {group}
+        """All groups that the service has joined, whatever they read."""
         self._lock = threading.RLock()
         """Guards what the nodes' threads use. Its holder must not wait for a node."""
 
@@ -135,6 +142,19 @@ class Supervisor:
         self._run.held_output = HeldOutput([self._topic], topics, seconds)
         self._run.held_output.has_input = True
 
+    def end_stall(self) -> None:
+        """Let the output through, and take `kill_at` back."""
+        assert self._run is not None
+        assert self._run.held_output is not None
+        self._run.kill_moment = None
+        self._run.held_output.release()
+
+    def send_signal(self, number: int) -> None:
+        """Ask the service to stop. Raises OSError."""
+        assert self._run is not None
+        self._run.is_signalled = True
+        self._run.processes.send_signal(Signals(number))
+
     def kill(self) -> None:
         """Kill the service unless it is dead, and do at once what the broker's timeouts would do within a minute."""
         if self._run is None:
@@ -146,6 +166,7 @@ class Supervisor:
         self._guard(0)
         self._run.end_offsets = dict(self._sent_until)
 
+        self._find_own_groups(self._run)
         self._expire_sessions()
         self._abort_transactions()
 
@@ -173,6 +194,8 @@ class Supervisor:
             status = Status(
                 is_killed=self._run.is_killed,
                 exit_status=self._run.processes.root.poll(),
+                has_ended=self._has_ended(self._run),
+                is_output_held=self._run.held_output is not None and bool(self._run.held_output.first),
                 start_offsets=dict(self._run.start_offsets),
                 behaviour=copy.deepcopy(self._behaviour),
             )
@@ -236,19 +259,42 @@ class Supervisor:
             if connection.is_closing:
                 del self._runs_by_connection[connection]
 
+        # A connection that closes while the service runs says nothing about its owner.
+        run = self._run
+        if run is not None and not (run.is_killed or run.is_signalled) and run.processes.root.poll() is None:
+            run.memberships = {
+                (connection, group) for connection, group in run.memberships if not connection.is_closing
+            }
+
+    def _has_ended(self, run: ServiceRun) -> bool:
+        """A shell may exit long before the program that it has started, which still has its output or its group."""
+        if run.processes.root.poll() is None or self._output_reader.is_alive():
+            return False
+        return all(connection.is_closing for connection, group in run.memberships if group in self._own_groups)
+
+    def _find_own_groups(self, run: ServiceRun) -> None:
+        """Tell the dead service's groups from those of the test's consumers, whose connections stay open."""
+        with self._lock:
+            memberships = run.memberships
+            run.memberships = set()
+
+        ends_s = perf_counter() + DISCONNECT_S
+        while not all(connection.is_closing for connection, _ in memberships) and perf_counter() < ends_s:
+            time.sleep(POLL_S)
+        self._own_groups.update(group for connection, group in memberships if connection.is_closing)
+
     def _expire_sessions(self) -> None:
-        group = self._controls.groups.get(self._group or "")
-        if group is None:
-            return
+        for name, group in self._controls.groups.items():
+            if name not in self._own_groups:
+                continue
 
-        for member in group.members:
-            self._killed_member_ids.add(member.id)
-            with suppress(LookupError):  # it has just been removed
-                self._controls.expire_session(member)
+            self._killed_member_ids.update(member.id for member in group.members)
+            with suppress(LookupError):  # the group has just been deleted
+                self._controls._empty_group(name)
 
-        if group.is_share_group:
-            with suppress(LookupError):  # the closed connections have freed all records
-                self._controls.expire_locks(group.name)
+            if group.is_share_group:
+                with suppress(LookupError):  # the closed connections have freed all records
+                    self._controls.expire_locks(name)
 
     def _abort_transactions(self) -> None:
         for transactional_id in self._behaviour.transactional_ids:

@@ -40,7 +40,14 @@ from walrusmq.testing.polling import POLL_S
 from walrusmq.testing.results import Group, Member, with_ssl_context
 from walrusmq.testing.state import maintenance, shares
 from walrusmq.testing.state.contents import OWN_CLIENT_ID, Span, View, no_group
-from walrusmq.testing.state.groups import delete_group_configs, delete_groups, expire_session, groups_in, rebalance
+from walrusmq.testing.state.groups import (
+    delete_group_configs,
+    delete_groups,
+    empty_group,
+    expire_session,
+    groups_in,
+    rebalance,
+)
 from walrusmq.testing.state.readers import Readers
 from walrusmq.testing.state.records import count_offsets, decode_reads, read_partition, span_of
 from walrusmq.testing.state.topics import create_topic, delete_quotas, delete_topics, plain_configs
@@ -286,6 +293,9 @@ class LocalControls(Supervisable):
 
     def expire_session(self, member: Member) -> None:
         self._ask_coordinator(member.group, lambda node, _: expire_session(node, member))
+
+    def _empty_group(self, group: str) -> None:
+        self._ask_coordinator(group, lambda node, _: empty_group(node, group))
 
     def rebalance(self, group: str) -> None:
         self._ask_coordinator(group, lambda node, _: rebalance(node, group))

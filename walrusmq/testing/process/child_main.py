@@ -59,7 +59,8 @@ def main() -> NoReturn:
     sys.stdout = sys.stderr = parent
     logging.basicConfig(format=LOG_FORMAT, handlers=[LogForwarder(parent)], force=True)
 
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Jupyter and some editors interrupt all children of a process
+    # Jupyter and some editors interrupt all children of a process. A crash test's service would inherit SIG_IGN.
+    signal.signal(signal.SIGINT, lambda *_: None)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 
     server = Server(parent)

@@ -60,6 +60,14 @@ async def expire_session(node: Services, member: Member) -> None:
         raise LookupError(f"{member.id} isn't in the group {member.group!r} any more")
 
 
+async def empty_group(node: Services, name: str) -> None:
+    """Remove all members of a group. A rebalance would also wait for those that only have an id. Raises LookupError."""
+    group = _coordinated(node, name)
+    joining = group.pending_member_ids if isinstance(group, ClassicGroup) else []
+    if member_ids := [*joining, *group.members]:
+        await _remove_members(node, group, member_ids)
+
+
 async def _remove_members(node: Services, group: AnyGroup, member_ids: list[str]) -> bool:
     """Remove these members. Returns whether all of them were in the group."""
     if isinstance(group, ShareGroup):
