@@ -116,6 +116,14 @@ def test_a_script_is_searched_although_the_server_has_replaced_its_shell(tmp_pat
     assert f"line 1 of {tmp_path}/start.sh " in done.stderr
 
 
+def test_a_script_may_add_rules_through_the_broker(tmp_path: Path) -> None:
+    (tmp_path / "rules.sh").write_text("kafka-acls --add \\\n --bootstrap-server a:1\nkafka-acls \\\n --add\n")
+    command = [sys.executable, "-m", kafka_tools.__name__, "kafka-server-start", "/missing"]
+    variables = {**os.environ, service_command.COMMAND_VARIABLE: f"sh {tmp_path}/rules.sh"}
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+    assert f"line 3 of {tmp_path}/rules.sh " in done.stderr
+
+
 def test_a_command_and_its_folder_of_scripts_are_searched_although_no_process_names_them(tmp_path: Path) -> None:
     (tmp_path / "rules.sh").write_text("kafka-acls.sh --add --deny-principal User:eve\n")
     command = f": {tmp_path}/*.sh; exec {sys.executable} -m {kafka_tools.__name__} kafka-server-start /missing"

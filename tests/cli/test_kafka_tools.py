@@ -16,7 +16,9 @@ def test_what_health_checks_and_scripts_call_works(broker: Broker, capsys: pytes
 
     create = "kafka-topics --create --topic scripted --partitions 2 --replication-factor 1 --config retention.ms=5"
     assert run(create) == "Created topic scripted.\n"
-    assert run(create, 1) == run(f"{create} --if-not-exists") == ""
+    assert run(create, 1) == "Error while executing topic command : Topic 'scripted' already exists.\n"
+    assert run(f"{create} --if-not-exists") == ""
+    assert run("kafka-run-class.sh kafka.tools.GetOffsetShell --topic scripted") == "scripted:0:0\nscripted:1:0\n"
     assert "scripted" in run("/opt/kafka/bin/kafka-topics.sh --list").splitlines()
     assert "\tTopic: scripted\tPartition: 1\tLeader: 1\t" in run("kafka-topics --describe --topic scripted")
     assert run("kafka-broker-api-versions.sh") == f"{broker.bootstrap_servers} (id: 1 rack: null)\n"
@@ -29,7 +31,7 @@ def test_what_health_checks_and_scripts_call_works(broker: Broker, capsys: pytes
 
 @pytest.mark.parametrize(
     ("line", "advice"),
-    [("kafka-topics --delete --topic a", "--delete"), ("kafka-acls.sh --add", "`walrusmq acls`"), ("nc a 1", "-z")],
+    [("kafka-run-class.sh kafka.tools.DumpLogSegments", "lacks this tool"), ("nc a 1", "-z")],
 )
 def test_everything_else_fails_and_says_so(line: str, advice: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(line.split()) == 2

@@ -112,6 +112,31 @@ def test_redpandas_command_starts_a_node_whose_health_check_passes_behind_anothe
         node.remove(force=True, v=True)
 
 
+QUICK_START = """set -e
+bin/kafka-topics.sh --create --topic quickstart-events --bootstrap-server localhost:9092
+bin/kafka-topics.sh --describe --topic quickstart-events --bootstrap-server localhost:9092 | grep -c quickstart-events
+printf 'first\\nsecond\\n' | bin/kafka-console-producer.sh --topic quickstart-events --bootstrap-server localhost:9092
+cd /opt/kafka
+mkfifo /tmp/read
+bin/kafka-console-consumer.sh --topic quickstart-events --from-beginning --bootstrap-server localhost:9092 > /tmp/read &
+head -n 2 /tmp/read
+wait $!
+for tool in topics console-producer console-consumer consumer-groups configs acls get-offsets; do
+    for path in /usr/bin/kafka-$tool kafka-$tool.sh /opt/bitnami/kafka/bin/kafka-$tool.sh; do command -v $path >&2; done
+done
+kafka-run-class kafka.tools.GetOffsetShell --broker-list localhost:9092 --topic quickstart-events --time -1
+"""
+
+
+def test_kafkas_quick_start_runs_as_printed(image: str, engine: docker.DockerClient) -> None:
+    node = engine.containers.run(image, detach=True)
+    try:
+        output = run(node, "bash", "-c", QUICK_START)  # the first tool waits for the node
+    finally:
+        node.remove(force=True, v=True)
+    assert output == "Created topic quickstart-events.\n2\nfirst\nsecond\nquickstart-events:0:2\n"
+
+
 LOGINS = "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092 KAFKA_SASL_ENABLED_MECHANISMS=SCRAM-SHA-256"
 FORMAT = "format --ignore-formatted -t $(kafka-storage random-uuid) --add-scram 'SCRAM-SHA-256=[name=ann,password=pw]'"
 CONFLUENT, BITNAMI = "/etc/confluent/docker", "/opt/bitnami/scripts/kafka"

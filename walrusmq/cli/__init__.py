@@ -96,6 +96,12 @@ SECTIONS = {
         "completion": Entry("walrusmq.cli.completion", "Print a shell completion script."),
     },
 }
+#: Kafka's console tools share one entry in the help. The package ``kafka_tools`` finds them by name.
+KAFKA_TOOLS = (
+    "kafka-TOOL",
+    "Run one of Kafka's tools, with its flags and output: topics, console-producer, console-consumer, consumer-groups, "
+    "configs, acls or get-offsets.",
+)
 COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 #: The module of each command. ``pod`` is only for the Helm chart, so the help doesn't list it.
 MODULES = {name: entry.module for name, entry in COMMANDS.items()} | {"pod": "walrusmq.cli.pod"}
@@ -118,6 +124,11 @@ class Commands(Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         args = [ALIASES.get(args[0], args[0]), *args[1:]]
         if args[0] not in MODULES:
+            from walrusmq.cli.kafka_tools import find_tool
+
+            if (tool := find_tool(args)) is not None:
+                return tool
+
             # In the container image, the words may be a Compose service's `command:`, which replaces this process.
             if "WALRUS_IN_IMAGE" in os.environ and not ctx.resilient_parsing:
                 from walrusmq.kafka_images.service_command import run_program
@@ -132,6 +143,9 @@ class Commands(Group):
         for title, entries in SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl([(name, entry.meaning) for name, entry in entries.items()])
+
+        with formatter.section("Coming from Kafka"):
+            formatter.write_dl([KAFKA_TOOLS])
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Complete a command's name from `COMMANDS`. click's own method would import every command to get its help."""

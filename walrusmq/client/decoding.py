@@ -52,6 +52,12 @@ Run = tuple[int, int, tuple[Iterable[Any], ...]]
 _new_tuple: Any = tuple.__new__
 
 
+class LogAppendTime(int):
+    """A timestamp that the broker has set. `Record` has no field that says so."""
+
+    __slots__ = ()
+
+
 def decode_records(topic: str, partition: int, header: BatchHeader, body: bytes) -> Iterator[list[Record]]:
     """The records of an unpacked batch, up to `MAX_RUN` at a time. Raises InvalidRecord."""
     at = 0
@@ -69,7 +75,7 @@ def decode_records(topic: str, partition: int, header: BatchHeader, body: bytes)
 
             left -= len(records)
             if header.has_log_append_time:
-                records = [record._replace(timestamp=header.max_timestamp) for record in records]
+                records = [record._replace(timestamp=LogAppendTime(header.max_timestamp)) for record in records]
             yield records
     except IndexError:
         raise InvalidRecord("the last record is truncated") from None

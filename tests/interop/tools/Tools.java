@@ -7,13 +7,15 @@ import java.io.OutputStream;
 import java.io.PrintStream;
 import java.lang.reflect.InvocationTargetException;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
 import java.util.Arrays;
 import org.apache.kafka.common.utils.internals.Exit;
 
 /**
  * Runs Kafka's command line tools one after another in one process. Each line of stdin has tab-separated fields: a
- * class in org.apache.kafka.tools, its arguments, and its input with {@code \n} for newlines. The response is
- * a line with the tool's exit status, then its output, then the line {@code ----}.
+ * class in org.apache.kafka.tools, its arguments, and its input with {@code \n} and {@code \t} as escapes. The response is
+ * a line with the tool's exit status, then its output, then a newline and the line {@code ----}. With the argument
+ * {@code --only-stdout}, the output leaves out what the tool writes to standard error.
  */
 public final class Tools {
     /** Thrown instead of exiting. If a tool catches it, its later output is ignored. */
@@ -25,21 +27,27 @@ public final class Tools {
 
     private Tools() {}
 
-    public static void main(String[] none) throws IOException, ReflectiveOperationException {
+    public static void main(String[] options) throws IOException, ReflectiveOperationException {
         Exit.setExitProcedure((status, message) -> end(status));
         Exit.setHaltProcedure((status, message) -> end(status));
+        var hooks = new ArrayList<Runnable>();
+        Exit.setShutdownHookAdder((name, hook) -> hooks.add(hook));
+        boolean onlyStdout = Arrays.asList(options).contains("--only-stdout");
         PrintStream out = System.out;
         var lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = lines.readLine(); line != null; line = lines.readLine()) {
             String[] words = line.split("\t", -1);
             int last = words.length - 1;
-            System.setIn(new ByteArrayInputStream(words[last].replace("\\n", "\n").getBytes(StandardCharsets.UTF_8)));
+            String input = words[last].replace("\\n", "\n").replace("\\t", "\t");
+            System.setIn(new ByteArrayInputStream(input.getBytes(StandardCharsets.UTF_8)));
             written = new ByteArrayOutputStream();
             status = null;
             System.setOut(new PrintStream(written, true, StandardCharsets.UTF_8));
-            System.setErr(System.out);
+            System.setErr(onlyStdout ? new PrintStream(OutputStream.nullOutputStream()) : System.out);
             run("org.apache.kafka.tools." + words[0], Arrays.copyOfRange(words, 1, last));
-            out.printf("%d%n%s%n----%n", status, written.toString(StandardCharsets.UTF_8).strip());
+            hooks.forEach(Runnable::run); // the console producer sends its last records in one
+            hooks.clear();
+            out.printf("%d%n%s%n----%n", status, written.toString(StandardCharsets.UTF_8));
             out.flush();
         }
         Runtime.getRuntime().halt(0);
@@ -61,7 +69,7 @@ public final class Tools {
         } catch (InvocationTargetException error) {
             if (status == null) {
                 status = 1;
-                error.getCause().printStackTrace(System.out);
+                error.getCause().printStackTrace(System.err);
             }
         }
     }

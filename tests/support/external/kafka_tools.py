@@ -25,15 +25,20 @@ class KafkaTools:
 
     def run(self, tool: str, *arguments: str, reads: str = "") -> Done:
         """Run a tool to completion; ``reads`` is its standard input."""
+        done = self.run_exactly(tool, *arguments, reads=reads)
+        return done._replace(output=done.output.strip())
+
+    def run_exactly(self, tool: str, *arguments: str, reads: str = "") -> Done:
+        """Like `run`, but the output keeps the blanks and newlines at its ends."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
-        self._process.stdin.write("\t".join((tool, *arguments, reads.replace("\n", "\\n"))) + "\n")
+        self._process.stdin.write("\t".join((tool, *arguments, reads.replace("\n", "\\n").replace("\t", "\\t"))) + "\n")
         self._process.stdin.flush()
         lines: list[str] = []
         while (line := self._process.stdout.readline()) != END:
             assert line, f"the JVM has ended with {self._process.wait()}"
             lines.append(line)
-        return Done(int(lines[0]), "".join(lines[1:]).strip())
+        return Done(int(lines[0]), "".join(lines[1:]).removesuffix("\n"))
 
     def must(self, tool: str, *arguments: str, reads: str = "") -> str:
         """Run a tool that must succeed, and return its output."""

@@ -17,6 +17,8 @@ BOOTSTRAP_VARIABLE = "WALRUS_BOOTSTRAP"
 """Duplicated from the broker's settings. Importing the settings would take a fifth of a short command's time."""
 SECURITY = "walrusmq.security"
 """The key in the context's ``meta`` for the values of `SECURITY_OPTIONS`."""
+GIVEN_PROPERTIES = "walrusmq.properties"
+"""The key in the context's ``meta`` for connection properties that the command has read itself."""
 SECURITY_OPTIONS: dict[str, dict[str, Any]] = {
     "--command-config": {
         "envvar": "WALRUS_COMMAND_CONFIG",
@@ -146,7 +148,9 @@ def _checked(on_conflict: Callable[[Conflict], None], ctx: click.Context, _: cli
         return text or ""
 
     options: dict[str, str] = ctx.meta.get(SECURITY, {})
-    properties = _properties(options["command_config"]) if "command_config" in options else {}
+    properties: dict[str, str] | None = ctx.meta.get(GIVEN_PROPERTIES)
+    if properties is None:
+        properties = _properties(options["command_config"]) if "command_config" in options else {}
     if ctx.get_parameter_source("command_config") is ParameterSource.COMMANDLINE:
         # The file wins over variables. Otherwise a leftover WALRUS_USER would silently change the command's user.
         options = {name: value for name, value in options.items() if not _yields(ctx, name, properties)}

@@ -8,6 +8,7 @@ from __future__ import annotations
 import difflib
 import re
 import sys
+from collections.abc import Iterable
 
 from walrusmq.runtime.properties import backslash_advice, entries, unescaped
 from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
@@ -61,8 +62,16 @@ _PLACEHOLDER = re.compile(r"\$\{\w++:[^}]{0,1000}+\}|\{\{ *+[A-Z_]++ *+\}\}")
 
 def read_client_properties(path: str) -> dict[str, str]:
     """The properties that say how to connect, by librdkafka's names. Raises OSError and UnreadableText."""
+    found = connection_properties(entries(read_text(path), VERBATIM))
+    if not found:
+        raise UnreadableText("it has no property that says how to connect, such as security.protocol")
+    return found
+
+
+def connection_properties(given: Iterable[tuple[int, str, str]]) -> dict[str, str]:
+    """The same for the `entries` of a file, of which none need say how to connect. Raises UnreadableText."""
     found: dict[str, str] = {}
-    for number, given_name, text in entries(read_text(path), VERBATIM):
+    for number, given_name, text in given:
         name = SYNONYMS.get(given_name, given_name)
         if name not in KNOWN:
             for meant in difflib.get_close_matches(name, KNOWN, n=1, cutoff=TYPO_LIKENESS):
@@ -75,9 +84,6 @@ def read_client_properties(path: str) -> dict[str, str]:
         if _PLACEHOLDER.search(value):
             raise UnreadableText(f"{given_name} on line {number} has a placeholder: put the value itself there")
         found[name] = value.strip() if name in SECRETS else unquoted(re.split(r"\s#", value)[0])
-
-    if not found:
-        raise UnreadableText("it has no property that says how to connect, such as security.protocol")
 
     user = found.get("sasl.username", "")
     # If the user name is quoted, quotes around a password aren't part of the password either.

@@ -136,9 +136,10 @@ class Printer:
     Auto-commit could skip records: a batch may be only half written, and lines in a pipe may never be read.
     """
 
-    def __init__(self, line: Line, group: str | None) -> None:
+    def __init__(self, line: Line, group: str | None, ending: bytes = b"\n") -> None:
         self.output = Output()
         self._format_line = line
+        self._ending = ending
         self._group = group
         self._consumer: Consumer | None = None
         self._printed: deque[Printed] = deque()
@@ -178,7 +179,7 @@ class Printer:
             if isinstance(self._format_line, DecodingLine):
                 async with self._committing:  # a commit during this wait would count these records as printed
                     await self._format_line.prepare(records)
-            lines += (self._format_line(record) + b"\n" for record in records)
+            lines += (self._format_line(record) + self._ending for record in records)
         except ValueError as error:
             raise Failed(str(error)) from None
         finally:

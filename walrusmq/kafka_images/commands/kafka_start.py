@@ -38,8 +38,8 @@ MAX_SCRIPT_BYTES = 1 << 20
 TEMPLATE = "/etc/confluent/docker/kafka.properties.template"
 #: Script lines that would secure Kafka but have no effect here, each with advice. A line must match all its patterns.
 _IGNORED_SECURITY = {
-    (re.compile(r"\bkafka-acls\b"),): (
-        "calls kafka-acls, which this image lacks: replace it with `walrusmq acls`. See docs/acls.md"
+    (re.compile(r"\bkafka-acls\b(?!.*--bootstrap-server)"),): (
+        "calls kafka-acls without --bootstrap-server, which this image needs. See docs/from-kafka.md"
     ),
     (re.compile(r"\brpk\s+(?:acl|security)\b|\bconfig\s+set\s.*(?:sasl|_tls|authorization|authentication)"),): (
         "sets up Redpanda's security with rpk, which this image can't: use WALRUS_* variables, `walrusmq users` and "
@@ -64,6 +64,7 @@ TOOLS = (
     "console-consumer",
     "console-producer",
     "consumer-groups",
+    "get-offsets",
     "metadata-quorum",
     "run-class",
     "server-start",
@@ -141,7 +142,8 @@ def _install_tools() -> None:
     script = '#!/bin/sh\nexec /opt/walrusmq/bin/python -I -m walrusmq.kafka_images.commands.kafka_tools "$0" "$@"\n'
     _write_file(STAND_IN, script, mode=0o755)
 
-    links = [f"{folder}/kafka-{name}.sh" for name in TOOLS for folder in ("/opt/kafka/bin", "/usr/local/bin")]
+    folders = ("/opt/kafka/bin", "/usr/local/bin", "/bin")  # Kafka's manual says bin/kafka-topics.sh
+    links = [f"{folder}/kafka-{name}.sh" for name in TOOLS for folder in folders]
     links += [f"/usr/bin/kafka-{name}" for name in TOOLS]
     links += [f"/usr/bin/{name}" for name in ("cub", "dub", "nc") if shutil.which(name) is None]
     links += [f"/usr/bin/{name}" for name in ("redpanda", "rpk", "zookeeper-server-start")]
@@ -201,12 +203,18 @@ def _refuse_lost_protection() -> None:
         raise Failed(f"{TEMPLATE} isn't read: remove the line that writes or mounts it, and set KAFKA_* variables")
 
     for where, text in _callers():
-        for number, line in enumerate(text.split("\n"), 1):
+        for number, line in enumerate(_join_continued_lines(text).split("\n"), 1):
             if line.lstrip().startswith("#"):
                 continue
             for patterns, why in _IGNORED_SECURITY.items():
                 if all(pattern.search(line) for pattern in patterns):
                     raise Failed(f"line {number} of {where} {why}")
+
+
+def _join_continued_lines(script: str) -> str:
+    """Put each command on its first line. Empty lines after it keep the numbers of the others."""
+    continued = re.compile(r"^(?![ \t]*#)(?:.*\\\n)+.*", re.MULTILINE)
+    return continued.sub(lambda lines: lines[0].replace("\\\n", " ") + "\n" * lines[0].count("\n"), script)
 
 
 def _command_lines() -> Iterator[str]:

@@ -1,7 +1,7 @@
 """Stand-ins for the tools that health checks and set-up scripts call in Kafka's images. Only our image installs them.
 
-Run as ``python -m walrusmq.kafka_images.commands.kafka_tools NAME ARGUMENTS``.
-An unsupported option is an error, never ignored.
+Run as ``python -m walrusmq.kafka_images.commands.kafka_tools NAME ARGUMENTS``. Kafka's everyday tools are passed on to
+``walrusmq.cli.kafka_tools``. An unsupported option is an error, never ignored.
 """
 
 from __future__ import annotations
@@ -15,9 +15,10 @@ from typing import Any
 import click
 from click.exceptions import Exit
 
+from walrusmq import cli
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.kafka_tools import find_tool
 from walrusmq.cli.parsing.commands import Failed, Group, command, report, tell
-from walrusmq.cli.topics.command import config_option, existing
 from walrusmq.kafka_images.commands.kafka_start import kafka_server_start, kafka_storage
 from walrusmq.kafka_images.commands.rpk import redpanda, rpk
 from walrusmq.kafka_images.commands.zookeeper import zookeeper_server_start
@@ -27,96 +28,10 @@ from walrusmq.runtime.dialing import dial_blocking
 CONNECT_TIMEOUT_S = 10.0
 #: How often ``cub kafka-ready`` asks.
 RETRY_S = 0.5
-#: Tools that have no stand-in, and the command that does their job.
-OTHERS = {
-    "kafka-acls": "acls",
-    "kafka-configs": "topics alter` or `walrusmq users",
-    "kafka-console-consumer": "consume",
-    "kafka-console-producer": "produce",
-    "kafka-consumer-groups": "groups",
-}
 
 
 def _server_option(function: Callable[..., Any]) -> Callable[..., Any]:
     return bootstrap_option(function, "--bootstrap-server")
-
-
-@command("kafka-topics")
-@click.option("--list", "lists", is_flag=True, help="Print the names of topics.")
-@click.option("--create", "creates", is_flag=True, help="Create a topic.")
-@click.option("--describe", "describes", is_flag=True, help="Print the partitions of topics.")
-@click.option("--topic", metavar="NAME", help="One name, not a pattern.")
-@click.option("--partitions", type=click.IntRange(1), metavar="N")
-@click.option("--replication-factor", type=click.IntRange(1), metavar="N")
-@click.option("--if-not-exists", is_flag=True)
-@click.option("--exclude-internal", is_flag=True, expose_value=False, help="Internal topics are always left out.")
-@config_option
-@_server_option
-async def kafka_topics(
-    lists: bool, creates: bool, describes: bool, topic: str | None, bootstrap: str, **new: Any
-) -> None:
-    """List, create or describe topics. This is WalrusMQ: `walrusmq topics` does more."""
-    from walrusmq.client.admin.admin import Admin
-
-    if [lists, creates, describes].count(True) != 1 or (topic is None and creates):
-        raise click.UsageError("give one of --list, --describe and --create --topic NAME")
-
-    if topic is not None and creates:
-        await _create(bootstrap, topic, **new)
-    elif describes:
-        await _describe(bootstrap, topic)
-    else:
-        async with Admin(bootstrap) as admin:
-            for name in await admin.list_topics():
-                if topic in (None, name):
-                    tell(name)
-
-
-async def _describe(bootstrap: str, name: str | None) -> None:
-    from walrusmq.client.admin.admin import Admin
-
-    async with Admin(bootstrap) as admin:
-        topics = await admin.describe_topics() if name is None else [await existing(admin, name)]
-
-    for topic in topics:
-        factor = len(topic.partitions[0].replicas)
-        click.echo(f"Topic: {topic.name}\tPartitionCount: {len(topic.partitions)}\tReplicationFactor: {factor}")
-
-        for partition in topic.partitions:
-            leader = partition.leader if partition.leader >= 0 else "none"
-            replicas = ",".join(map(str, partition.replicas))
-            isr = ",".join(map(str, partition.in_sync))
-            click.echo(
-                f"\tTopic: {topic.name}\tPartition: {partition.partition}\tLeader: {leader}\tReplicas: {replicas}"
-                f"\tIsr: {isr}"
-            )
-
-
-async def _create(
-    bootstrap: str,
-    topic: str,
-    partitions: int | None,
-    replication_factor: int | None,
-    if_not_exists: bool,
-    config: dict[str, str],
-) -> None:
-    from walrusmq.client.admin.admin import CLUSTER_DEFAULT, Admin
-    from walrusmq.client.errors import BrokerError
-    from walrusmq.protocol.error_codes import ErrorCode
-
-    async with Admin(bootstrap) as admin:
-        try:
-            await admin.create_topic(
-                topic,
-                partitions=partitions or CLUSTER_DEFAULT,
-                replication_factor=replication_factor or CLUSTER_DEFAULT,
-                configs=config,
-            )
-        except BrokerError as error:
-            if not if_not_exists or error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
-                raise
-        else:
-            tell(f"Created topic {topic}.")
 
 
 @command("kafka-broker-api-versions")
@@ -224,15 +139,17 @@ def nc(only_connects: bool, timeout_s: float, host: str, port: int) -> None:
 
 _CHECKS = (kafka_broker_api_versions, kafka_cluster, kafka_metadata_quorum, cub, nc)
 _SERVERS = (kafka_server_start, redpanda, rpk, zookeeper_server_start)
-TOOLS = {str(tool.name): tool for tool in (*_SERVERS, kafka_storage, kafka_topics, *_CHECKS)}
+TOOLS = {str(tool.name): tool for tool in (*_SERVERS, kafka_storage, *_CHECKS)}
 
 
 def main(words: Sequence[str]) -> int:
     """Run the tool whose name or path comes first. Returns the exit code."""
+    if find_tool(list(words)) is not None:
+        return cli.main(words)
+
     name = os.path.basename(words[0]).removesuffix(".sh")
     if name not in TOOLS:
-        advice = f"use `walrusmq {OTHERS[name]}`" if name in OTHERS else "remove that line. See docs/from-kafka.md"
-        tell(f"{name}: this is WalrusMQ, without Kafka's tools: {advice}", err=True)
+        tell(f"{name}: this is WalrusMQ, which lacks this tool: remove that line. See docs/from-kafka.md", err=True)
         return 2
 
     try:

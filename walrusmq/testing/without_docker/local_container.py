@@ -25,7 +25,7 @@ from walrusmq.testing.without_docker.start_script import variables_of
 
 #: The Kafka tools that ``exec_run`` imitates. They are safe to run here, because they only talk to the broker.
 TOOLS = ("kafka-topics", "kafka-broker-api-versions", "kafka-cluster", "kafka-metadata-quorum")
-TOOL_TIMEOUT_S = 60.0
+TOOL_TIMEOUT_S = 90.0  # kafka-topics waits a minute for a broker
 #: The values of ``kill``'s argument that end a server.
 ENDING_SIGNALS = ("NONE", "KILL", "9", "TERM", "15", "INT", "2")
 #: Tests wait for one of these lines before they connect.

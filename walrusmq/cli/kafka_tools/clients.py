@@ -1,0 +1,185 @@
+"""Connects a tool to a cluster: reads the client's properties, waits for a broker, and sends what `Admin` can't."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from walrusmq.cli.connecting.bootstrap import GIVEN_PROPERTIES, bootstrap_option
+from walrusmq.cli.kafka_tools.flags import MAX_INT, Flags, Refused, parse_number, read_entries, warn
+from walrusmq.cli.output.explanations import explained
+from walrusmq.client.errors import BrokerError, ConnectError, check
+from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.saved_text import UnreadableText
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin
+
+T = TypeVar("T")
+
+API_TIMEOUT_MS = 60_000
+"""Kafka's ``default.api.timeout.ms``. Scripts rely on it: they call a tool to wait until a broker has started."""
+CONNECT_AGAIN_S = 0.25
+#: A broker that is starting may cause these failures.
+PASSING_REASONS = (ConnectError.REFUSED, ConnectError.TIMEOUT, ConnectError.LOST, ConnectError.OTHER)
+PASSING_CODES = (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_CONTROLLER)
+
+
+class Properties:
+    """A client's properties. A tool takes those that it knows, and the rest are reported."""
+
+    def __init__(self, flags: Flags) -> None:
+        from walrusmq.cli.connecting.client_properties import KNOWN, SYNONYMS
+
+        given = flags.properties("--command-config", "--command-property")
+        self._left = {name: text.strip() for name, text in given.items() if SYNONYMS.get(name, name) not in KNOWN}
+
+    def take(self, name: str) -> str | None:
+        """The value of a property."""
+        return self._left.pop(name, None)
+
+    def take_number(self, name: str, least: int = 1, most: int = MAX_INT) -> int | None:
+        """The value of a property that is a whole number."""
+        text = self.take(name)
+        return None if text is None else parse_number(name, text, least, most)
+
+    def take_choice(self, name: str, *choices: str) -> str | None:
+        """The value of a property that has a few possible values, in lower case."""
+        text = self.take(name)
+        if text is not None and text.lower() not in choices:
+            raise Refused(f"{name} must be {' or '.join(choices)}, not {text!r}")
+        return None if text is None else text.lower()
+
+    def refuse(self, *names: str) -> None:
+        """Refuse properties that would change the result, and that we lack."""
+        for name in names:
+            if self.take(name):
+                raise Refused(f"the property {name} isn't supported")
+
+    def report_rest(self) -> None:
+        """Name the properties that nobody has taken. A file often serves several kinds of clients."""
+        if rest := [name for name in self._left if not name.endswith("store.type")]:  # a store that isn't PEM fails
+            warn(f"these properties have no effect here: {', '.join(rest)}")
+
+
+@click.command()
+@bootstrap_option
+def _connection_flags(bootstrap: str) -> None:
+    """Only its flags are used, so that the tools find and secure a cluster as all commands do."""
+
+
+def find_servers(flags: Flags, own_flags: Iterable[str] = ()) -> str:
+    """The brokers' addresses, with the login and TLS. ``own_flags`` are more flags of `bootstrap_option`."""
+    from walrusmq.cli.connecting.client_properties import connection_properties
+
+    context = click.get_current_context()
+    words = [f"{flag}={value}" if value else flag for flag, value in flags.in_order(*own_flags)]
+    if (servers := flags.text("--bootstrap-server")) is not None:
+        words.append(f"--bootstrap={servers}")
+    if servers is not None and not servers.strip():  # an unset variable must not select some other cluster
+        raise Refused("--bootstrap-server is empty")
+
+    given = []
+    if (path := flags.text("--command-config")) is not None:
+        words.append(f"--command-config={path}")
+        given += read_entries(path)
+    for pair in flags.texts("--command-property"):
+        name, _, text = pair.partition("=")
+        given.append((0, name, text if name.endswith(("username", "password")) else text.replace("\\", "\\\\")))
+
+    if path is not None or given:
+        try:
+            context.meta[GIVEN_PROPERTIES] = connection_properties(given)
+        except UnreadableText as error:
+            raise Refused(f"can't read {path or 'the properties'}: {error}") from None
+
+    found: str = _connection_flags.make_context("", words, parent=context).params["bootstrap"]
+    return found
+
+
+async def wait_for_broker(connect: Callable[[], Awaitable[T]], timeout_s: float) -> T:
+    """Call ``connect`` until a broker answers. The first failure is reported at once, and the last one is raised."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout_s
+    has_warned = False
+    while True:
+        try:
+            return await connect()
+        except ConnectError as error:
+            if error.reason not in PASSING_REASONS or loop.time() + CONNECT_AGAIN_S >= deadline:
+                raise
+            if not has_warned:
+                warn(f"{explained(error).rstrip('.')}. Trying again.")
+            has_warned = True
+        await asyncio.sleep(CONNECT_AGAIN_S)
+
+
+@contextlib.asynccontextmanager
+async def connect_admin(
+    flags: Flags, own_flags: Iterable[str] = (), timeout_ms: int | None = None
+) -> AsyncIterator[Admin]:
+    """Run an admin client for the block. Raises ConnectError."""
+    from walrusmq.client.admin.admin import Admin
+
+    servers = find_servers(flags, own_flags)
+    properties = Properties(flags)
+    client_id = properties.take("client.id") or "adminclient-1"
+    request_timeout_ms = properties.take_number("request.timeout.ms") or API_TIMEOUT_MS // 2
+    limit_ms = timeout_ms or properties.take_number("default.api.timeout.ms") or API_TIMEOUT_MS
+    properties.report_rest()
+
+    async def connect() -> Admin:
+        admin = Admin(servers, client_id=client_id, request_timeout_ms=min(request_timeout_ms, limit_ms))
+        await admin.start()
+        return admin
+
+    admin = await wait_for_broker(connect, limit_ms / 1000)
+    try:
+        yield admin
+    finally:
+        await admin.close()
+
+
+async def ask(admin: Admin, what: str, request: Any, results: str | None = None, **route: Any) -> Any:
+    """Send a request, with retries. Raises the error of the response, or of an entry in its field ``results``.
+
+    ``route`` says which node to ask, as in `Admin.ask`.
+    """
+    backoff = RequestBackoff(API_TIMEOUT_MS / 2000)
+    while True:
+        try:
+            response = await admin.ask(request, **route)
+            for result in (response, *(getattr(response, results) if results else ())):
+                check(getattr(result, "error_code", 0), what, getattr(result, "error_message", None))
+            return response
+        except (ConnectError, BrokerError) as error:
+            if isinstance(error, BrokerError) and error.code not in PASSING_CODES:
+                raise
+            await backoff.wait(what, error)
+
+
+async def list_all_topics(admin: Admin) -> Mapping[str, Any]:
+    """The metadata of all topics by name, in the broker's order. Unlike `Admin`, it includes the internal ones."""
+    from walrusmq.protocol.messages.metadata import MetadataRequest
+
+    what = "listing topics"
+    backoff = RequestBackoff(API_TIMEOUT_MS / 2000)
+    while True:
+        response = await ask(admin, what, MetadataRequest(topics=None, allow_auto_topic_creation=False))
+        if response.brokers:
+            return {topic.name: topic for topic in response.topics}
+        await backoff.wait(what, ConnectError(ConnectError.OTHER, "", "the cluster is starting, or lacks a majority"))
+
+
+async def list_all_groups(admin: Admin) -> Mapping[str, Any]:
+    """The listing of each group by name. Unlike `Admin`, it says which groups aren't consumer groups."""
+    from walrusmq.protocol.messages.list_groups import ListGroupsRequest
+
+    nodes = (await admin.describe_cluster()).nodes
+    responses = [await ask(admin, "listing groups", ListGroupsRequest(), node=node.node_id) for node in nodes]
+    return {group.group_id: group for response in responses for group in response.groups}

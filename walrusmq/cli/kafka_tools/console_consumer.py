@@ -1,0 +1,281 @@
+"""``kafka-console-consumer``: prints the records of topics."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import random
+import time
+from typing import TYPE_CHECKING, Any
+
+from walrusmq.cli.consume.record_output import Printer, is_terminal
+from walrusmq.cli.kafka_tools.clients import CONNECT_AGAIN_S, Properties, find_servers, wait_for_broker
+from walrusmq.cli.kafka_tools.flags import MAX_LONG, Flags, Refused, parse_number, tool, warn
+from walrusmq.cli.kafka_tools.java import ToolError, compile_regex, explain, parse_duration_ms, print_line
+from walrusmq.cli.kafka_tools.record_formats import RecordFormatter
+from walrusmq.cli.output.terminal import drop_output
+from walrusmq.cli.parsing.commands import tell
+from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.protocol.error_codes import ErrorCode
+
+if TYPE_CHECKING:
+    from walrusmq.client import Consumer, Record
+
+FLAGS = {
+    "--topic NAME": "The topic.",
+    "--include REGEX": "All topics that match.",
+    "--from-beginning": "Where there is no committed offset, begin at the first record and not at the end.",
+    "--group NAME": "Read as a member of this group, and commit.",
+    "--partition N": "Read only this partition.",
+    "--offset OFFSET": "With --partition, where to begin: a number, earliest, or latest (the default).",
+    "--max-messages N": "Exit after this many records.",
+    "--timeout-ms MS": "Exit if no record arrives for this long.",
+    "--isolation-level LEVEL": "read_uncommitted (the default) or read_committed.",
+    "--formatter-property NAME=VALUE": "How to print records, such as print.key=true or key.separator=:.",
+    "--formatter-config FILE": "A file with such properties.",
+    "--formatter CLASS": "Kafka's DefaultMessageFormatter (the default) or NoOpMessageFormatter.",
+    "--key-deserializer CLASS": "One of Kafka's deserializers for text and numbers.",
+    "--value-deserializer CLASS": "The same for values.",
+    "--skip-message-on-error": "Go on if a record doesn't fit its deserializer.",
+    "--command-property NAME=VALUE": "A property of the consumer, such as enable.auto.commit=false.",
+}
+ALIASES = {
+    "--whitelist": "--include",
+    "--property": "--formatter-property",
+    "--consumer-property": "--command-property",
+    "--consumer.config": "--command-config",
+}
+#: The formatters' packages in Kafka 4 and Kafka 3.
+FORMATTER_PACKAGES = ("org.apache.kafka.tools.consumer", "kafka.tools")
+ASSIGNORS = {
+    "RangeAssignor": "range",
+    "RoundRobinAssignor": "roundrobin",
+    "StickyAssignor": "sticky",
+    "CooperativeStickyAssignor": "cooperative-sticky",
+}
+COMMIT_INTERVAL_MS = 5000
+SESSION_TIMEOUT_MS = 45_000
+MAX_POLL_RECORDS = 500
+POLL_S = 0.25
+"""How often a waiting consumer checks whether it should commit, or has lost the reader of its output."""
+
+
+@tool("kafka-console-consumer", FLAGS, ALIASES)
+async def kafka_console_consumer(flags: Flags) -> None:
+    """Print the records of topics, as Kafka's tool does.
+
+    Like that tool, it exits with 0 after a timeout, or if the cluster refuses.
+    """
+    flags.require("--bootstrap-server")
+    flags.choose("--topic", "--include")
+    flags.allow_only_with("--partition", "--topic")
+    flags.allow_only_with("--offset", "--partition")
+    flags.forbid_with("--offset", "--from-beginning")
+
+    for flag in ("--command-property", "--command-config", "--formatter-property"):
+        if (old := flags.spelling(flag)) not in (None, flag):
+            print_line(f"Option {old} is deprecated and will be removed in a future version. Use {flag} instead.")
+
+    run = ConsoleRun(flags)
+    try:
+        await run.print_records()
+    except ClientError as error:
+        warn(explain(error))
+    except TimeoutError:
+        warn("no record has arrived within --timeout-ms")
+    except BrokenPipeError:
+        drop_output()
+    finally:
+        tell(f"Processed a total of {run.count} messages", err=True)
+
+
+class ConsoleRun:
+    """One run of the tool. Creating it reads all flags."""
+
+    def __init__(self, flags: Flags) -> None:
+        self.count = 0
+        """How many records have been printed."""
+
+        maximum = flags.number("--max-messages")
+        timeout_ms = flags.number("--timeout-ms", -MAX_LONG, MAX_LONG)
+        self._maximum = math.inf if maximum in (None, -1) else maximum or 0
+        self._timeout_s = math.inf if timeout_ms is None or timeout_ms < 0 else timeout_ms / 1000
+        self._topic = flags.text("--topic")
+        self._partition = flags.number("--partition", 0)
+        self._offset = _parse_offset(flags)
+        self._skips_errors = flags.has("--skip-message-on-error")
+        self._formatter = _make_formatter(flags)
+        self._servers = find_servers(flags)
+
+        properties = Properties(flags)
+        group, commits = _read_group(flags, properties)
+        self._settings = _read_settings(flags, properties)
+        self._commit_interval_s = (properties.take_number("auto.commit.interval.ms", 0) or COMMIT_INTERVAL_MS) / 1000
+        if group is not None:
+            self._settings |= _read_group_settings(properties) | {"group": group, "enable_auto_commit": False}
+        properties.report_rest()
+
+        self._printer = Printer(self._formatter, group if commits else None, self._formatter.ending)
+
+    async def print_records(self) -> None:
+        """Print records until there are enough. Raises TimeoutError if none arrives in time."""
+        async with contextlib.AsyncExitStack() as stack:
+            consumer = await wait_for_broker(lambda: self._start(stack), self._timeout_s)
+            loop = asyncio.get_running_loop()
+            deadline = loop.time() + max(self._timeout_s, POLL_S)
+            commit_at = loop.time() + self._commit_interval_s
+            at_once = 1 if self._formatter.may_fail else MAX_POLL_RECORDS  # print all records before a bad one
+
+            while self.count < self._maximum:
+                wait_s = min(max(deadline - loop.time(), 0), POLL_S)
+                wanted = int(min(self._maximum - self.count, at_once))
+                batches = await consumer.getmany(timeout_ms=wait_s * 1000, max_records=wanted)
+                for records in batches.values():
+                    await self._print(records)
+                    deadline = loop.time() + self._timeout_s
+
+                if not batches:
+                    self._printer.output.check_reader()
+                    if loop.time() >= deadline:
+                        raise TimeoutError
+                if loop.time() >= commit_at:
+                    await self._printer.commit()
+                    commit_at = loop.time() + self._commit_interval_s
+
+    async def _start(self, stack: contextlib.AsyncExitStack) -> Consumer:
+        """Start a consumer that the stack will close. It waits for a topic that doesn't exist yet."""
+        deadline = time.monotonic() + self._timeout_s
+        has_warned = False
+        while True:
+            try:
+                async with contextlib.AsyncExitStack() as attempt:
+                    consumer = await self._open(attempt)
+                    stack.push_async_exit(attempt.pop_all())
+                    return consumer
+            except BrokerError as error:
+                if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION or time.monotonic() >= deadline:
+                    raise
+                if not has_warned:
+                    warn(f"{explain(error)}. Trying again.")
+                has_warned = True
+            await asyncio.sleep(CONNECT_AGAIN_S)
+
+    async def _open(self, stack: contextlib.AsyncExitStack) -> Consumer:
+        topics = [self._topic] if self._topic is not None and self._partition is None else []
+        try:
+            consumer = await stack.enter_async_context(
+                self._printer.consuming(self._servers, *topics, **self._settings)
+            )
+        except ValueError as error:
+            raise Refused(str(error)) from None
+
+        if self._topic is not None and self._partition is not None:
+            where = TopicPartition(self._topic, self._partition)
+            await consumer.assign([where])
+            if isinstance(self._offset, int):
+                consumer.seek(where, self._offset)
+            else:
+                await consumer.seek_to(self._offset)
+        return consumer
+
+    async def _print(self, records: list[Record]) -> None:
+        await self._printer.print([*filter(self._fits, records)] if self._skips_errors else records)
+        self.count += len(records)
+
+    def _fits(self, record: Record) -> bool:
+        try:
+            self._formatter(record)
+        except ValueError as error:
+            warn(f"skipping a record: {error}")
+            return False
+        return True
+
+
+def _parse_offset(flags: Flags) -> str | int:
+    text = (flags.text("--offset") or ("earliest" if flags.has("--from-beginning") else "latest")).lower()
+    return text if text in ("earliest", "latest") else parse_number("--offset", text, 0, MAX_LONG)
+
+
+def _make_formatter(flags: Flags) -> RecordFormatter:
+    name = flags.text("--formatter") or "kafka.tools.DefaultMessageFormatter"
+    package, _, kind = name.rpartition(".")
+    if package not in FORMATTER_PACKAGES or kind not in ("DefaultMessageFormatter", "NoOpMessageFormatter"):
+        raise Refused(f"--formatter {name} isn't supported: use DefaultMessageFormatter or NoOpMessageFormatter")
+    if kind == "NoOpMessageFormatter":
+        return RecordFormatter({"print.value": "false"}, is_for_terminal=False)
+
+    properties = {f"{part}.deserializer": flags.text(f"--{part}-deserializer") or "" for part in ("key", "value")}
+    properties |= flags.properties("--formatter-config", "--formatter-property")
+    return RecordFormatter(properties, is_for_terminal=is_terminal())
+
+
+def _read_group(flags: Flags, properties: Properties) -> tuple[str | None, bool]:
+    """The group to join, and whether to commit."""
+    names = {flags.text("--group"), properties.take("group.id")} - {None}
+    if len(names) > 1:
+        raise Refused("--group and the property group.id name different groups")
+    if names and "--partition" in flags:
+        raise Refused("--partition can't be used with a group")
+
+    commits = properties.take_choice("enable.auto.commit", "true", "false")
+    if names:
+        return names.pop(), commits != "false"
+    if "--partition" in flags:
+        return None, False
+    return f"console-consumer-{random.randrange(100_000)}", commits == "true"
+
+
+def _read_settings(flags: Flags, properties: Properties) -> dict[str, Any]:
+    """The arguments for `Consumer`, except those for a group."""
+    properties.refuse("interceptor.classes")
+    properties.take("key.deserializer")  # Kafka's tool replaces both
+    properties.take("value.deserializer")
+
+    isolation = properties.take("isolation.level") or "read_uncommitted"
+    settings: dict[str, Any] = {
+        "auto_offset_reset": _read_reset(flags, properties),
+        "isolation_level": (flags.text("--isolation-level") or isolation).lower(),
+        "client_id": properties.take("client.id") or "console-consumer",
+        "request_timeout_ms": properties.take_number("request.timeout.ms") or 30_000,
+        "unreachable_timeout_ms": None,
+    }
+
+    if (text := flags.text("--include")) is not None:
+        try:
+            settings["pattern"] = compile_regex(text)
+        except ToolError as error:
+            raise Refused(f"--include: {error}") from None
+    return settings
+
+
+def _read_reset(flags: Flags, properties: Properties) -> str | int:
+    from_beginning = flags.has("--from-beginning")
+    text = properties.take("auto.offset.reset") or ("earliest" if from_beginning else "latest")
+    if from_beginning and text != "earliest":
+        raise Refused(f"--from-beginning can't be used with auto.offset.reset={text}")
+    if text in ("earliest", "latest"):
+        return text
+
+    kind, _, duration = text.partition(":")
+    if kind != "by_duration" or (duration_ms := parse_duration_ms(duration)) is None:
+        raise Refused(f"auto.offset.reset={text} isn't supported: use earliest, latest, or by_duration:PT1H")
+    return max(int(time.time() * 1000) - duration_ms, 0)
+
+
+def _read_group_settings(properties: Properties) -> dict[str, Any]:
+    protocol = properties.take_choice("group.protocol", "classic", "consumer") or "classic"
+    settings: dict[str, Any] = {"group_protocol": protocol, "group_instance_id": properties.take("group.instance.id")}
+    if protocol == "consumer":
+        assignor = properties.take("group.remote.assignor")
+        return settings | ({"assignors": [assignor]} if assignor else {})
+
+    classes = properties.take("partition.assignment.strategy") or "RangeAssignor,CooperativeStickyAssignor"
+    names = [name.strip().removeprefix("org.apache.kafka.clients.consumer.") for name in classes.split(",")]
+    if not set(names) <= ASSIGNORS.keys():
+        raise Refused(f"partition.assignment.strategy can only have Kafka's {', '.join(ASSIGNORS)}")
+
+    settings["assignors"] = [ASSIGNORS[name] for name in names]
+    settings["session_timeout_ms"] = properties.take_number("session.timeout.ms") or SESSION_TIMEOUT_MS
+    return settings

@@ -1,0 +1,227 @@
+"""``kafka-consumer-groups --reset-offsets``: works out a group's new offsets, commits them, and prints them."""
+
+from __future__ import annotations
+
+import csv
+import datetime
+import io
+import re
+import time
+from collections.abc import Collection, Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from walrusmq.cli.kafka_tools.flags import MAX_LONG, Flags, Refused, parse_number, warn
+from walrusmq.cli.kafka_tools.java import ToolError, in_map_order, parse_duration_ms, print_line
+from walrusmq.client.errors import BrokerError
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.offsets.committed import by_topic
+from walrusmq.client.offsets.lookups import Moment
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.saved_text import UnreadableText, expand_path, read_text
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin, GroupDescription
+
+Offsets = dict[TopicPartition, int]
+
+SCENARIOS = {
+    "--to-earliest": "Reset to the first record.",
+    "--to-latest": "Reset to the end.",
+    "--to-current": "Keep the offsets. Where there is none, reset to the end.",
+    "--to-offset N": "Reset to this offset.",
+    "--shift-by N": "Move by this many offsets. It may be negative.",
+    "--to-datetime TIME": "Reset to a time, such as 2025-01-31T08:00:00.000. Without a zone, it is UTC.",
+    "--by-duration DURATION": "Reset to some time ago, such as PT1H30M.",
+    "--from-file FILE": "Reset to the offsets in a CSV file.",
+}
+
+_DATETIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{3})?(?:Z|[+-]\d\d(?::?\d\d)?)?")
+
+
+def print_error(message: str) -> None:
+    """Print an error where Kafka's tool does: on standard output."""
+    print_line(f"\nError: {message}")
+
+
+def width_of(cells: Iterable[str], least: int = 15) -> int:
+    """The width of a column."""
+    return max([least, *map(len, cells)])
+
+
+def format_row(cells: Sequence[object], widths: Sequence[int]) -> str:
+    """A line of a table."""
+    return " ".join(str(cell).ljust(width) for cell, width in zip(cells, widths, strict=False))
+
+
+def parse_partitions(text: str) -> list[TopicPartition]:
+    """Read ``orders:0,1``."""
+    topic, _, numbers = text.partition(":")
+    return [TopicPartition(topic, parse_number(f"--topic {topic}:", number, 0)) for number in numbers.split(",")]
+
+
+async def describe_consumer_group(admin: Admin, name: str) -> GroupDescription:
+    """Describe a group. Raises BrokerError if there is none, and ToolError if it is a share group."""
+    try:
+        group = await admin.describe_group(name)
+    except BrokerError as error:
+        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
+            raise
+        raise BrokerError(error.code, error.what, f"Group {name} not found.") from None
+
+    if group.protocol == "share":
+        raise ToolError(f"Group {name} is not a consumer group.")
+    return group
+
+
+async def reset_groups(admin: Admin, flags: Flags, groups: list[str]) -> None:
+    """Reset those of the groups that have no members, and print the new offsets."""
+    scenario = flags.choose(*(usage.split()[0] for usage in SCENARIOS))
+    if scenario != "--from-file":
+        flags.choose("--topic", "--all-topics")  # given both, Kafka would reset all topics
+    is_executed = flags.has("--execute")
+    if not is_executed and not flags.has("--dry-run"):
+        warn("nothing is changed without --execute")
+
+    plans: dict[str, Offsets] = {}
+    for group in in_map_order(groups):
+        plans[group] = await _plan(admin, flags, group, scenario) if await _is_inactive(admin, group) else {}
+        if is_executed and plans[group]:
+            await admin.reset_group(group, plans[group])
+
+    rows = [(group, *where, plan[where]) for group, plan in plans.items() for where in in_map_order(plan)]
+    if flags.has("--export"):
+        text = io.StringIO()
+        has_one_group = len(flags.texts("--group")) == 1
+        csv.writer(text, lineterminator="\n").writerows(row[1:] if has_one_group else row for row in rows)
+        print_line(text.getvalue())
+        return
+
+    print_line()
+    widths = (width_of(plans), width_of(row[1] for row in rows), 10, 0)
+    for row in [("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"), *rows] if plans else ():
+        print_line(format_row(row, widths))
+
+
+async def _is_inactive(admin: Admin, group: str) -> bool:
+    try:
+        state = (await describe_consumer_group(admin, group)).state
+    except BrokerError as error:
+        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
+            raise
+        return True
+
+    if state != "Empty":
+        print_error(
+            f"Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+        )
+    return state == "Empty"
+
+
+async def _plan(admin: Admin, flags: Flags, group: str, scenario: str) -> Offsets:
+    """The new offsets of a group."""
+    if scenario == "--from-file":
+        return await _clamp(admin, _read_plan(flags, group))
+
+    partitions = await _select_partitions(admin, flags, group)
+    if scenario in ("--to-earliest", "--to-latest"):
+        return await _find_offsets(admin, partitions, scenario.removeprefix("--to-"))
+    if scenario in ("--to-datetime", "--by-duration"):
+        return await _find_at_time(admin, partitions, _parse_time_ms(scenario, flags.text(scenario) or ""))
+    if scenario == "--to-offset":
+        return await _clamp(admin, dict.fromkeys(partitions, flags.number(scenario, -MAX_LONG, MAX_LONG) or 0))
+
+    committed = await admin.group_offsets(group)
+    missing = [where for where in partitions if where not in committed]
+    if scenario == "--to-current":
+        committed |= await _find_offsets(admin, missing, "latest")
+        return {where: committed[where] for where in partitions}
+
+    if missing:
+        raise Refused(f"{missing[0]} can't be shifted, since group {group} has no offset for it")
+    shift = flags.number(scenario, -MAX_LONG, MAX_LONG) or 0
+    return await _clamp(admin, {where: committed[where] + shift for where in partitions})
+
+
+async def _select_partitions(admin: Admin, flags: Flags, group: str) -> list[TopicPartition]:
+    if flags.has("--all-topics"):
+        return list(await admin.group_offsets(group))
+
+    partitions = []
+    missing = []
+    for text in flags.texts("--topic"):
+        (topic,) = await admin.describe_topics(text.partition(":")[0])
+        present = [TopicPartition(topic.name, found.partition) for found in topic.partitions]
+        named = parse_partitions(text) if ":" in text else present
+        partitions += named
+        missing += [f"{topic.name}-{where.partition}" for where in named if where.partition >= len(present)]
+
+    if missing:
+        raise ToolError(f'The partitions "{",".join(missing)}" do not exist')
+    return partitions
+
+
+async def _find_offsets(admin: Admin, partitions: Collection[TopicPartition], moment: Moment) -> Offsets:
+    found: Offsets = {}
+    for topic, numbers in by_topic(partitions).items():
+        found |= await admin.find_offsets(topic, moment, partitions=numbers)
+    return {where: found[where] for where in partitions}
+
+
+async def _find_at_time(admin: Admin, partitions: Collection[TopicPartition], time_ms: int) -> Offsets:
+    offsets = await _find_offsets(admin, partitions, max(time_ms, 0))
+    ends = await _find_offsets(admin, partitions, "latest")
+
+    for topic, number in in_map_order(where for where in partitions if offsets[where] == ends[where]):
+        print_line(f"\nWarn: Partition {number} from topic {topic} is empty. Falling back to latest known offset.")
+    return offsets
+
+
+async def _clamp(admin: Admin, wanted: Offsets) -> Offsets:
+    """Move each offset that lies outside its partition to the nearest end."""
+    starts = await _find_offsets(admin, wanted, "earliest")
+    ends = await _find_offsets(admin, wanted, "latest")
+
+    offsets = {where: min(max(offset, starts[where]), ends[where]) for where, offset in wanted.items()}
+    for where, offset in offsets.items():
+        if offset != wanted[where]:
+            warn(f"{where} has no offset {wanted[where]}, so it gets {offset}")
+    return offsets
+
+
+def _parse_time_ms(flag: str, text: str) -> int:
+    if flag == "--by-duration":
+        if (duration_ms := parse_duration_ms(text)) is None:
+            raise ToolError("Text cannot be parsed to a Duration")
+        return int(time.time() * 1000) - duration_ms
+
+    problem = ToolError(f"{flag} takes a time such as 2025-01-31T08:00:00.000, not {text!r}")
+    if not _DATETIME.fullmatch(text):
+        raise problem
+    try:
+        moment = datetime.datetime.fromisoformat(text)
+    except ValueError:
+        raise problem from None
+    return round(moment.replace(tzinfo=moment.tzinfo or datetime.UTC).timestamp() * 1000)
+
+
+def _read_plan(flags: Flags, group: str) -> Offsets:
+    """A group's offsets in a file. A row is ``topic,partition,offset``, or has the group before that."""
+    path = flags.text("--from-file") or ""
+    try:
+        rows = list(csv.reader(read_text(expand_path(path)).splitlines()))
+    except (OSError, UnreadableText, csv.Error) as error:
+        raise ToolError(f"can't read {path}: {error.strerror if isinstance(error, OSError) else error}") from None
+
+    plan = {}
+    for number, row in enumerate(rows, 1):
+        cells = [cell.strip() for cell in row]
+        if len(cells) == 3 and len(flags.texts("--group")) == 1:
+            cells.insert(0, group)
+        if cells and (len(cells) != 4 or not re.fullmatch(r"\d{1,9},-?\d{1,18}", ",".join(cells[2:]))):
+            raise ToolError(f"line {number} of {path} isn't group,topic,partition,offset")
+        if cells and cells[0] == group:
+            plan[TopicPartition(cells[1], int(cells[2]))] = int(cells[3])
+
+    if not plan:
+        print_error(f"No reset plan for group {group} found.")
+    return plan
