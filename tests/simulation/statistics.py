@@ -37,6 +37,7 @@ class Statistics:
     """Rollovers after which another node leads."""
     merges: int = 0
     records_read: int = 0
+    records_read_on_followers: int = 0
     records_accepted: int = 0
     """The records that a share group's workers have accepted."""
     transactions: int = 0

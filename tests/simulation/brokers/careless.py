@@ -161,6 +161,7 @@ def healthy_turmoil(world: BrokerWorld) -> None:
     producing = [world.spawn(each.run()) for each in producers]
     consuming = [world.spawn(each.run()) for each in consumers]
     world.start_clients()
+    world.rack_readers.start()
     world.run_for(world.plan.turmoil_us // 3)
     if chance.random() < 0.5:
         world.operator.drain(chance.choice(world.machines), US_PER_S)

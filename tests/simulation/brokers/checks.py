@@ -115,6 +115,10 @@ class Checks:
     def partition(self, where: Where) -> PartitionImage:
         return self.image.topics_by_name[where[0]].partitions[where[1]]
 
+    def machine_of(self, node_id: int) -> Machine:
+        """The machine on which a node has last run."""
+        return self._machines[node_id]
+
     def bookmark(self) -> Callable[[Machine], None]:
         """Return a function that rewinds the checks to now. Its argument is the machine that keeps the later state."""
         count, image = len(self.records.all), ClusterImage.restore(self.image.snapshot())

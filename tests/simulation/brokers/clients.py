@@ -146,6 +146,7 @@ class Consumer(Client):
     """Follows a partition. Now and then it asks for the end, or goes back to read sealed segments."""
 
     isolation_level = 0
+    rack = ""
 
     def __init__(self, world: BrokerWorld, name: str, where: Where) -> None:
         super().__init__(world, name)
@@ -154,11 +155,14 @@ class Consumer(Client):
 
     async def run(self) -> None:
         while True:
-            choice = self.chance.random()
-            if choice < 0.05:
-                self.position = self.chance.randint(0, self.position)
-            await (self.find_end() if choice > 0.8 else self.fetch(1_000))
-            await asyncio.sleep(self.chance.choice([0, self.world.plan.think_s]))
+            await self.step()
+
+    async def step(self) -> None:
+        choice = self.chance.random()
+        if choice < 0.05:
+            self.position = self.chance.randint(0, self.position)
+        await (self.find_end() if choice > 0.8 else self.fetch(1_000))
+        await asyncio.sleep(self.chance.choice([0, self.world.plan.think_s]))
 
     async def read_all(self) -> int:
         """Read from the start to the end, and return the end."""
@@ -185,14 +189,26 @@ class Consumer(Client):
         self.checks.watermark(self.where, node_id, part.offset, known, checks_lease=True)
         return part.offset
 
+    async def source(self) -> tuple[int, str]:
+        """The id and host of the node to fetch from."""
+        return await self.leader(self.where)
+
+    def is_referred(self, node_id: int, part: Any) -> bool:
+        """Called with each answer without an error. Returns whether it names another node to read from."""
+        return False
+
     async def fetch(self, wait_ms: int) -> None:
-        node_id, host = await self.leader(self.where)
+        node_id, host = await self.source()
         known = self.checks.known(self.where)
         wanted = FetchPartition(partition=self.where[1], fetch_offset=self.position, partition_max_bytes=1 << 16)
         topic = FetchTopic(topic=self.where[0], partitions=[wanted])
         try:
             request = FetchRequest(
-                max_wait_ms=wait_ms, min_bytes=1, isolation_level=self.isolation_level, topics=[topic]
+                max_wait_ms=wait_ms,
+                min_bytes=1,
+                isolation_level=self.isolation_level,
+                topics=[topic],
+                rack_id=self.rack,
             )
             response = await self.ask(host, request, 11)
         except Unanswered:
@@ -203,7 +219,10 @@ class Consumer(Client):
             if part.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
                 self._out_of_range(node_id, known)
             return await self.back_off()
-        self.checks.watermark(self.where, node_id, part.high_watermark, known, checks_lease=False)
+        if self.is_referred(node_id, part):
+            return None
+        if part.high_watermark >= 0 or not self.rack:  # a follower may still wait for the leader's
+            self.checks.watermark(self.where, node_id, part.high_watermark, known, checks_lease=False)
         start = self.position
         data = self._unless_rotten(bytes(part.records or b""))
         self.position = self.checks.read(self.where, start, data)

@@ -16,6 +16,7 @@ from simulation.brokers import (
     crowd,
     full_disks,
     pauses,
+    racks,
     registry,
     rollbacks,
     sick_disks,
@@ -27,6 +28,7 @@ from simulation.brokers.scenarios import (
     failovers,
     flipped_bits,
     freezes,
+    nearby,
     one_replica,
     repairs,
     rotations,
@@ -532,6 +534,48 @@ SLOW_DISKS = (
     ),
 )
 
+WATERMARK_OF = "broker.replication.watermarks:_watermark_of"
+FOLLOWED = "segments.follower.followed_partition:FollowedPartition"
+FOLLOWER_READS = (
+    Mistake(
+        "a follower shows its whole log",
+        nearby.transactions_are_aborted_while_another_follower_lags,
+        racks.ACKNOWLEDGED,
+        (
+            Edit(
+                f"{FOLLOWED}.use_replica",
+                "is_damaged = ",
+                "self.high_watermark, self.high_position = self.log.end_offset, self.log.position; is_damaged = ",
+            ),
+        ),
+    ),
+    Mistake(
+        "a follower shows open transactions",
+        nearby.transactions_are_aborted_while_another_follower_lags,
+        transactions.ATOMIC,
+        (Edit(WATERMARK_OF, "partition.last_stable_offset", "partition.high_watermark"),),
+    ),
+    Mistake(
+        "a follower that was left behind keeps its readers",
+        nearby.the_readers_follower_is_cut_off_from_all_nodes,
+        racks.NO_STARVING,
+        (
+            Edit(f"{FOLLOWED}.doubt", "not self.is_doubted", "False"),
+            Edit(
+                "broker.replication.followed_partitions:FollowedPartitions._may_serve",
+                "self._store.resources.lease.is_valid",
+                "True",
+            ),
+        ),
+    ),
+    Mistake(
+        "referrals never pause",
+        nearby.the_readers_follower_cannot_ask_the_leader,
+        racks.NO_BOUNCING,
+        (Edit("broker.handlers.records.referrals:Referrals.admit", "now_s < last.paused_until_s", "False"),),
+    ),
+)
+
 MISTAKES = OPEN_SEGMENTS + DAMAGE + SEALED_SEGMENTS + ONE_REPLICA + TRANSACTIONS + SICK_DISKS + ROTATIONS + REGISTRY
-MISTAKES += SLOW_DISKS
+MISTAKES += SLOW_DISKS + FOLLOWER_READS
 MISTAKES += ALL_AT_ONCE

@@ -70,6 +70,9 @@ class Plan:
     has_registry: bool = field(default=False, repr=False)
     """Only scenarios have a schema registry (see `registry`)."""
 
+    racks: str = field(default="", repr=False)
+    """A letter for the rack of each node of a scenario."""
+
     def partitions(self, topic: str) -> int:
         return 1 if self.assigned else TOPICS[topic][0]
 

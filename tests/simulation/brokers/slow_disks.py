@@ -135,6 +135,7 @@ def slow_turmoil(world: BrokerWorld) -> None:
         disks.the_controller_restarts, disks.a_node_is_replaced,
     )  # fmt: skip
     world.start_clients()
+    world.rack_readers.start()
     world.queue.start()
     with disks.slowing(world.machines if are_all_slow else chance.sample(world.machines, len(world.machines) - 1)):
         for story in (disks.nobody_is_dropped if are_all_slow else disks.nothing_fails, chance.choice(failures)):

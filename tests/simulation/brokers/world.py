@@ -31,6 +31,7 @@ from simulation.brokers.machine import INTERNAL_PORT, Machine
 from simulation.brokers.pauses import pause_in_some_seeds
 from simulation.brokers.plan import Plan, draw_plan
 from simulation.brokers.process import Process, Running
+from simulation.brokers.racks import RackReaders
 from simulation.brokers.records import Where
 from simulation.brokers.rollbacks import roll_back_in_some_seeds
 from simulation.brokers.sick_disks import DISK_TIMEOUT_MS, SickDisks
@@ -112,6 +113,7 @@ class BrokerWorld:
         self.bit_rot = BitRot(self)
         self.sick_disks = SickDisks(self)
         self.queue = shares.Queue(self)
+        self.rack_readers = RackReaders(self)
         self.registry = registry.Registry(self)
         self.operator = Operator(self)
         self.machines: list[Machine] = []
@@ -149,7 +151,11 @@ class BrokerWorld:
         return self._processes[-1]
 
     def rack_of(self, machine: Machine) -> str | None:
-        """Half of the seeds with more than three nodes have racks, which are often uneven."""
+        """Half of the seeds have racks. With more than three nodes, those are often uneven."""
+        if self.plan.racks:
+            return self.plan.racks[machine.number - 1]
+        if self.plan.nodes == 3 and not self.plan.assigned and self.seed % 2 == 1:
+            return "abc"[machine.number % 3]
         has_racks = self.plan.nodes > 3 and not self.plan.assigned and self.seed % 2 == 1
         return self.random(f"rack of {machine}").choice("abc") if has_racks else None
 
@@ -288,6 +294,7 @@ class BrokerWorld:
             return
         roll_back_in_some_seeds(self)
         self.start_clients()
+        self.rack_readers.start()
         self.queue.start()
         self.run_for(US_PER_S // 2)
         pause_in_some_seeds(self)
@@ -318,6 +325,7 @@ class BrokerWorld:
         if self.plan.has_registry:
             self.registry.check_end()
         self.run_until(self.lacking, REPLICATED)
+        self.rack_readers.check_calm()
         self.run_until(self._leftovers, TIDY)
         readers = {where: self.spawn(Consumer(self, f"reader {where}", where).read_all()) for where in self.partitions}
         self.run_until(lambda: [where for where, reader in readers.items() if not reader.done()], READABLE)
