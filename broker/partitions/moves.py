@@ -12,7 +12,7 @@ class Moves:
     It is kept in memory only. Forgetting is safe: the client then gets the error that it would get from Kafka.
     """
 
-    __slots__ = ("_intact_since", "_led", "is_redirecting")
+    __slots__ = ("_intact_since", "_led", "has_rack_readers", "is_redirecting")
 
     def __init__(self) -> None:
         self._led: dict[bytes, set[int]] = {}
@@ -20,6 +20,8 @@ class Moves:
         """By partition: the leader epoch since which no failover or recovery can have truncated the log."""
         self.is_redirecting = False
         """Whether this node is about to stop, so that clients must find the leaders."""
+        self.has_rack_readers = False
+        """Whether this node has learned of a consumer that reads from a follower."""
 
     def rolled_over(self, topic_id: bytes, index: int, reason: int, rolled: RolledOver) -> None:
         """Record that a partition has opened a new segment, on any node."""

@@ -79,7 +79,7 @@ class ReplicationServices:
 
         self.close_handler = CloseHandler(parts, store, ReplicaReads(store, cluster.call), led.log_config, has_opened)
         requests = CloseRequests(parts, cluster.call, self.close_handler, replica_timeout)
-        self.seals = Seals(parts, requests, self.rejoins)
+        self.seals = Seals(parts, requests, self.rejoins, led.moves)
         self.failover = Failover(
             parts=parts,
             store=store,

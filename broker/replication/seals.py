@@ -23,6 +23,7 @@ from walrusmq.broker.metadata.commands import Confirmation
 from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.metadata.members import confirmations, is_draining, min_insync, possible_replicas
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.partitions.moves import Moves
 from walrusmq.broker.partitions.rollovers import propose_rollover, rollover_command
 from walrusmq.broker.placement.holders import emergency_holders
 from walrusmq.broker.placement.layout import draw_of
@@ -38,7 +39,7 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.producer_snapshots import encode_snapshot, up_to
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.rollover_reason import Effect, RolloverReason
-from walrusmq.segments.segment import NO_TIMESTAMP, OpenTransaction, SealedSegment
+from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, OpenTransaction, SealedSegment
 
 logger = logging.getLogger("walrusmq.rollovers")
 
@@ -116,7 +117,8 @@ class Seals:
     It proposes the seal only after enough nodes hold the whole segment.
     """
 
-    def __init__(self, parts: NodeParts, requests: CloseRequests, rejoins: Rejoins) -> None:
+    def __init__(self, parts: NodeParts, requests: CloseRequests, rejoins: Rejoins, moves: Moves) -> None:
+        self._moves = moves
         self._parts = parts
         self._me = parts.me
         self._image = parts.image
@@ -234,7 +236,19 @@ class Seals:
         command.next_assigned = self._next_assigned(seal, partition, members)
         command.next_is_synced = is_synced and len(members) > 1
         command.next_first_offset = seal.next_first_offset
+        if self._may_strand_readers(seal, old, members):
+            floor = self._image.existing_topic(seal.topic_id).epoch_floor
+            command.next_leader_epoch = max(old.leader_epoch + 1, old.id, floor)
         await propose_rollover(self._parts.proposer, command, led)
+
+    def _may_strand_readers(self, seal: Seal, old: OpenSegment, members: Sequence[int]) -> bool:
+        """Whether the leader stays, and drops a follower that may have readers. The epoch must then rise.
+
+        franz-go waits half an hour for a preferred replica that has died, unless the leader or its epoch changes.
+        Internal topics are left out, because a coordinator loads its state again in a new epoch.
+        """
+        drops_follower = members[0] == old.leader and not set(old.members) <= set(members)
+        return drops_follower and self._moves.has_rack_readers and not seal.config.is_reserved
 
     async def _gather_holders(self, seal: Seal, needed: int) -> list[int]:
         """Return the nodes that confirm a complete replica. If too few members do, other nodes copy the segment."""

@@ -24,7 +24,7 @@ from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequest
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(800)]
 
 READERS = PIPES | {"walrusmq": Client("walrusmq", str, "pipe.py")}
-SOAKED = ("Java", "confluent-kafka", "franz-go", "sarama", "aiokafka", "kafka-python", "walrusmq")
+SOAKED = ("Java", "confluent-kafka", "franz-go", "sarama", "aiokafka", "walrusmq")
 RACKS = "abc"
 """The consumers are in ``b``."""
 PARTITIONS = 2

@@ -143,6 +143,19 @@ async def test_a_follower_reads_a_segment_that_it_lacks_from_a_holder(tmp_path: 
         assert 4 not in nodes.partition().sealed[0].holders
 
 
+@pytest.mark.parametrize(("rack", "epoch"), [(RACK, 1), ("", 0)])
+async def test_the_loss_of_a_follower_raises_the_epoch_only_if_consumers_read_on_followers(
+    nodes: Nodes, rack: str, epoch: int
+) -> None:
+    await ask(nodes, LEADER, 0, rack_id=rack)
+    await nodes.pop(NEAR).stop()
+    await nodes.has_members(LEADER, FAR)
+    await nodes.put(b"second")
+
+    assert (nodes.partition().open.leader, nodes.partition().open.leader_epoch) == (LEADER, epoch)
+    assert found_in(await ask(nodes, LEADER, 1, epoch=0, rack_id=rack)) == [(1, b"second")]
+
+
 async def test_only_the_leader_says_that_an_offset_is_out_of_range(nodes: Nodes) -> None:
     await nodes.put(b"second")
     assert found_in(await ask(nodes, NEAR, 0))

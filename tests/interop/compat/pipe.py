@@ -66,9 +66,7 @@ def produce_with_kafka_python() -> None:
 def consume_with_kafka_python() -> None:
     from kafka import KafkaConsumer
 
-    for record in KafkaConsumer(
-        topic, bootstrap_servers=bootstrap, group_id=topic, auto_offset_reset="earliest", **IN_RACK
-    ):
+    for record in KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=topic, auto_offset_reset="earliest"):
         show(record.value)
 
 

@@ -49,6 +49,8 @@ class RackReader(Consumer):
         self.has_reached_end = True
 
         while (nearby := self._members_in_rack()) and self.served_by not in nearby:
+            if self.checks.partition(self.where).log_start_offset >= end:  # an idle reader moves with the next record
+                return
             self.position = max(0, end - 1)
             await self.fetch(100)
             await asyncio.sleep(RETRY_S)
