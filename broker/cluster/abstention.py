@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from pathlib import Path
 
 from walrusmq.broker.cluster.errors import OutdatedMetadata
 from walrusmq.broker.cluster.peer_handlers import SendRequest
@@ -17,6 +18,7 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.types import AppendRequest, Message, TimeoutNow, VoteRequest
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.describe_members import DescribeMembersRequest, DescribeMembersResponse
+from walrusmq.runtime.shell_commands import command
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -73,8 +75,8 @@ class Abstention:
                 logger.warning(
                     "this node's metadata is a copy, so it doesn't vote until the other nodes have brought it up to "
                     "date: start them. If the folder was only moved, and is this node's latest, stop the node and run "
-                    "`walrusmq node recover --moved --data-dir %s`",
-                    parts.settings.data_dir,
+                    "%s",
+                    _recover_command(parts.settings.data_dir),
                 )
             await asyncio.sleep(ASK_EVERY_S)
 
@@ -85,3 +87,7 @@ class Abstention:
             logger.debug("asking node %d whether its metadata is a copy: %s", node_id, error)
             return False
         return view.is_copy
+
+
+def _recover_command(data_dir: str) -> str:
+    return command("node recover --moved --data-dir", Path(data_dir).absolute())

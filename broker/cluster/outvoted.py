@@ -16,12 +16,14 @@ import os
 from functools import partial
 from itertools import chain
 from operator import attrgetter
+from pathlib import Path
 
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import MetadataDamaged
 from walrusmq.consensus.group_storage import GroupStorage
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.shell_commands import command
 from walrusmq.runtime.whole_files import read_whole, write_durably
 from walrusmq.segments.log.set_aside import OUTVOTED, SET_ASIDE, path_aside
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, TOPICS_FOLDER
@@ -35,9 +37,10 @@ _content_of = attrgetter("leader", "leader_epoch", "first_offset", "end_offset",
 
 def outvoted_problem(path: str) -> str:
     """The warning about saved records in ``path``, for the log, /readyz, the overview page and ``doctor``."""
+    dump = command("dump", Path(path).absolute())
     return (
         f"the cluster has gone back to an older state, and lacks records that this node has kept in {path}. "
-        f"`walrusmq dump {path}` lists them, and `walrusmq dump FILE --export | walrusmq produce TOPIC --json` sends "
+        f"{dump} lists them, and `walrusmq dump FILE --export | walrusmq produce TOPIC --json` sends "
         "them again. Groups may skip records until they are reset: see docs/backup.md. Then delete that folder"
     )
 

@@ -38,7 +38,7 @@ from walrusmq.broker.settings.listeners import CLIENT_LISTENER, complete_address
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain, TooManyProposals
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.address import HostPort, is_loopback
+from walrusmq.runtime.address import Address, HostPort, is_loopback
 from walrusmq.runtime.waits import wake
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -312,3 +312,9 @@ async def end_draining(me: NodeIdentity, image: ClusterImage, proposer: Proposer
             )
         except KafkaError as error:
             logger.warning("this node is still draining: end that with node drain --cancel (%s)", error)
+
+
+def client_address(image: ClusterImage, node_id: int) -> str:
+    """A node's client address, as a string."""
+    node = image.nodes.get(node_id)
+    return ",".join(str(Address(*address)) for address in advertised_addresses(node)) if node is not None else ""

@@ -18,6 +18,7 @@ from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Refused, 
 from walrusmq.broker.object_store.scans import sealed_segments, segment_at
 from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.shell_commands import backticked, quote
 from walrusmq.runtime.tasks import SharedWork, all_of
 
 if TYPE_CHECKING:
@@ -249,9 +250,10 @@ class Claim:
 
         if owner != wanted:
             url = self._parts.settings.remote_storage_url
+            restore = backticked("--restore", lambda: f"--restore {quote(str(url))}")
             raise StoreError(
                 f"{url} belongs to another cluster ({owner!r}). If this node replaces one whose disk is lost, start it "
-                f"with an empty data folder and --restore {url}. Otherwise give each cluster a prefix of its own"
+                f"with an empty data folder and {restore}. Otherwise give each cluster a prefix of its own"
             )
 
     async def _make_folder(self, replaced: str) -> None:

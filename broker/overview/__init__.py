@@ -10,6 +10,7 @@ Every node can answer for the cluster. Nothing here runs unless a page is reques
 - ``record_pages`` answers a ``record_query``: it merges a ``record_walk`` through each partition, keeps what the
   ``record_search`` finds, and formats it with ``record_forms``. It reads through a ``viewers_client``.
 - ``viewers_registry`` asks a schema registry: ``record_schemas`` decodes records, and ``topic_schemas`` lists versions.
+- ``page_commands`` writes the commands that a viewer can copy.
 - ``static/`` has the page itself. ``overview.js`` says which script does what.
 
 Each viewer sees only the topics and groups that it may describe.
@@ -22,5 +23,8 @@ SCRIPTS = (
 )  # fmt: skip
 FILES = {"/": "index.html", "/overview.css": "overview.css"} | {f"/{name}.js": f"{name}.js" for name in SCRIPTS}
 """The files in ``static/``, by path."""
-PATHS = (*FILES, "/live", "/records", "/browse", "/schemas", "/members", "/producers", "/settings", "/metrics/kafka")
+PATHS = (
+    *FILES, "/live", "/records", "/browse", "/schemas", "/members", "/producers", "/settings", "/commands",
+    "/metrics/kafka",
+)  # fmt: skip
 """The paths that this package serves on ``http.listen``."""

@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator
 from time import time
 from typing import Any
 
-from walrusmq.broker.cluster.registration import advertised_addresses
+from walrusmq.broker.cluster.registration import advertised_addresses, client_address
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.changes import MetadataChange
@@ -30,13 +30,14 @@ from walrusmq.broker.metadata.commands import (
     SetConfigs,
     SetHolders,
 )
-from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced
+from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.lag import LagWatch, readings
 from walrusmq.broker.overview.live_findings import LiveFindings, node_states
+from walrusmq.broker.overview.page_commands import address_options, cluster_commands
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, SegmentMap, compact_json
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.client.offsets.lag import is_dropped
@@ -50,6 +51,7 @@ from walrusmq.protocol.messages.internal.describe_activity import (
     LongTransaction,
 )
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.shell_commands import aim
 from walrusmq.runtime.sockets import is_wildcard
 from walrusmq.runtime.tasks import end_task
 
@@ -249,10 +251,13 @@ class LivePicture:
             topic = self._topic_shown(topic_id)
             if topic is not None:
                 topics.append(f"{json.dumps(topic.name)}:{await self._slicer.run(segment_map.topic(topic))}")
+
+        bootstrap = client_address(self._image, self._me.node_id)
         details = self._current_state() | {
             "cluster": self._me.cluster_id,
             "node": self._me.node_id,
-            "bootstrap": client_address(self._image, self._me.node_id),
+            "bootstrap": bootstrap,
+            "commands": cluster_commands(bootstrap),
             "groups": self._groups,
             "partitions": self._partition_count,
             "topicsLeftOut": self._topics_left_out,
@@ -266,7 +271,11 @@ class LivePicture:
         image = self._image
         activity = self._activity
         controller = self._findings.cluster.controller_id
-        findings = self._failure + self._findings.current()
+        address = address_options(client_address(image, self._me.node_id))
+        findings = [
+            Finding(finding.verdict, aim(finding.what, address), aim(finding.advice, address))
+            for finding in self._failure + self._findings.current()
+        ]
         transactions = activity.transactions(self._access)
         unstored_ms = max((report.unstored_age_ms for report in activity.nodes.values()), default=-1)
 
@@ -443,12 +452,6 @@ class LivePicture:
                 self._is_outdated = True
             case SetConfigs():
                 self._is_outdated |= command.resource_type == ResourceType.TOPIC
-
-
-def client_address(image: ClusterImage, node_id: int) -> str:
-    """A node's client address, as a string."""
-    node = image.nodes.get(node_id)
-    return ",".join(str(Address(*address)) for address in advertised_addresses(node)) if node is not None else ""
 
 
 def _sentence(text: str) -> str:

@@ -11,12 +11,14 @@ from contextlib import aclosing
 from importlib.resources import files
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.cluster.registration import client_address
 from walrusmq.broker.overview import FILES
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.diagnosis import Diagnosis
 from walrusmq.broker.overview.kafka_metrics import CONTENT_TYPE, KafkaMetrics
 from walrusmq.broker.overview.lag import LagWatch
 from walrusmq.broker.overview.live_picture import LivePicture
+from walrusmq.broker.overview.page_commands import commands_about
 from walrusmq.broker.overview.record_pages import RecordPageRequest
 from walrusmq.broker.overview.record_query import BadQuery, RecordQuery, may_read, parameters, wanted_versions
 from walrusmq.broker.overview.segment_map import Json
@@ -127,6 +129,9 @@ class OverviewPages:
             return await self._scrapes.outcome(access.identity, lambda: self._kafka_metrics(access))
         if request.path == "/live":
             return self._live(Client(request.principal, request.peer), access)
+        if request.path == "/commands":
+            commands = commands_about(parameters(request.query), client_address(self._image, self._node.me.node_id))
+            return HttpResponse(200, json.dumps(commands).encode(), "application/json", SECURITY_HEADERS)
 
         try:
             if request.path in ("/records", "/browse", "/schemas"):

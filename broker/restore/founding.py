@@ -29,6 +29,7 @@ from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.consensus.group_storage import FIRST_TERM, GroupStorage
 from walrusmq.consensus.raft.types import Snapshot
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime import shell_commands
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.system import system
 from walrusmq.runtime.whole_files import write_whole
@@ -232,12 +233,11 @@ def _report(plan: _Plan, survey: Survey, identity: NodeIdentity, now_ms: int) ->
 
     if missing:
         logger.warning(
-            "the restore is incomplete. Segments that are missing: %d.%s Keep the folder %s. "
-            "`walrusmq store check %s` lists them all",
+            "the restore is incomplete. Segments that are missing: %d.%s Keep the folder %s. %s lists them all",
             len(missing) - len(survey.stale),
             f" Stale partitions: {len(survey.stale)}." if survey.stale else "",
             name.folder,
-            identity.restored_from,
+            shell_commands.command("store check", str(identity.restored_from)),
         )
     else:
         logger.warning("no stored segment is missing")

@@ -58,10 +58,9 @@ def test_rules_are_added_listed_and_removed(run: Run) -> None:
     assert listed("--principal shop") == [*for_all, "allow write till", "allow describe till"]
     assert run("remove --principal billing")[0] == 1, "it asks first"
     assert run("remove --principal billing --yes")[1].startswith("Removed 3 rules:")
-    assert run("remove --topic orders --yes") == (
-        1,
-        "walrusmq acls remove: there is no such rule: see `walrusmq acls list`\n",
-    )
+    code, said = run("remove --topic orders --yes")
+    assert code == 1
+    assert said.startswith("walrusmq acls remove: there is no such rule: see `walrusmq acls list -b ")
     assert len(listed("")) == 4
 
 

@@ -417,7 +417,7 @@ def test_it_refuses_to_mix_with_other_records(source: Broker, target: Broker, co
     assert "wide has 1 partition on the source, but 2 on the target" in refusal("wide")
     assert "the same cluster" in refusal("t", "--to", f"localhost:{source.port}")
     assert "the source: topic nope: there is no such topic" in refusal("nope")
-    assert f"`walrusmq topics list --bootstrap {source.bootstrap_servers}`" in refusal("nope")
+    assert f"`walrusmq topics list -b {source.bootstrap_servers}`" in refusal("nope")
     target.send(journal.TOPIC, "[]")
     assert "that this version of `walrusmq copy` didn't write" in refusal("t")
 

@@ -150,7 +150,7 @@ def test_a_share_group_is_consumed_listed_described_reset_and_deleted(
     said(capsys, "produce", "chores", "a", "b", "c")
     assert "A new share group begins at the end" in said(capsys, "consume", "chores", "--share-group", "latecomers")
     too_late = said(capsys, "consume", "chores", "--share-group", "latecomers", "--from-beginning")
-    assert "`walrusmq groups reset latecomers --to earliest`" in too_late
+    assert "`walrusmq groups reset latecomers --to earliest -b " in too_late
     assert said(capsys, "consume", "chores", "--share-group", "helpers", "--from-beginning", "--max", "1") == "a\n"
     (row,) = (each for each in json.loads(said(capsys, "groups", "list", "--json")) if each["group"] == "helpers")
     assert 0 <= row.pop("lag_seconds") < 600
@@ -358,7 +358,7 @@ def test_describe_names_the_partitions_whose_old_records_wait_at_an_unmoved_offs
             assert main(["groups", "describe", "g"]) == 0
             out, err = capsys.readouterr()
 
-    assert "Stuck for a minute or more: t-1. `walrusmq groups skip g`" in err
+    assert "Stuck for a minute or more: t-1. `walrusmq groups skip g -b " in err
     assert " 127.0.0.1" in out
 
 

@@ -94,7 +94,7 @@ def test_a_change_of_a_topic_says_what_it_deletes_and_what_is_left_undone(run):
     assert "older than 1h" in run("topics alter table --reset cleanup.policy").err
     warning = run("topics alter table -c retention.ms=7").err
     assert "older than 7ms" in warning
-    assert warning.endswith("walrusmq topics alter table --config retention.ms=3600000\n")
+    assert "`walrusmq topics alter table --config retention.ms=3600000 -b " in warning
     assert "more than 10 bytes" in run("topics alter table -c retention.bytes=10").err
     assert "all but the last" in run("topics alter table -c cleanup.policy=compact").err
 

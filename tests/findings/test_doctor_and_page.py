@@ -66,11 +66,11 @@ async def test_a_healthy_cluster_has_no_warning_and_each_loss_has_its_finding(tm
                 assert await complaints(one) == []
 
             await admin.create_topic("single", partitions=3, replication_factor=1)
-        await shown_by_both(one, "only one copy: single", "`walrusmq topics alter single --replicas 3`")
+        await shown_by_both(one, "only one copy: single", "`walrusmq topics alter single --replicas 3")
 
         await three.stop()
-        await shown_by_both(one, "node 3 is dead", "`walrusmq node remove 3`", verdict=Verdict.BAD)
-        await shown_by_both(one, "can't be read, in single", "`walrusmq state single --all`", verdict=Verdict.BAD)
+        await shown_by_both(one, "node 3 is dead", "`walrusmq node remove 3", verdict=Verdict.BAD)
+        await shown_by_both(one, "can't be read, in single", "`walrusmq state single --all", verdict=Verdict.BAD)
         await shown_by_both(one, "copies are missing", "start or replace")
 
 
@@ -139,7 +139,7 @@ async def test_a_lost_store_and_an_old_certificate_are_found(tmp_path):
         "monitor.check.ms": 50,
     }
     async with running_node(tmp_path / "node", **settings) as node, Producer(node.bootstrap_servers) as producer:
-        await shown_by_both(node, f"node 1 uses {soon.certificate}", "`walrusmq certificates --renew`")
+        await shown_by_both(node, f"node 1 uses {soon.certificate}", "`walrusmq certificates --renew")
 
         await producer.send("t", b"stored")
         await until(lambda: any(segment.stored_key for segment in sealed(node)))
@@ -168,10 +168,10 @@ async def test_each_trouble_of_an_application_has_its_own_cause_and_command(tmp_
         assert await commit(wire, "slow", 2, **identity) == 0
 
         await shown_by_both(node, "group slow is", "it may need more consumers")
-        await shown_by_both(node, "None of its consumers is running", "`walrusmq groups delete stopped`")
-        await shown_by_both(node, "t-0 at offset 1. Its client is test", "`walrusmq groups skip stuck`")
-        await shown_by_both(node, "has committed nothing in t", "`walrusmq groups skip silent`")
-        await shown_by_both(node, "members subscribes", "`walrusmq groups delete-offsets 'moved on' --topic t`")
+        await shown_by_both(node, "None of its consumers is running", "`walrusmq groups delete stopped")
+        await shown_by_both(node, "t-0 at offset 1. Its client is test", "`walrusmq groups skip stuck")
+        await shown_by_both(node, "has committed nothing in t", "`walrusmq groups skip silent")
+        await shown_by_both(node, "members subscribes", "`walrusmq groups delete-offsets 'moved on' --topic t")
         assert sum(finding.what.startswith("group ") for finding in await complaints(node)) == 5
 
         for _ in range(clients.CLOSED_ONE_RECORD_CONNECTIONS):
@@ -189,7 +189,7 @@ async def test_a_long_transaction_is_found(tmp_path, monkeypatch):
         producer.transaction(),
     ):
         await producer.send("orders", b"tea")
-        await shown_by_both(node, "s, in orders", "`walrusmq transactions abort till`")
+        await shown_by_both(node, "s, in orders", "`walrusmq transactions abort till")
 
 
 async def test_findings_and_settings_name_only_what_the_user_may_see(tmp_path):
@@ -252,6 +252,6 @@ async def test_racks_that_cant_be_lost_and_topics_in_too_few_racks_are_found(tmp
         async with running_node(tmp_path / "3", broker_rack="b", **joining(one), **shared):
             await shown_by_both(one, "rack a has 2 of 3 voters", "three racks")
             await shown_by_both(one, "3 segments would lose all copies with one rack: a")
-            await shown_by_both(one, "pinned topics", "`walrusmq topics alter pinned --config walrus.rotation=on`")
-            await shown_by_both(one, "assigned by hand", "`walrusmq balance table`")
-            await shown_by_both(one, "could be: orders", "`walrusmq rollover orders`")
+            await shown_by_both(one, "pinned topics", "`walrusmq topics alter pinned --config walrus.rotation=on")
+            await shown_by_both(one, "assigned by hand", "`walrusmq balance table")
+            await shown_by_both(one, "could be: orders", "`walrusmq rollover orders")

@@ -99,7 +99,7 @@ def test_a_compacted_topic_that_was_placed_by_hand_stays_until_doctors_advice_is
         nodes.add()
 
         main(["doctor", *where])
-        assert "`walrusmq balance table`" in capsys.readouterr().out
+        assert "`walrusmq balance table -b " in capsys.readouterr().out
         assert main(["balance", "", *where]) == 1
         assert "name is empty" in capsys.readouterr().err
         assert main(["balance", "pinned", *where]) == 1

@@ -35,7 +35,7 @@ def test_topics_get_replicas_and_keep_them_through_rollovers_and_a_drain(
         for group in "ghijkl":
             admin.reset_group(group, "earliest", "a")
         assert replicas() == [1, 2, 3]
-        assert "`walrusmq topics describe a`" in run("topics", "alter", "--all", "--replicas", "3")
+        assert "`walrusmq topics describe a -b " in run("topics", "alter", "--all", "--replicas", "3")
         eventually(lambda: "copies: 3, all complete" in run("topics", "describe", "a"))
         assert [len(segment.nodes) for segment in admin.describe_segments("a")] == [3, 3]
         assert "node 3 leads" in run("rollover", "a", "--to", "3")

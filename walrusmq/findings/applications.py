@@ -228,7 +228,7 @@ def long_transactions(transactions: Iterable[OpenTransaction]) -> list[Finding]:
         advice = f"{command('transactions describe', name)} shows it, and {command('transactions abort', name)} ends it"
         findings.append(warning(what, advice))
 
-    return findings + _rest(len(long) - len(findings), "long transaction", "`walrusmq transactions` lists them")
+    return findings + _rest(len(long) - len(findings), "long transaction", "`walrusmq transactions list` shows them")
 
 
 def _rest(number: int, thing: str, advice: str) -> list[Finding]:

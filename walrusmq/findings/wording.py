@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Sequence
 from itertools import pairwise
+
+from walrusmq.runtime.shell_commands import command as command
 
 SECONDS_PER_UNIT = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
 
@@ -40,25 +41,3 @@ def duration_text(seconds: float) -> str:
 def printable(text: str) -> str:
     """Escape the control characters in a text."""
     return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
-
-
-def command(verb: str, name: str, *options: str) -> str:
-    """A command between backticks that is safe to paste into a POSIX shell, whatever the name.
-
-    >>> print(command("groups skip", "night shift"))
-    `walrusmq groups skip 'night shift'`
-    >>> print(command("state", "-x", "--all"))
-    `walrusmq state --all -- -x`
-    """
-    words = [*options, "--", name] if name.startswith("-") else [name, *options]
-    return f"`walrusmq {verb} {' '.join(map(_quoted, words))}`"
-
-
-def _quoted(word: str) -> str:
-    """A terminal would act on control characters, and a backtick would end the command. So they are spelled out."""
-    if word.isprintable() and "`" not in word:
-        return shlex.quote(word)
-
-    encoded = word.encode(errors="surrogateescape")
-    spelled = (chr(byte) if bytes([byte]).isalnum() else f"\\x{byte:02x}" for byte in encoded)
-    return f"$'{''.join(spelled)}'"

@@ -16,6 +16,6 @@
 - All that differs between Linux, macOS and Windows is in ``system``.
 - Commands: the ``signals`` that stop them, their ``streams``, their ``children``, a
   ``folder_lock``, and the ``user_folder`` where they find each other.
-- ``walrusmq run`` starts a ``guarded_command``.
+- ``walrusmq run`` starts a ``guarded_command``. ``shell_commands`` are those that we print for people to paste.
 - Limits: those of the ``process``, a ``fair_share`` for each client, and the ``log_budget`` for floods of lines.
 """

@@ -24,8 +24,3 @@ def ask_to_stop(process: subprocess.Popen[bytes]) -> None:
         process.stdin.close()
     else:
         process.terminate()
-
-
-def command_line(*words: str) -> str:
-    """The words, quoted for this system's shell."""
-    return system.command_line(words)

@@ -202,7 +202,7 @@ export function remember() {
 
 export function takePicture(picture) {
   Object.assign(cluster, { id: picture.cluster, node: picture.node, bootstrap: picture.bootstrap, partitions: picture.partitions,
-    topicsLeftOut: picture.topicsLeftOut })
+    topicsLeftOut: picture.topicsLeftOut, commands: picture.commands })
   for (const name of cluster.topics.keys()) if (!Object.hasOwn(picture.topics, name)) cluster.topics.delete(name)
   for (const name of cluster.groups.keys()) if (!Object.hasOwn(picture.groups, name)) cluster.groups.delete(name)
   for (const [name, facts] of Object.entries(picture.topics)) {

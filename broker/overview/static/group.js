@@ -1,7 +1,7 @@
 // One group: its members, its last rebalances, and the lag of each partition. For a queue, the backlog and the records in flight.
 
 import { cluster, inFlight, isQueue, lagAt, lagOf, totalLag } from "/cluster.js"
-import { bootstrapOption, command, commandLine, quoted } from "/commands.js"
+import { commandsAbout } from "/commands.js"
 import { ask } from "/connection.js"
 import { duration, exact, fill, isolated, make, plural, quiet, section } from "/elements.js"
 import { LagChart } from "/groups.js"
@@ -78,10 +78,7 @@ export class Group {
     this.partitions.sortBy(this.sort, "name")
     this.parts.replaceChildren(section("partitions", "Partitions", [], this.partitions.element), section("members", "Members", [], this.note, this.members.element),
       section("rebalances", "Last rebalances", [], this.rebalances.element),
-      section("commands", "In a terminal", [], make("div", { className: "empty" },
-        command("Show each partition", commandLine("groups describe", this.name)),
-        command("Show its members' connections", `walrusmq clients --group=${quoted(this.name)}${bootstrapOption()}`),
-        isShared ? null : command("Get past a record that it fails at", commandLine("groups skip", this.name)))))
+      section("commands", "In a terminal", [], make("div", { className: "empty" }, commandsAbout({ [isShared ? "queue" : "group"]: this.name }))))
   }
 
   show({ sort }) {

@@ -1,7 +1,7 @@
 // All groups with their lag, and the transactions that hold readers back.
 
 import { cluster, inFlight, isQueue, lagOf, TINTS, topicsOf } from "/cluster.js"
-import { command, commandLine } from "/commands.js"
+import { commandsAbout } from "/commands.js"
 import { Chart, duration, exact, fill, isolated, make, plural, quiet, section, spark } from "/elements.js"
 import { groupLink, topicLink, url } from "/routes.js"
 import { filterField, Table, takeFilter } from "/table.js"
@@ -66,8 +66,7 @@ class Transactions {
     this.table.draw(transactions)
     if (id === undefined || id === this.oldest) return
     this.oldest = id
-    this.commands.replaceChildren(make("p", {}, "Committed readers stop where an open transaction begins."),
-      command("Show the oldest", commandLine("transactions describe", id)), command("Abort it, and fence its producer", commandLine("transactions abort", id)))
+    this.commands.replaceChildren(make("p", {}, "Committed readers stop where an open transaction begins."), commandsAbout({ transaction: id }))
   }
 }
 
@@ -108,7 +107,7 @@ export class Groups {
     const groups = allGroups().filter(({ name }) => this.isWanted(name))
     fill(this.count, exact(groups.length))
     fill(this.table.empty, cluster.groups.size ? "No group has that in its name." : "No consumer group has committed anything yet.")
-    fill(this.more, cluster.groupsLeftOut ? `The page has no room for ${plural(cluster.groupsLeftOut, "more group")}. "walrusmq groups list" shows them all.` : "")
+    fill(this.more, cluster.groupsLeftOut ? `The page has no room for ${plural(cluster.groupsLeftOut, "more group")}. "${cluster.commands.groups}" shows them all.` : "")
     this.chart.draw(furthestBehind(groups, TINTS).map(({ name }) => name).sort())
     this.table.draw(groups)
     this.transactions.draw()

@@ -1,13 +1,12 @@
 // The top of every view: the cluster's health, and its totals.
 
 import { cluster, holdings, STORE, sum } from "/cluster.js"
-import { aimed } from "/commands.js"
 import { $, fill, make, plural, short, size } from "/elements.js"
 
 const CLASSES = { problem: "bad", warning: "warn" }
 
 /** Advice in which commands stand between backticks. */
-const withCode = text => text.split(/`(walrusmq [^`]+)`/).map((part, at) => at % 2 ? make("code", {}, aimed(part)) : part)
+const withCode = text => text.split(/`(walrusmq [^`]+)`/).map((part, at) => at % 2 ? make("code", {}, part) : part)
 
 /** Show lines at the top. Each has a class, a text, and perhaps advice. */
 export function showHealth(lines) {

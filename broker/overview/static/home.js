@@ -2,7 +2,7 @@
 
 import { Card } from "/card.js"
 import { cluster } from "/cluster.js"
-import { bootstrapOption, command } from "/commands.js"
+import { command } from "/commands.js"
 import { arrange, exact, fill, make, section } from "/elements.js"
 import { GroupsInBrief } from "/groups.js"
 import { drawLegend, Nodes } from "/nodes.js"
@@ -50,7 +50,7 @@ export class Home {
     this.welcome.hidden = topics.length > 0
     if (!topics.length && !this.welcome.firstChild) {
       this.welcome.append(make("p", {}, `No topics yet. Point a Kafka client at ${cluster.bootstrap}, or send a record from a terminal:`),
-        command("", `walrusmq produce greetings hello${bootstrapOption()}`))
+        command("", cluster.commands.greet))
     }
     for (const part of this.parts) part.draw()
   }

@@ -2,7 +2,7 @@
 
 import { Card } from "/card.js"
 import { cluster } from "/cluster.js"
-import { bootstrapOption, command, commandLine } from "/commands.js"
+import { commandsAbout } from "/commands.js"
 import { fill, make, plural, quiet, section } from "/elements.js"
 import { drawLegend } from "/nodes.js"
 import { Producers } from "/producers.js"
@@ -26,12 +26,7 @@ export class Topic {
     this.settings = new Settings(name)
     this.element = make("div", {}, section("segments", make("bdi", {}, name), [this.legend], this.place, this.facts), this.records.element, this.schemas.element, this.producers.element,
       this.settings.element,
-      section("commands", "In a terminal", [], make("div", { className: "empty" },
-        command("Follow its records", commandLine("consume", name, " --follow --last 10")),
-        command("Send one", commandLine("produce", name, "", " hello")),
-        command("Show offsets and leaders", commandLine("topics describe", name)),
-        command("Show who writes and reads it", `walrusmq clients --topic=${name}${bootstrapOption()}`),
-        command("Roll it over to other nodes", commandLine("rollover", name)))))
+      section("commands", "In a terminal", [], make("div", { className: "empty" }, commandsAbout({ topic: name }))))
   }
 
   show(parameters) { this.records.show(parameters) }

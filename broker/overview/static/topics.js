@@ -42,7 +42,7 @@ export class Topics {
     const all = allTopics().filter(topic => this.isFiltered || !topic.internal), shown = all.filter(topic => this.isWanted(topic.name))
     fill(this.count, exact(shown.length))
     fill(this.table.empty, this.isFiltered ? "No topic has that in its name." : "No topics yet.")
-    fill(this.more, cluster.topicsLeftOut ? `The page has no room for ${plural(cluster.topicsLeftOut, "more topic")}. "walrusmq topics list" shows them all.` : "")
+    fill(this.more, cluster.topicsLeftOut ? `The page has no room for ${plural(cluster.topicsLeftOut, "more topic")}. "${cluster.commands.topics}" shows them all.` : "")
     this.table.draw(shown)
   }
 }

@@ -115,7 +115,7 @@ async def test_a_lost_node_shows_in_metrics_and_commands(tmp_path, capsys):
         assert code == 1
         for text in ("node 3 is dead, and clients wait for it", "1 segment can't be read, in single", "to copy), in t"):
             assert text in out
-        assert "`walrusmq topics alter single --replicas 3`" in out
+        assert "`walrusmq topics alter single --replicas 3 -b " in out
 
 
 async def test_an_open_page_follows_a_loss_and_its_repair(tmp_path):

@@ -78,11 +78,12 @@ async def test_a_down_node_is_reported_with_the_partitions_it_blocks(tmp_path: P
             told = (await events.next())[1]
             while not told["problems"]:
                 told = (await events.next())[1]
+            address = "-b {}:{}".format(*nodes[0].listen_address)
             assert told["problems"] == [
                 "1 partition can't be written, and 1 segment can't be read, in orders. Start the nodes that are down. "
-                "`walrusmq state orders --all` lists a topic's segments.",
+                f"`walrusmq state orders --all {address}` lists a topic's segments.",
                 "Node 3 is dead, and clients wait for it. Start it. If it is gone for good, run "
-                "`walrusmq node remove 3`, which says if records would be lost.",
+                f"`walrusmq node remove 3 {address}`, which says if records would be lost.",
             ]
 
 

@@ -45,6 +45,7 @@ def test_all_paths_are_served_and_the_page_asks_for_no_others() -> None:
         "/members",
         "/producers",
         "/settings",
+        "/commands",
         "/metrics/kafka",
     } == set(PATHS)
     assert {each.name for each in files(overview).joinpath("static").iterdir()} == set(overview.FILES.values())
@@ -130,3 +131,17 @@ def test_truncating_inside_a_character_does_not_make_text_look_binary() -> None:
     assert shown is not None
     assert shown.startswith("x\U0001f9ad")
     assert shown.endswith("\U0001f9ad…")
+
+
+async def test_the_node_writes_the_pages_commands(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
+        address = "-b {}:{}".format(*node.listen_address)
+
+        commands = json.loads((await get(node, "/commands?queue=-a%20%20b"))[2])
+        assert [command["line"] for command in commands] == [
+            f"walrusmq groups describe {address} -- '-a  b'",
+            f"walrusmq clients '--group=-a  b' {address}",
+        ]
+
+        commands = json.loads((await get(node, "/commands?transaction=a%00"))[2])
+        assert [command["line"] for command in commands] == [None, None]

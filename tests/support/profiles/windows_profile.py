@@ -24,7 +24,7 @@ MAX_SELECTED = 512
 """From Python's manual, on asyncio's platform support."""
 KEPT_FROM_POSIX = (
     "has_signals can_poll_streams own_group_flags stop_signals keyboard wait_for_eof unread_bytes has_reader_left "
-    "kill_command command_line user_folder user_name user_id is_private"
+    "kill_command has_posix_shell user_folder user_name user_id is_private"
 )
 unlike_linux.imitate(selectors.SelectSelector)
 # These check at their import which calls there are.

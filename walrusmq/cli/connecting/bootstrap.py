@@ -10,8 +10,9 @@ from typing import Any, NamedTuple
 import click
 from click.core import ParameterSource
 
-from walrusmq.cli.parsing.commands import TARGET, Failed, Option, tell
+from walrusmq.cli.parsing.commands import REACH, TARGET, Failed, Option, tell
 from walrusmq.runtime.saved_text import UnreadableText, expand_path, unquoted
+from walrusmq.runtime.shell_commands import Word
 
 BOOTSTRAP_VARIABLE = "WALRUS_BOOTSTRAP"
 """Duplicated from the broker's settings. Importing the settings would take a fifth of a short command's time."""
@@ -135,7 +136,16 @@ def named_cluster(name: str, other: str) -> str:
     if text is None and not given.keys() & {f"{other}_servers", f"{other}_command_config"}:
         raise click.UsageError(f"name the other cluster with --{name} or --{other}")
     text = text or unquoted(os.environ.get(BOOTSTRAP_VARIABLE, "")) or None
-    return _servers(text, properties, {**options, IS_NAMED: "true"})
+    servers = _servers(text, properties, {**options, IS_NAMED: "true"})
+
+    click.get_current_context().meta[f"{REACH}.{name}"] = _options_to_reach(text, servers, options)
+    return servers
+
+
+def options_to_reach_named(name: str) -> list[Word]:
+    """The address and the login of one of two clusters, as options for a command that has only one."""
+    words: list[Word] = click.get_current_context().meta[f"{REACH}.{name}"]
+    return words
 
 
 def _store_in_context(ctx: click.Context, option: click.Parameter, value: str | bool | None) -> None:
@@ -159,6 +169,7 @@ def _checked(on_conflict: Callable[[Conflict], None], ctx: click.Context, _: cli
         text = unquoted(text) or None
     servers = _servers(text, properties, options)
     ctx.meta[TARGET] = servers
+    ctx.meta[REACH] = _options_to_reach(text or properties.get("bootstrap.servers"), servers, options)
 
     in_file = properties.get("bootstrap.servers")
     is_from_variable = ctx.get_parameter_source("bootstrap") is ParameterSource.ENVIRONMENT
@@ -166,6 +177,47 @@ def _checked(on_conflict: Callable[[Conflict], None], ctx: click.Context, _: cli
         on_conflict(Conflict(in_variable=servers, in_file=in_file, path=options["command_config"]))
 
     return servers
+
+
+def _options_to_reach(named: str | None, servers: str, options: dict[str, str]) -> list[Word]:
+    """The options for the commands that we suggest. They name files and users, but never a password.
+
+    Variables become options too, since they may have been set for one command only.
+    """
+    from walrusmq.client.network.addresses import parse_addresses
+
+    words: list[Word] = []
+    if named is not None:
+        words += "-b", ",".join(map(str, parse_addresses(named)))  # with its scheme, which may ask for TLS
+    else:
+        from walrusmq.cli.connecting.local_brokers import USUAL
+
+        words += () if servers == USUAL else ("-b", str(servers))
+
+    for flag, details in SECURITY_OPTIONS.items():
+        value = options.get(flag.removeprefix("--").replace("-", "_"))
+        if value is None:
+            continue
+
+        if details.get("is_flag"):
+            words.append(flag)
+        elif details["metavar"] != "FILE":
+            words += flag, value
+        elif (path := _lasting_path(value)) or flag != "--password-file":  # without a file, the password is asked for
+            words += flag, path or "FILE"
+
+    return words
+
+
+def _lasting_path(text: str) -> Word | None:
+    """The absolute path of a file. None for a pipe or standard input, which only this command can read."""
+    from pathlib import Path
+
+    try:
+        path = Path(expand_path(text)).absolute()
+    except UnreadableText:
+        return None
+    return path if os.path.isfile(path) and not str(path).startswith(("/dev/fd/", "/dev/stdin", "/proc/")) else None
 
 
 def _share_an_address(servers: str, others: str) -> bool:

@@ -429,9 +429,7 @@ class Partitions:
                         )
                         held += [where for where, end in stable.items() if end == ends[where]]
         if names := ", ".join(map(str, sorted(held))):
-            click.echo(
-                f"An open transaction holds back records of {names}: see `walrusmq transactions list`.", err=True
-            )
+            tell(f"An open transaction holds back records of {names}: see `walrusmq transactions list`.", err=True)
 
     async def unreadable(
         self, positions: dict[TopicPartition, int], *, is_store_late: bool

@@ -53,7 +53,7 @@ def shown_line(record: Record) -> bytes:
         parts.append(click.style(visible(record.key), fg="cyan"))
     parts.append(click.style("null", dim=True) if record.value is None else visible(record.value))
     if record.headers:
-        parts.append(click.style(_headers(record), fg="green"))
+        parts.append(click.style(_headers(record, visible), fg="green"))
 
     line = "  ".join(parts)
     if colors_wanted() is not None:
@@ -101,7 +101,7 @@ def formatted(template: str, *, is_for_terminal: bool = False) -> Line:
             "time": _time(record),
             "key": text(record.key or b""),
             "value": text(record.value or b""),
-            "headers": _headers(record),
+            "headers": _headers(record, text),
         }
         try:
             return braces.format_map(fields).encode("utf-8", "surrogateescape")
@@ -144,8 +144,8 @@ def _time(record: Record) -> str:
         return str(record.timestamp)
 
 
-def _headers(record: Record) -> str:
-    return ",".join(f"{visible(_name_bytes(name))}={visible(value or b'')}" for name, value in record.headers)
+def _headers(record: Record, text: Callable[[bytes], str]) -> str:
+    return ",".join(f"{text(_name_bytes(name))}={text(value or b'')}" for name, value in record.headers)
 
 
 def _name_bytes(name: str) -> bytes:

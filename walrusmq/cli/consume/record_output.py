@@ -15,6 +15,7 @@ from itertools import accumulate
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.cli.consume.record_lines import Line, shown_line, value_line
+from walrusmq.cli.output.terminal import is_terminal as is_terminal
 from walrusmq.cli.parsing.commands import Failed, tell
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.runtime import streams
@@ -36,11 +37,6 @@ LEAVING_READER_S = 0.1
 def usual_line() -> Line:
     """The default output format."""
     return shown_line if is_terminal() else value_line
-
-
-def is_terminal() -> bool:
-    """Whether standard output is a terminal."""
-    return sys.stdout is not None and sys.stdout.isatty()
 
 
 class Output:

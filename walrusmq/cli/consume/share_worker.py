@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shlex
 from collections import deque
 from collections.abc import Sequence
 from itertools import chain
@@ -15,6 +14,7 @@ from walrusmq.cli.consume.record_output import LEAVING_READER_S, Output
 from walrusmq.cli.parsing.commands import Failed, count, report, tell
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.topics.command import existing
+from walrusmq.runtime.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.client import ShareConsumer, ShareRecord
@@ -67,8 +67,8 @@ async def consume_shared(
                 current.uncancel()
     if is_new != from_beginning and not worker.output.written_bytes:
         why = BEGINS_AT_THE_END if is_new else HAS_BEGUN
-        reset = f"walrusmq groups reset {shlex.quote(group)} --to earliest"
-        tell(f"Group {group} got no records. {why}. `{reset}` moves it back.", err=True)
+        reset = command("groups reset", group, "--to", "earliest")
+        tell(f"Group {group} got no records. {why}. {reset} moves it back.", err=True)
     if worker.has_timed_out:
         await _report_backlog(bootstrap, topics, group)
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from typing import Any, TypeVar
 
-from walrusmq.cli.connecting.bootstrap import SECURITY_OPTIONS
+from walrusmq.cli.connecting.bootstrap import SECURITY_OPTIONS, options_to_reach_named
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.admin import Admin
@@ -30,6 +30,7 @@ from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records.header import BatchHeader, parse_header
 from walrusmq.protocol.records.record_bytes import unpack
+from walrusmq.runtime.shell_commands import aim
 
 MAX_AT_ONCE = 8
 """How many partitions, topics or groups are handled at a time. A partition holds a response and a batch in memory."""
@@ -39,8 +40,6 @@ FETCH_WAIT_MS = 500
 """The wait of a fetch. The records exist already, but may have to come from another node or an object store."""
 
 _FLAGS = re.compile("--(?=" + "|".join(flag.removeprefix("--") for flag in SECURITY_OPTIONS) + ")")
-_LISTING = re.compile(r"`walrusmq (?:topics|groups) list")
-"""Matches the commands that error messages suggest. They need ``--bootstrap`` added, to reach the right cluster."""
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -51,7 +50,7 @@ class SideFailed(Failed):
 
     def __init__(self, side: Side, error: ClientError) -> None:
         message = with_flags_of(side.option, explained(error))
-        message = _LISTING.sub(lambda command: f"{command[0]} --bootstrap {side.servers}", message)
+        message = aim(message, options_to_reach_named(side.option))
         super().__init__(f"the {side.name}: {message}")
         self.error = error
         self.code = error.code if isinstance(error, BrokerError) else None

@@ -14,6 +14,7 @@ from typing import Any
 from walrusmq.cli import REMOVED
 from walrusmq.cli.serve.ready_file import NODE_FIELDS
 from walrusmq.runtime import children, shared_files
+from walrusmq.runtime.shell_commands import UnsafeWord, command_line
 
 START_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 15.0
@@ -81,7 +82,10 @@ class DevNode:
     @property
     def command(self) -> str:
         """The command that restarts this node."""
-        return children.command_line("walrusmq", "serve", "--dev-node", str(self.folder))
+        try:
+            return command_line("serve", options=["--dev-node", self.folder])
+        except UnsafeWord:
+            return "stop all nodes, and run `walrusmq dev` again"
 
     def wait_ready(self) -> dict[str, Any]:
         """Wait until the node is ready. Returns the content of its ready file. Raises NodeEnded, NodeRemoved."""

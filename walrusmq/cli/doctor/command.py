@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import json
 import platform
-import sys
 import time
 from collections.abc import AsyncIterator
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 import click
-from click.core import ParameterSource
 
 from walrusmq import __version__
 from walrusmq._extras import the_extra
@@ -23,7 +21,7 @@ from walrusmq.cli.doctor.tls_checks import HandshakeResult, served_by, tls_advic
 from walrusmq.cli.nodes.listing import described
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.terminal import printable
-from walrusmq.cli.parsing.commands import Failed, command, json_option, tell
+from walrusmq.cli.parsing.commands import Failed, aimed, command, json_option, tell
 from walrusmq.cli.transactions import oldest_first
 from walrusmq.client.errors import ClientError, ConnectError
 from walrusmq.findings.applications import OpenTransaction, long_transactions
@@ -69,27 +67,22 @@ async def doctor(as_json: bool, bootstrap: str) -> int:
     findings = await diagnose(bootstrap)
 
     if as_json:
-        click.echo(json.dumps([asdict(finding) for finding in findings], indent=2))
+        rows = [
+            asdict(finding) | {"what": aimed(finding.what), "advice": aimed(finding.advice)} for finding in findings
+        ]
+        click.echo(json.dumps(rows, indent=2))
     else:
         for finding in findings:
             _show(finding)
-        _remind_of_address(findings)
 
     return FAILED if _has_problem(findings) else 0
 
 
 def _show(finding: Finding) -> None:
     mark = click.style(f"{finding.verdict:<8}", fg=COLORS[finding.verdict], bold=True)
-    click.echo(f"{mark} {printable(finding.what)}")
+    click.echo(f"{mark} {printable(aimed(finding.what))}")
     if finding.advice:
         tell(f"         {finding.advice}")
-
-
-def _remind_of_address(findings: list[Finding]) -> None:
-    """Pasted as it is, a command would go to the default cluster."""
-    is_given = click.get_current_context().get_parameter_source("bootstrap") is ParameterSource.COMMANDLINE
-    if is_given and sys.stdout.isatty() and any("`walrusmq " in finding.advice for finding in findings):
-        tell("Give the commands above the same --bootstrap and login as this one.", err=True)
 
 
 def _has_problem(findings: list[Finding]) -> bool:

@@ -291,7 +291,7 @@ class Skip:
         tell(f"{skipped} offset {offset} of {where}, {fate}")
         if good:
             tell(f"{skipped} {count(good, 'good record')} before it too, and {kept} them in {topic}{GOOD_SUFFIX}")
-            advice = f"To send them again: walrusmq redrive {topic}{GOOD_SUFFIX}"
+            advice = f"To send them again: {wording.command('redrive', topic + GOOD_SUFFIX)}"
             tell(f"The group hadn't committed those, but may have handled them. {advice}", err=True)
 
     async def _confirm(self, where: TopicPartition, next_offset: int) -> Outcome:

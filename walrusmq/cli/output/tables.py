@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import click
 
-from walrusmq.cli.output.terminal import printable
+from walrusmq.cli.output.terminal import one_line
 
 GAP = 2
 
@@ -17,7 +17,7 @@ def show_table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, key_co
 
     A terminal gets colours. Columns that don't fit its width go into further tables, which repeat the key columns.
     """
-    lines = [headings, *([printable(text) for text in row] for row in rows)]
+    lines = [headings, *([one_line(text) for text in row] for row in rows)]
     if sys.stdout.isatty():
         _draw(lines, key_columns)
         return

@@ -8,7 +8,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -16,9 +16,10 @@ import click
 from click.exceptions import Exit, NoArgsIsHelpError
 
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.output.terminal import SIGNALLED, at_stop_signals, interrupt, printable
+from walrusmq.cli.output.terminal import SIGNALLED, at_stop_signals, interrupt, printable, show_line
 from walrusmq.findings.wording import count as count
 from walrusmq.findings.wording import some_of
+from walrusmq.runtime.shell_commands import Word, aim
 
 HELP_COLUMNS = 100
 ECHO_S = 1.0
@@ -33,6 +34,8 @@ SHOWS_ALL = "walrusmq.shows_all"
 """The key in the context's ``meta`` that ``--help-all`` sets."""
 TARGET = "walrusmq.target"
 """The key in the context's ``meta`` for the addresses of the command's cluster."""
+REACH = "walrusmq.reach"
+"""The key in the context's ``meta`` for the options with which another command reaches the same cluster."""
 MAX_LISTED = 10
 """How many names a message lists. The rest are counted."""
 
@@ -44,6 +47,7 @@ class Failed(click.ClickException):
         super().__init__(message)
         context = click.get_current_context(silent=True)
         self.command = context.command_path if context else "walrusmq"
+        self.reach = options_to_reach(context)
 
 
 class Formatter(click.HelpFormatter):
@@ -159,13 +163,30 @@ def show_result(as_json: bool, result: object, text: str) -> None:
     """Print what a command did, as one line of JSON or as text."""
     import json
 
-    tell(json.dumps(result) if as_json else text)
+    if as_json:
+        BAR.hide()
+        click.echo(json.dumps(result))
+    else:
+        tell(text)
 
 
 def tell(line: str, *, err: bool = False) -> None:
-    """Print one line. Names in it may come from any client or broker, so control characters are escaped."""
+    """Print one line of a message, whose commands get this command's cluster.
+
+    Names in it may come from any client or broker, so control characters are escaped.
+    """
     BAR.hide()
-    click.echo(printable(line), err=err)
+    show_line(aimed(line), err=err)
+
+
+def aimed(text: str) -> str:
+    """Make the commands in a text reach the cluster of the running command."""
+    return aim(text, options_to_reach(click.get_current_context(silent=True)))
+
+
+def options_to_reach(context: click.Context | None) -> Sequence[Word]:
+    """The address and the login of a command, as options for another."""
+    return context.meta.get(REACH, ()) if context else ()
 
 
 def confirm(question: str) -> None:
@@ -200,6 +221,8 @@ def report(error: click.ClickException) -> None:
         advice = "" if message.endswith("?") else f" (see `{path} --help`)"
         message = " ".join(message.split())  # click puts choices on lines of their own
         message = f"{message[:1].lower()}{message[1:].rstrip('.')}{advice}"
+
+    message = aim(message, error.reach if isinstance(error, Failed) else options_to_reach(context))
     click.echo(f"{click.style(f'{path}:', fg='red', bold=True)} {printable(message)}", err=True, color=colors_wanted())
 
 

@@ -10,6 +10,7 @@ import click
 
 from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.registries import named_registry, named_url, registry_options, schema_errors
+from walrusmq.cli.output.terminal import show_document, show_line
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.cli.parsing.paths import ExpandedPath
 
@@ -69,7 +70,7 @@ async def list_subjects(as_json: bool) -> None:
         show_result(True, subjects, "")
         return
     for subject in subjects:
-        tell(subject)
+        show_line(subject)
 
 
 @schemas.command("show")
@@ -85,8 +86,7 @@ async def show(subject: str, version: int | None, as_json: bool) -> None:
         show_result(True, {"subject": subject, "version": found.version, "id": found.id, **details}, "")
         return
     tell(f"{subject}, version {found.version}, id {found.id}, {kind}", err=True)
-    for line in text.expandtabs(4).splitlines():
-        tell(line)
+    show_document(text)
 
 
 @schemas.command("register")

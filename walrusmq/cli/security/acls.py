@@ -110,7 +110,7 @@ async def list_acls(
     if rules or as_json:
         _show(rules, as_json)
     else:
-        click.echo("There are no such rules. Add some: walrusmq acls add --help", err=True)
+        tell("There are no such rules. Add some: `walrusmq acls add --help`", err=True)
 
 
 @acls.command(

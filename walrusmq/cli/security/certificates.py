@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 import click
 
 from walrusmq.certificates import DEFAULT_DAYS, MAX_DAYS, CertificateError, Certificates, make_certificates
-from walrusmq.cli.output.terminal import printable
-from walrusmq.cli.parsing.commands import Failed, command, json_option
+from walrusmq.cli.parsing.commands import Failed, command, json_option, tell
 from walrusmq.cli.parsing.paths import ExpandedPath
-from walrusmq.runtime.children import command_line
+from walrusmq.runtime.shell_commands import UnsafeWord, command_line
 
 
 @command("certificates")
@@ -46,8 +46,8 @@ def certificates(
         raise Failed(str(error)) from None
     except OSError as error:
         raise Failed(f"can't use {error.filename or folder}: {error.strerror}") from None
-    for line in [json.dumps(_as_json(made))] if as_json else map(printable, _in_words(made)):
-        click.echo(line)
+    for line in [json.dumps(_as_json(made))] if as_json else _in_words(made):
+        tell(line)
 
 
 def _each(lists: tuple[str, ...]) -> list[str]:
@@ -66,11 +66,18 @@ def _as_json(made: Certificates) -> dict[str, object]:
     }
 
 
+def _serve_line(made: Certificates) -> str:
+    flags = [word for name, path in made.settings().items() for word in (f"--{name.replace('.', '-')}", Path(path))]
+    try:
+        return command_line("serve", options=["--listeners", "SSL://localhost:9092", *flags])
+    except UnsafeWord:
+        return "walrusmq serve, and the paths that --json prints (they can't be written safely for a shell)"
+
+
 def _in_words(made: Certificates) -> list[str]:
     names = ", ".join(path.name for path in made.written)
     done = f"wrote {names} in {made.ca.parent}" if names else f"{made.ca.parent} has all of them: --renew replaces them"
-    flags = " ".join(f"--{name.replace('.', '-')} {command_line(path)}" for name, path in made.settings().items())
-    lines = [done, "", "Start a node with:", f"  walrusmq serve --listeners SSL://localhost:9092 {flags}"]
+    lines = [done, "", "Start a node with:", f"  {_serve_line(made)}"]
     lines += ["Give clients:", f"  security.protocol=SSL ssl.ca.location={made.ca}"]
     for name, pair in made.clients.items():
         lines.append(f"  as User:CN={name}: ssl.certificate.location={pair.certificate} ssl.key.location={pair.key}")

@@ -12,6 +12,7 @@ import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.output.tables import show_table
+from walrusmq.cli.output.terminal import show_line
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
 from walrusmq.protocol.acls import USER_PREFIX, WILDCARD
 from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS
@@ -54,11 +55,11 @@ async def list_users(quiet: bool, as_json: bool, bootstrap: str) -> None:
         )
     elif quiet:
         for name in found:
-            tell(name)
+            show_line(name)
     elif found:
         show_table(("USER", "CREDENTIALS"), [(name, ", ".join(mechanisms)) for name, mechanisms in found.items()])
     else:
-        click.echo("There are no users. Add one: walrusmq users add NAME", err=True)
+        tell("There are no users. Add one: `walrusmq users add NAME`", err=True)
 
 
 @users.command(

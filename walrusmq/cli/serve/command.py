@@ -24,7 +24,7 @@ from walrusmq.cli.connecting.local_brokers import published
 from walrusmq.cli.output.terminal import say
 from walrusmq.cli.parsing.paths import ExpandedPath
 from walrusmq.cli.serve.blocked_loop import watch_loop
-from walrusmq.cli.serve.log_lines import log_to_stderr
+from walrusmq.cli.serve.log_lines import aim_logged_commands, log_to_stderr
 from walrusmq.cli.serve.ready_file import JsonFile, Readiness
 from walrusmq.cli.serve.settings_command import PRESET, settings_command
 from walrusmq.runtime.address import Address
@@ -135,6 +135,9 @@ async def _started(node: Node) -> Node:
 
 async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool) -> int:
     """Report that the node is ready. Then wait for a signal, or until the node gives up."""
+    from walrusmq.broker.cluster.registration import client_address
+
+    aim_logged_commands(client_address(node.image, node.node_id))
     allocator = asyncio.create_task(_manage_freed_memory())
     try:
         with published(str(Address(*node.listen_address)), node.cluster_id):

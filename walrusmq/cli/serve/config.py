@@ -7,6 +7,7 @@ import json
 import click
 
 from walrusmq.broker.settings import SETTINGS, Settings
+from walrusmq.cli.output.terminal import one_line
 from walrusmq.cli.parsing.commands import json_option
 from walrusmq.cli.serve.settings_command import settings_command
 
@@ -32,7 +33,9 @@ def _as_table(settings: Settings) -> str:
 
     name_width = max(len(name) for name, _, _ in rows)
     value_width = max(len(value) for _, value, _ in rows)
-    return "\n".join(f"{name:<{name_width}}  {value:<{value_width}}  {origin}" for name, value, origin in rows)
+    return "\n".join(
+        one_line(f"{name:<{name_width}}  {value:<{value_width}}  {origin}") for name, value, origin in rows
+    )
 
 
 def _as_json(settings: Settings) -> str:

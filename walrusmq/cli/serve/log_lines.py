@@ -12,6 +12,7 @@ import click
 
 from walrusmq.cli.output.terminal import printable
 from walrusmq.cli.parsing.commands import colors_wanted
+from walrusmq.runtime.shell_commands import aim
 from walrusmq.runtime.system import system
 
 #: The attributes of every record. Any other attribute came from ``extra=``, and is shown in the line.
@@ -68,6 +69,30 @@ class TerminalFormatter(logging.Formatter):
         if colors_wanted() is not None:
             line = click.unstyle(line)
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
+
+
+class AimedCommands(logging.Filter):
+    """Gives the commands in log lines the node's address."""
+
+    def __init__(self, bootstrap: str) -> None:
+        super().__init__()
+        self._options = ("-b", bootstrap) if bootstrap else ()
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        try:
+            message = record.getMessage()
+        except (TypeError, ValueError):  # the handler reports a wrong format, which must not reach the caller
+            return True
+
+        record.msg = aim(message, self._options)
+        record.args = None
+        return True
+
+
+def aim_logged_commands(bootstrap: str) -> None:
+    """From now on, the commands in the log reach this address."""
+    for handler in logging.getLogger().handlers:
+        handler.addFilter(AimedCommands(bootstrap))
 
 
 def log_to_stderr(level: str, log_format: str = "text") -> None:

@@ -181,8 +181,7 @@ def _records(segment: Inspection, batch: Batch) -> list[Record]:
 
 
 def _show_records(segment: Inspection, batch: Batch, as_json: bool) -> None:
-    for stored in _records(segment, batch):
-        record = stored._replace(headers=tuple((printable(name), value) for name, value in stored.headers))
+    for record in _records(segment, batch):
         _show(as_json, {"type": "record", **json.loads(json_line(record))}, " " * 14 + shown_line(record).decode())
 
 

@@ -91,7 +91,7 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
     elif found:
         show_table(("TOPIC", "PARTITIONS"), [(topic.name, str(len(topic.partitions))) for topic in found])
     else:
-        click.echo("There are no topics. Create one: walrusmq topics create NAME", err=True)
+        tell("There are no topics. Create one: `walrusmq topics create NAME`", err=True)
 
 
 @topics.command("create")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 import click
 
 from walrusmq.cli.parsing.commands import count
+from walrusmq.runtime.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TopicDescription
@@ -116,5 +117,5 @@ def what_happens_next(changed: Mapping[str, Replication]) -> str:
         return f"The cluster has nodes for {replication.count} of the copies. It makes the others as nodes join."
     return (
         "The nodes now add or remove copies in the background, and clients can go on. To watch: "
-        f"`walrusmq topics describe {name}`, or `walrusmq nodes` for all topics."
+        f"{command('topics describe', name)}, or `walrusmq nodes` for all topics."
     )

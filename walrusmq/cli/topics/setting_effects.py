@@ -9,6 +9,7 @@ from walrusmq.cli.parsing.commands import tell
 from walrusmq.cli.parsing.moments import duration_text
 from walrusmq.client.errors import BrokerError
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
@@ -55,8 +56,8 @@ async def alter_configs(admin: Admin, topic: str, changes: Mapping[str, str | No
 
     if losses := _losses(before, after):
         changed = sorted(name for name in DELETING_CONFIGS if before.get(name) != after.get(name))
-        undo = " ".join(f"--config {name}={before[name]}" for name in changed)
-        advice = f"If that is a mistake, run at once: walrusmq topics alter {topic} {undo}"
+        undo = [word for name in changed for word in ("--config", f"{name}={before[name]}")]
+        advice = f"If that is a mistake, run at once: {command('topics alter', topic, *undo)}"
         tell(f"{topic} now deletes {', and '.join(losses)}. {advice}", err=True)
 
 

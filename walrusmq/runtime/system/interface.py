@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     import os
     import signal
     import socket
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
     from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
     from pathlib import Path
 
@@ -218,6 +218,8 @@ class CommandCalls(ABC):
     """Whether a process can send SIGTERM to another, and a thread can wait for it."""
     can_poll_streams: bool
     """Whether an event loop can wait for a pipe or a terminal."""
+    has_posix_shell: bool
+    """Whether commands are typed into sh or its like, and not into cmd or PowerShell."""
     kill_command: str
     """The shell command that kills a process. Append the process id to it."""
     own_group_flags = 0
@@ -254,10 +256,6 @@ class CommandCalls(ABC):
     @abstractmethod
     def wait_for_eof(self) -> None:
         """Block until standard input closes."""
-
-    @abstractmethod
-    def command_line(self, words: Sequence[str]) -> str:
-        """The words, quoted for this system's shell."""
 
 
 class System(DiskCalls, NetworkCalls, ProcessCalls, CommandCalls):

@@ -16,7 +16,7 @@ import sys
 import termios
 import time
 import tty
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
@@ -34,6 +34,7 @@ class Posix(System):
     has_exclusive_files = False
     can_open_folders = has_signals = can_poll_streams = True
     lets_ports_overlap = True  # as in BSD, with SO_REUSEADDR (in_pcbbind in XNU's bsd/netinet/in_pcb.c)
+    has_posix_shell = True
     kill_command = "kill -9"
     maxrss_unit_bytes = 1024
 
@@ -160,11 +161,6 @@ class Posix(System):
     def wait_for_eof(self) -> None:
         while os.read(sys.stdin.fileno(), 1):
             pass
-
-    def command_line(self, words: Sequence[str]) -> str:
-        import shlex
-
-        return shlex.join(words)
 
 
 def _send(pids: set[int], number: int) -> None:

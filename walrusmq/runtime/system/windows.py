@@ -15,7 +15,6 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -39,6 +38,7 @@ class Windows(System):
     lets_ports_overlap = True  # the same page
     refuses_slowly = True  # it repeats its SYN for 2 s, even on loopback (libuv/libuv#2896, curl/curl#14144)
     can_poll_streams = False  # Python's manual, on asyncio's platform support
+    has_posix_shell = False
     kill_command = "taskkill /F /PID"
     has_signals = False  # Python's manual, on os.kill
     own_group_flags = 0x200  # CREATE_NEW_PROCESS_GROUP (Process Creation Flags)
@@ -138,9 +138,6 @@ class Windows(System):
         """Poll until standard input closes. A blocking read would block every other use of the pipe."""
         while self.keyboard().read(1) != b"":
             time.sleep(INPUT_POLL_S)
-
-    def command_line(self, words: Sequence[str]) -> str:
-        return subprocess.list2cmdline(words)
 
 
 class _UnlimitedSelector(selectors.SelectSelector):

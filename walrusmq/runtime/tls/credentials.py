@@ -7,16 +7,17 @@ import contextlib
 import hashlib
 import os
 import re
-import shlex
 import ssl
 import stat
 import tempfile
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import NamedTuple
 
 from walrusmq.runtime import shared_files
+from walrusmq.runtime.shell_commands import backticked, quote
 from walrusmq.runtime.tls.certificate import Certificate, read_certificate
 
 #: The size limit for a PEM file. A bundle of all public CAs is a fifth of this size.
@@ -236,33 +237,33 @@ def _certificates(name: str, path: str, content: bytes) -> dict[bytes, Certifica
 
 
 def _refuse_other_formats(name: str, path: str, content: bytes) -> None:
-    word = shlex.quote(path)
     target = "ca.pem" if name == CA else "node.pem"
     part = "-nokeys" if name == CA else "-nodes"
 
     if content.startswith(_JAVA_KEYSTORES):
         what = "a Java keystore"
         command = (
-            f"keytool -importkeystore -srckeystore {word} -destkeystore store.p12 -deststoretype PKCS12"
+            "keytool -importkeystore -srckeystore FILE -destkeystore store.p12 -deststoretype PKCS12"
             f" && openssl pkcs12 -in store.p12 {part} -out {target}"
         )
     elif _PKCS12.match(content):
         what = "a PKCS #12 keystore"
-        command = f"openssl pkcs12 -in {word} {part} -out {target}"
+        command = f"openssl pkcs12 -in FILE {part} -out {target}"
     elif b"-----BEGIN TRUSTED CERTIFICATE" in content and _BEGIN not in content and name != KEY:
         what = "in OpenSSL's own TRUSTED CERTIFICATE form"
-        command = f"openssl x509 -in {word} -out {target}"
+        command = f"openssl x509 -in FILE -out {target}"
     elif content[:2] in (b"\x30\x81", b"\x30\x82"):
         tool = "x509"
         if name == KEY:
             tool = "pkey"
             target = "node.key"
         what = "in DER format"
-        command = f"openssl {tool} -inform DER -in {word} -out {target}"
+        command = f"openssl {tool} -inform DER -in FILE -out {target}"
     else:
         return
 
-    raise BadCredentials(f"{path} (setting {name}) is {what}, but must be a PEM file. Convert it with `{command}`")
+    convert = backticked(command.split()[0], lambda: command.replace("FILE", quote(Path(path).absolute())))
+    raise BadCredentials(f"{path} (setting {name}) is {what}, but must be a PEM file. Convert it with {convert}")
 
 
 def _check_dates(name: str, path: str, certificate: Certificate, cure: str = "renew it") -> None:
