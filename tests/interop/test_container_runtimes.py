@@ -21,6 +21,7 @@ pytestmark = pytest.mark.slow
 CONTAINER = "172.18.0.2"
 GATEWAY = "172.18.0.1"
 NEIGHBOUR = "172.18.0.3"
+IPV6_CONTAINER, IPV6_GATEWAY, IPV6_NEIGHBOUR = "fd18::2", "fd18::1", "fd18::3"
 ROUTED = "10.244.3.7"
 #: Where the connections to a published port come from.
 HOSTS = {
@@ -43,7 +44,7 @@ class Site:
     @contextlib.contextmanager
     def run_image(self, folder: Path, **variables: str) -> Iterator[BrokerProcess]:
         command = [*self.container.enter, *installed_command()]
-        settings = {"listen": "0.0.0.0:9092"}
+        settings = {"listen": ":9092"}
         broker = BrokerProcess(folder, settings, command, {"WALRUS_IN_IMAGE": "true", **variables})
         try:
             yield broker.start()
@@ -53,7 +54,8 @@ class Site:
     def ask_from(self, source: str, port: int = 9092) -> str:
         """The address that is advertised to a process outside the container, whose packets have this source."""
         namespace = self.container if source == CONTAINER else self.machine
-        with RawClient(namespace.connect(CONTAINER, port, source=source)) as client:
+        target = IPV6_CONTAINER if ":" in source else CONTAINER
+        with RawClient(namespace.connect(target, port, source=source)) as client:
             (node,) = client.ask(MetadataRequest(topics=[]), 8).brokers
         return f"{node.host}:{node.port}"
 
@@ -107,6 +109,16 @@ def test_a_given_address_is_replaced_only_on_the_nodes_own_network_and_the_log_s
         # A command in the container has the same source address as rootless Podman's host, but can't use that port.
         command = [*site.container.enter, sys.executable, "-m", "walrusmq", "nodes", "-b", f"{CONTAINER}:9092"]
         assert f"{CONTAINER}:9092" in subprocess.check_output(command, text=True, timeout=60)
+
+
+@pytest.mark.skipif(not Path("/proc/net/if_inet6").exists(), reason="needs IPv6")
+def test_the_host_and_neighbours_are_told_apart_with_ipv6_too(site: Site, tmp_path: Path) -> None:
+    site.machine.ip(*(f"address add {address}/64 dev bridge0 nodad" for address in (IPV6_GATEWAY, IPV6_NEIGHBOUR)))
+    site.container.ip(f"address add {IPV6_CONTAINER}/64 dev eth0 nodad", f"route add ::/0 via {IPV6_GATEWAY}")
+
+    with site.run_image(tmp_path):
+        assert site.ask_from(IPV6_GATEWAY) == "localhost:9092"
+        assert site.ask_from(IPV6_NEIGHBOUR) == f"{IPV6_CONTAINER}:9092"
 
 
 def test_a_setting_gives_every_client_the_advertised_address(site: Site, tmp_path: Path) -> None:
