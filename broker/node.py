@@ -50,7 +50,7 @@ from walrusmq.broker.monitoring.node_metrics import (
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.partitions.leases import Leases
-from walrusmq.broker.partitions.partition_sizes import total_replica_size
+from walrusmq.broker.partitions.partition_sizes import led_segments, total_replica_size
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.encryption import Encryption
@@ -178,6 +178,8 @@ class Node:
         # A cycle: replication sends batches through the cluster, and the cluster hands it those that arrive.
         callbacks = ClusterCallbacks(
             total_replica_size=partial(total_replica_size, self.image, self.store, self.slicer),
+            led_segments=partial(led_segments, self.store, self.slicer),
+            balance_progress=lambda: self.partitions.balance_progress,
             live_until=leases.lasts_until,
             withdraw=self._withdraw,
             removal_confirmed=self._removal_confirmed,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from walrusmq.broker.data_folder import NodeIdentity
@@ -35,11 +36,26 @@ class NodeParts(NamedTuple):
     """The clock for Raft and for timeouts of peers and clients. It skips time in which this process was paused."""
 
 
+@dataclass(slots=True)
+class BalanceProgress:
+    """How the balancer is getting on, for ``doctor`` and ``nodes``. All is 0 except on the controller."""
+
+    planned_bytes: int = 0
+    """What the moves that haven't begun will copy."""
+    calm_checks: int = 0
+    """For how many checks in a row the nodes have been the same, and the balancer has moved nothing."""
+    idle_checks: int = 0
+    """For how many of those no rotation has changed what the nodes lead either."""
+
+
 class ClusterCallbacks(NamedTuple):
     """The functions through which the ``cluster`` package calls the layers above it, which it may not import."""
 
     total_replica_size: Callable[[], Coroutine[Any, Any, tuple[int, int]]]
     """Counts the entries and bytes that this node holds."""
+    led_segments: Callable[[], Coroutine[Any, Any, list[Any]]]
+    """Lists the open segments that this node leads, as `LedSegment`."""
+    balance_progress: Callable[[], BalanceProgress]
     live_until: Callable[[float], None]
     """Called with the time (``clock.monotonic``) at which the node's lease expires, or ``inf`` on a single node."""
     withdraw: Callable[[], None]

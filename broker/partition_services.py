@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from contextlib import AsyncExitStack
 
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
-    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.node_parts import BalanceProgress, NodeParts
     from walrusmq.broker.repair.assembly import RepairServices
     from walrusmq.broker.replication.assembly import ReplicationServices
     from walrusmq.segments.leader.partition import Partition
@@ -113,6 +113,11 @@ class PartitionServices:
             report_loss=cluster.report_loss,
             on_failed_sync=lambda: self.replication.report_failed_sync(),
         )
+
+    @property
+    def balance_progress(self) -> BalanceProgress:
+        """How the balancer is getting on."""
+        return self._rebalancing.progress
 
     def start_store(self, verdict: FolderVerdict, opened: AsyncExitStack) -> bool:
         """Start the local segment store, before the metadata log is open. Returns as `LogOpener.start`."""

@@ -1,4 +1,4 @@
-"""Supports ``removal``: counts the data that a node still has, and marks the node as *leaving*.
+"""Supports ``removal``: counts the data that a node still has, reassigns it, and marks the node as *leaving*.
 
 While a node is marked, the other nodes take over its partitions and segments.
 """
@@ -6,20 +6,26 @@ While a node is marked, the other nodes take over its partitions and segments.
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from typing import NamedTuple
 
+from walrusmq.broker.cluster.disk_reports import DiskReports
+from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.metadata.commands import MarkLeaving
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.protocol.errors import KafkaError, UnknownTopicId
+from walrusmq.runtime.tasks import Tasks, all_of
+from walrusmq.runtime.time_slicer import Steps, batches
 
 logger = logging.getLogger("walrusmq.cluster")
 
 ASKED_FOR_S = 30.0
 """The mark is cleared this long after the last removal request. Data that has already moved doesn't move back."""
+HAND_OVERS_AT_ONCE = 50
+"""Planning so many takes a few milliseconds."""
 MAX_LISTED_PARTITIONS = 10
 MAX_LISTED_RANGES = 3
 """How many partitions a refusal lists, and how many ranges of offsets for each. The rest are only counted."""
@@ -78,6 +84,38 @@ def _some(listed: list[str], count: int) -> str:
 def counted(number: int, noun: str) -> str:
     """The number with its noun, in the singular or the plural."""
     return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
+class HandOver:
+    """Gives a leaving node's compacted, internal and pinned partitions to the emptiest nodes that keep the racks apart.
+
+    Otherwise whichever node stands in for it would keep them.
+    """
+
+    def __init__(self, parts: NodeParts, send_request: SendRequest) -> None:
+        self._parts = parts
+        self._image = parts.image
+        self._reports = DiskReports(parts, send_request)
+
+    async def reassign(self, node_id: int) -> None:
+        """Take the node out of those partitions' assignments. Raises as `Proposer.propose`."""
+        from walrusmq.broker.placement.holdings import Holdings, fixed_partitions
+
+        parts = self._parts
+        image = self._image
+        if not image.supports(Feature.BALANCED_PLACEMENT):
+            return
+
+        keys = await parts.slicer.run(fixed_partitions(image, parts.settings, node_id))
+        if not keys:
+            return
+
+        holdings = Holdings(parts.settings, await self._reports.collect())
+        await parts.slicer.run(holdings.count(image))
+        async for some in parts.slicer.each(batches(keys, HAND_OVERS_AT_ONCE)):
+            commands = filter(None, (holdings.hand_over(image, key, node_id) for key in some))
+            with suppress(UnknownTopicId):  # a topic that has just been deleted needs no hand-over
+                await all_of(*map(parts.proposer.propose_batched, commands))
 
 
 class LeavingMarks:

@@ -113,6 +113,8 @@ class MultiNode:
             parts,
             send_request=self.request,
             total_replica_size=callbacks.total_replica_size,
+            led_segments=callbacks.led_segments,
+            balance_progress=callbacks.balance_progress,
             heard_ms_ago=self.controller.heard_ms_ago,
             is_copy=lambda: abstention.is_behind,
             disk_problem=lambda: self._aside.problem,

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from enum import Enum
+from functools import partial
 from typing import Any, NamedTuple
 
 import walrusmq
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.metadata.members import is_draining
-from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.node_parts import BalanceProgress, NodeParts
 from walrusmq.consensus.raft.configuration import QuorumMember
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
@@ -23,7 +24,12 @@ from walrusmq.protocol.messages.internal.describe_members import (
     DescribeMembersResponse,
     MemberState,
 )
-from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse, HeardNode
+from walrusmq.protocol.messages.internal.describe_node import (
+    DescribeNodeRequest,
+    DescribeNodeResponse,
+    HeardNode,
+    LedSegment,
+)
 from walrusmq.runtime.address import HostPort
 from walrusmq.runtime.disk_health import SLOW_SYNC_S
 from walrusmq.runtime.tasks import SharedWork
@@ -64,6 +70,8 @@ class NodeStatus:
         *,
         send_request: SendRequest,
         total_replica_size: Callable[[], Coroutine[Any, Any, tuple[int, int]]],
+        led_segments: Callable[[], Coroutine[Any, Any, list[LedSegment]]],
+        balance_progress: Callable[[], BalanceProgress],
         heard_ms_ago: Callable[[], dict[int, int]],
         is_copy: Callable[[], bool],
         disk_problem: Callable[[], str],
@@ -81,6 +89,8 @@ class NodeStatus:
         self._proposer = parts.proposer
         self._send_request = send_request
         self._total_replica_size = total_replica_size
+        self._led_segments = led_segments
+        self._balance_progress = balance_progress
         self._heard_ms_ago = heard_ms_ago
         self._is_copy = is_copy
         self._disk = parts.disk
@@ -92,9 +102,12 @@ class NodeStatus:
 
     async def answer_node(self, request: DescribeNodeRequest, peer: Peer) -> DescribeNodeResponse:
         """Report this node's own status."""
-        return await self._shared_work.outcome(DescribeNodeRequest, self._own_details)
+        kind = DescribeNodeRequest, request.lists_open_segments
+        return await self._shared_work.outcome(kind, partial(self._own_details, request))
 
-    async def _own_details(self) -> DescribeNodeResponse:
+    async def _own_details(self, request: DescribeNodeRequest) -> DescribeNodeResponse:
+        open_segments = await self._led_segments() if request.lists_open_segments else []
+        progress = self._balance_progress()
         entries, size_bytes = await self._total_replica_size()
         space = self._disk.space()
         sync_s = self._disk.usual_sync_s
@@ -110,7 +123,10 @@ class NodeStatus:
             disk_free_bytes=space.free_bytes,
             disk_total_bytes=space.total_bytes,
             partitions_to_move=self._metrics.partitions_to_move,
-            bytes_to_move=self._metrics.bytes_to_move,
+            bytes_to_move=self._metrics.bytes_to_move + progress.planned_bytes,
+            calm_checks=progress.calm_checks,
+            idle_checks=progress.idle_checks,
+            open_segments=open_segments,
             unreachable_nodes=self._unreachable(),
             slow_sync_ms=round(sync_s * 1000) if sync_s >= SLOW_SYNC_S else 0,
         )
@@ -236,6 +252,8 @@ class NodeStatus:
         if info is not None:
             details.partitions_to_move = info.partitions_to_move
             details.bytes_to_move = info.bytes_to_move
+            details.calm_checks = info.calm_checks
+            details.idle_checks = info.idle_checks
             details.version = info.version
             details.disk_problem = info.disk_problem
             details.entries = info.entries

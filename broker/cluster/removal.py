@@ -16,7 +16,7 @@ from collections.abc import Callable, Set
 from typing import NamedTuple
 
 from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, NoMajorityLeft, RemovedFromCluster
-from walrusmq.broker.cluster.leaving import LeavingMarks, counted, held_by, lost_with
+from walrusmq.broker.cluster.leaving import HandOver, LeavingMarks, counted, held_by, lost_with
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.metadata.changes import MetadataChange
@@ -101,6 +101,7 @@ class Removal:
         self._send_request = send_request
         self._tasks = Tasks(logger)
         self._marks = LeavingMarks(parts, self._tasks)
+        self._hand_over = HandOver(parts, send_request)
         self._is_deciding = asyncio.Lock()
         self._is_changing = False
         self._proposed: dict[int, str] = {}
@@ -211,6 +212,7 @@ class Removal:
             lost = ""
             if not image.is_live(node_id):
                 lost = await self._check_dead(request)
+                await self._hand_over.reassign(node_id)
             elif request.replaced_incarnation:
                 raise DecommissionInProgress(f"node {node_id} hasn't been declared dead yet")
             else:
@@ -274,6 +276,7 @@ class Removal:
                 "upgrade all nodes first, and leave out feature.level.max"
             )
 
+        await self._hand_over.reassign(node_id)
         held = await self._slicer.run(held_by(image, node_id))
         if any(held):
             await self._marks.keep(node_id)

@@ -27,6 +27,7 @@ from walrusmq.broker.metadata.commands import (
     Loss,
     LostSegment,
     MarkAutomatic,
+    MarkBalanced,
     MarkLeaving,
     NamedValue,
     RaiseFloors,
@@ -113,6 +114,13 @@ def _register_node(image: ImageState, index: int, command: RegisterNode) -> int:
     if image.supports(Feature.SEGMENT_LOSSES):
         for lost in command.lost_segments:
             _distrust(image, command.node_id, lost)
+
+    if image.supports(Feature.SIZED_BALANCING):
+        pending = image.pending_balance
+        if before is None:
+            image.pending_balance = pending.after_join(index, node, image.nodes.values())
+        else:
+            image.pending_balance = pending.after_restart(index, before, node)
     return index
 
 
@@ -137,6 +145,7 @@ def _mark_leaving(image: ImageState, index: int, command: MarkLeaving) -> None:
     if command.node_id not in image.nodes:
         raise NodeNotRegistered(f"node {command.node_id} isn't registered")
     image.nodes[command.node_id].is_leaving = command.is_leaving
+    _call_for_balancing(image, index)
 
 
 def _end_session(image: ImageState, index: int, command: EndSession) -> None:
@@ -150,7 +159,7 @@ def _unregister_node(image: ImageState, index: int, command: UnregisterNode) -> 
     count = sum(1 for _ in image.partitions_on(node_id))
     if count:
         raise NodeInUse(f"node {node_id} is assigned to {count} partitions: move them away first")
-    forget_node(image, node_id)
+    forget_node(image, index, node_id)
 
 
 def _create_topic(image: ImageState, index: int, command: CreateTopic) -> Steps[TopicImage]:
@@ -257,6 +266,18 @@ def _assign_partition(image: ImageState, index: int, command: AssignPartition) -
 
 def _mark_automatic(image: ImageState, index: int, command: MarkAutomatic) -> None:
     image.partition(command.topic_id, command.partition).is_automatic = command.is_automatic
+    if command.is_automatic:
+        _call_for_balancing(image, index)
+
+
+def _call_for_balancing(image: ImageState, index: int) -> None:
+    if image.supports(Feature.SIZED_BALANCING):
+        image.pending_balance = image.pending_balance._replace(since_index=index)
+
+
+def _mark_balanced(image: ImageState, index: int, command: MarkBalanced) -> None:
+    if command.since_index == image.pending_balance.since_index:
+        image.pending_balance = image.pending_balance.after_balancing(image.removed_nodes)
 
 
 def _count_partitions(image: ImageState, added: list[PartitionImage]) -> None:
@@ -408,6 +429,7 @@ APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     RaiseFloors: _raise_floors,
     AssignPartition: _assign_partition,
     MarkAutomatic: _mark_automatic,
+    MarkBalanced: _mark_balanced,
     MarkLeaving: _mark_leaving,
     RemoveNode: remove_node,
     ClaimStore: _claim_store,

@@ -23,6 +23,7 @@ from walrusmq.broker.metadata.commands import (
     EndSession,
     ForgetTails,
     MarkAutomatic,
+    MarkBalanced,
     MarkCleaned,
     MarkLeaving,
     MoveLogStart,
@@ -100,6 +101,7 @@ COMMAND_TYPES = (
     CommandType(35, RecordSnapshot, (6,)),
     CommandType(36, MarkCleaned, (6,)),
     CommandType(40, MarkAutomatic, (7,)),
+    CommandType(41, MarkBalanced, (8,)),
 )
 """A command's number is never reused."""
 

@@ -472,6 +472,13 @@ class MarkAutomatic:
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
+class MarkBalanced:
+    """The balancing that was pending since this index is done. It is ignored if more has become due meanwhile."""
+
+    since_index: int = field(Int64, "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
 class MarkLeaving:
     """Set or clear the mark that a node is about to be removed. Other nodes take over a marked node's data."""
 
@@ -537,4 +544,5 @@ Command = (
     | RecordSnapshot
     | MarkCleaned
     | MarkAutomatic
+    | MarkBalanced
 )

@@ -49,6 +49,8 @@ class Feature(Enum):
 
     FOLLOWER_READS = 8, "reads from followers"
     """A leader sends consumers to a replica in their own rack, and tells its followers the high watermark."""
+    SIZED_BALANCING = 8, "balancing by size"
+    """Nodes report the sizes of their open segments, and the metadata says what is still to be balanced."""
 
     def __init__(self, level: int, label: str) -> None:
         self.level = level

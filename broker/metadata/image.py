@@ -210,6 +210,7 @@ class ClusterImage(ImageState):
         self.quotas = decoded.quotas
         self.nodes = {node.id: node for node in decoded.nodes}
         self.removed_nodes = set(decoded.removed_nodes)
+        self.pending_balance = decoded.pending_balance
         self.deleted_topics = dict.fromkeys(decoded.deleted_topics)
         self.first_epochs = decoded.first_epochs
         self.has_zero_epochs &= decoded.may_have_zero_epochs

@@ -16,6 +16,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
+from walrusmq.broker.metadata.pending_balance import PendingBalance
 from walrusmq.broker.metadata.quotas import Quotas
 from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
 from walrusmq.broker.metadata.users import Users
@@ -40,6 +41,7 @@ class ImageState:
         self.nodes: dict[int, NodeImage] = {}
         self.removed_nodes: set[int] = set()
         """Ids of removed nodes. They can't return, because they would have forgotten their earlier votes."""
+        self.pending_balance = PendingBalance()
         self.topics: dict[bytes, TopicImage] = {}
         self.topics_by_name: dict[str, TopicImage] = {}
         self.deleted_topics: dict[bytes, None] = {}

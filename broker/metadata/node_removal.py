@@ -78,9 +78,12 @@ def check_registration(image: ImageState, node_id: int, incarnation: int) -> Non
         raise PolicyViolation(f"{MAX_REMOVED_NODES} nodes have already been removed")
 
 
-def forget_node(image: ImageState, node_id: int) -> None:
+def forget_node(image: ImageState, index: int, node_id: int) -> None:
     """Drop the node's registration, for good."""
-    image.nodes.pop(node_id, None)
+    node = image.nodes.pop(node_id, None)
+    if node is not None and image.supports(Feature.SIZED_BALANCING):
+        image.pending_balance = image.pending_balance.after_removal(index, node)
+
     image.node_configs.pop(str(node_id), None)
     image.removed_nodes.add(node_id)
 
@@ -112,7 +115,7 @@ def remove_node(image: ImageState, index: int, command: RemoveNode) -> Steps[Non
         partition.prune_tails()
 
     image.led_counts = +image.led_counts  # drops the counts of 0
-    forget_node(image, node_id)
+    forget_node(image, index, node_id)
 
 
 def _without(

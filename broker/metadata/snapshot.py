@@ -20,6 +20,7 @@ from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NO_LOSSES, NOT_CLEANED, Cleaned, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
+from walrusmq.broker.metadata.pending_balance import PendingBalance, Succession, Vacancy
 from walrusmq.broker.metadata.quotas import Quotas, SavedQuotas, loaded_quotas, saved_quotas
 from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
 from walrusmq.broker.metadata.tails import image_tail
@@ -35,7 +36,7 @@ from walrusmq.segments.segment import EpochSpan, OpenSegment, SealedSegment
 
 SNAPSHOT_VERSION = 8
 """Version 1 added generations; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors; 6, replicas;
-7, transactions, security and the object store; 8, what feature level 6 needs. Level 7 adds only tagged fields."""
+7, transactions, security and the object store; 8, what feature level 6 needs. Later levels add only tagged fields."""
 LEVEL_5_VERSION = 7
 LEVEL_3_VERSION = 6
 LEVEL_2_VERSION = 5
@@ -169,6 +170,22 @@ class SavedConfigs:
     configs: list[NamedValue] = field(Array(NamedValue), "0+")
 
 
+@declared_struct
+class SavedSuccession:
+    """A Succession."""
+
+    heir: int = field(Int32, "0+")
+    predecessor: int = field(Int32, "0+")
+
+
+@declared_struct
+class SavedVacancy:
+    """A Vacancy."""
+
+    node_id: int = field(Int32, "0+")
+    rack: str = field(String, "0+")
+
+
 @message(api_key=None, kind="data", versions="0-8", flexible="0+")
 class SavedBlock:
     """Some sealed segments, in the order of their topics and partitions."""
@@ -207,6 +224,9 @@ class SavedImage:
     store_missed_by: list[int] = field(Array(Int32), "7+", tag=3)
     store_former_folder: str = field(String, "7+", tag=4)
     store_origins: str = field(String, "7+", tag=5)
+    unbalanced_since: int = field(Int64, "8+", tag=10, ignorable=True)
+    successions: list[SavedSuccession] = field(Array(SavedSuccession), "8+", tag=11, ignorable=True)
+    vacancies: list[SavedVacancy] = field(Array(SavedVacancy), "8+", tag=12, ignorable=True)
 
 
 class DecodedImage(NamedTuple):
@@ -223,6 +243,7 @@ class DecodedImage(NamedTuple):
     group_configs: dict[str, dict[str, str]]
     metrics_configs: dict[str, dict[str, str]]
     removed_nodes: list[int]
+    pending_balance: PendingBalance
     deleted_topics: list[bytes]
     first_epochs: FirstEpochs
     users: Users
@@ -260,6 +281,7 @@ def _saved_image(image: ImageState) -> Steps[SavedImage]:
         group_configs.append(SavedConfigs(name=group_id, configs=_saved_configs(configs)))
         yield
 
+    pending = image.pending_balance
     return SavedImage(
         applied_index=image.applied_index,
         feature_level=image.feature_level,
@@ -276,6 +298,9 @@ def _saved_image(image: ImageState) -> Steps[SavedImage]:
             SavedConfigs(name=name, configs=_saved_configs(configs)) for name, configs in image.metrics_configs.items()
         ],
         removed_nodes=sorted(image.removed_nodes),
+        unbalanced_since=pending.since_index,
+        successions=[SavedSuccession(**succession._asdict()) for succession in pending.successions],
+        vacancies=[SavedVacancy(**vacancy._asdict()) for vacancy in pending.vacancies],
         deleted_topics=list(image.deleted_topics),
         users=(yield from saved_users(image.users)),
         decoy_key=image.users.decoy_key,
@@ -385,6 +410,11 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
         group_configs=group_configs,
         metrics_configs={resource.name: _configs(resource.configs) for resource in saved.metrics_configs},
         removed_nodes=saved.removed_nodes,
+        pending_balance=PendingBalance(
+            since_index=saved.unbalanced_since,
+            successions=tuple(Succession(each.heir, each.predecessor) for each in saved.successions),
+            vacancies=tuple(Vacancy(each.node_id, each.rack) for each in saved.vacancies),
+        ),
         deleted_topics=saved.deleted_topics,
         first_epochs=first_epochs,
         users=(yield from loaded_users(saved.users, saved.decoy_key)),

@@ -101,7 +101,7 @@ class Diagnosis:
             if report.is_catching_up:
                 findings.append(warning(f"node {node_id} is catching up", advice))
 
-            advice = "it keeps trying. Check the other nodes' disks and logs"
+            advice = "it keeps trying. Check the other nodes' logs, and the network between them"
             findings += [warning(f"node {node_id}: {why}", advice) for why in report.repair_problems]
 
         return findings

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.store import SegmentStore
+
+if TYPE_CHECKING:
+    from walrusmq.protocol.messages.internal.describe_node import LedSegment
 
 
 class ReplicaSize(NamedTuple):
@@ -47,6 +50,23 @@ async def total_replica_size(image: ClusterImage, store: SegmentStore, slicer: T
             entries += held.entries
             size_bytes += held.size_bytes
     return ReplicaSize(entries, size_bytes)
+
+
+async def led_segments(store: SegmentStore, slicer: TimeSlicer) -> list[LedSegment]:
+    """The open segments that this node leads, unless they are empty and no share group reads them."""
+    from walrusmq.protocol.messages.internal.describe_node import LedSegment
+
+    return [
+        LedSegment(
+            topic_id=partition.topic_id,
+            partition=partition.index,
+            segment_id=partition.log.segment.id,
+            size_bytes=partition.log.position,
+            has_share_groups=bool(partition.share_groups),
+        )
+        async for partition in slicer.each(list(store))
+        if partition.log.position or partition.share_groups
+    ]
 
 
 def _each(image: ClusterImage, store: SegmentStore) -> Iterator[ReplicaSize | None]:

@@ -7,11 +7,11 @@ import logging
 import math
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.commands import MarkBalanced
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import possible_replicas
-from walrusmq.broker.placement.disks import Disk, Disks
-from walrusmq.consensus.raft.types import NOBODY
-from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.broker.node_parts import BalanceProgress
+from walrusmq.broker.placement.disks import Disks
 from walrusmq.protocol.errors import (
     KafkaError,
     NotLeaderOrFollower,
@@ -20,13 +20,13 @@ from walrusmq.protocol.errors import (
     RequestTimedOut,
 )
 from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
+    from walrusmq.broker.cluster.disk_reports import DiskReports
     from walrusmq.broker.cluster.peer_handlers import CallPeer
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
@@ -38,7 +38,7 @@ logger = logging.getLogger("walrusmq.partitions")
 SHORTEST_RETRY_S = 1.0
 LONGEST_RETRY_S = 600.0
 """The pause before a failed move is tried again. It doubles each time, because an attempt may seal a segment."""
-REPORT_TIMEOUT_MS = 2_000
+MAX_COUNTED_CHECKS = 1_000
 
 
 class Rebalancing:
@@ -51,6 +51,7 @@ class Rebalancing:
         call_peer: CallPeer,
         move_replica: Callable[[ReplicaMove], Awaitable[None]],
     ) -> None:
+        self._parts = parts
         self._me = parts.me
         self._settings = parts.settings
         self._image = parts.image
@@ -61,8 +62,13 @@ class Rebalancing:
         self._call_peer = call_peer
         self._move_replica = move_replica
         self._balance: Balance | None = None
-        self._previous_controller = NOBODY
+        self._reports: DiskReports | None = None
         self._tasks = Tasks(logger)
+
+        self.progress = BalanceProgress()
+        self._nodes: object = None
+        self._led_counts: object = None
+        """As of the last check."""
 
         # The first pause is longer than the interval between checks, so that other nodes get their partitions while one
         # node keeps refusing.
@@ -73,10 +79,9 @@ class Rebalancing:
         """Whether the last move has found no leader. The retries are then logged only at the debug level."""
 
         self._replica_moves: list[ReplicaMove] = []
-        """The moves off filling disks that haven't ended. The first is under way."""
+        """The moves off filling disks, or onto a replacement node, that haven't ended. The first is under way."""
         self._freed_at_s = -math.inf
         """When the nodes will have removed the files that have moved away. Until then, their disks look too full."""
-        self._without_room: set[int] = set()
 
     def start(self) -> None:
         """Start the periodic check, if ``auto.leader.rebalance.enable`` is set."""
@@ -87,23 +92,33 @@ class Rebalancing:
         """Stop checking."""
         await self._tasks.end()
 
-    async def _rebalance(self) -> None:
+    @property
+    def _is_in_charge(self) -> bool:
+        """A removed controller keeps its role until another node takes over, but no longer balances."""
         log = self._proposer.log
-        if log.is_alone or not log.core.may_serve:
+        return not log.is_alone and log.core.may_serve and self._me.node_id in self._image.nodes
+
+    async def _rebalance(self) -> None:
+        if not self._is_in_charge:
             self._balance = None
             self._metrics.partitions_to_move = 0
-            if log.leader not in (NOBODY, self._me.node_id):
-                self._previous_controller = log.leader
+            self.progress = BalanceProgress()
+            self._nodes = None
             return
 
         if self._balance is None:
-            self._balance = self._take_over()
+            from walrusmq.broker.placement.balance import Balance
+
+            self._balance = Balance()
 
         plan = await self._plan(self._balance)
         self._metrics.partitions_to_move = len(plan.moves) + plan.later_moves
+        self._note_progress(plan)
+        if plan.done_since_index:
+            await self._mark_balanced(plan.done_since_index)
         if plan.replica_moves:
             self._replica_moves = plan.replica_moves
-            self._tasks.run(self._relieve_disks(), "moving segments off filling disks")
+            self._tasks.run(self._move_replicas(), "moving sealed segments")
 
         possible = [move for move in plan.moves if not self._is_failing_over(move)]
         if len(possible) < len(plan.moves):
@@ -117,16 +132,25 @@ class Rebalancing:
         elif self._retry_at_s == math.inf:
             self._backoff.reset()
 
-    def _take_over(self) -> Balance:
-        """Begin as the controller. If the previous one has left the cluster, nobody has balanced the rest yet."""
-        from walrusmq.broker.placement.balance import Balance
-        from walrusmq.broker.placement.layout import layout_of
+    def _note_progress(self, plan: Plan) -> None:
+        """A move that succeeds resets the counts too. One that keeps failing doesn't."""
+        progress = self.progress
+        progress.planned_bytes = plan.later_bytes
 
-        previous = self._previous_controller
-        self._previous_controller = NOBODY
+        nodes = [(node.incarnation, node.is_live, node.is_leaving) for node in self._image.nodes.values()]
+        is_calm = nodes == self._nodes and not (plan.has_data_moved or plan.replica_moves or self._replica_moves)
+        is_idle = is_calm and self._image.led_counts == self._led_counts
+        self._nodes = nodes
+        self._led_counts = self._image.led_counts.copy()
 
-        has_left = previous != NOBODY and previous not in layout_of(self._image).nodes
-        return Balance(has_new_layout=has_left)
+        progress.calm_checks = min(progress.calm_checks + 1, MAX_COUNTED_CHECKS) if is_calm else 0
+        progress.idle_checks = min(progress.idle_checks + 1, MAX_COUNTED_CHECKS) if is_idle else 0
+
+    async def _mark_balanced(self, since_index: int) -> None:
+        try:
+            await self._proposer.propose(MarkBalanced(since_index=since_index))
+        except KafkaError as error:
+            logger.debug("the next check records that balancing is done: %s", error)
 
     async def _plan(self, balance: Balance) -> Plan:
         now_s = asyncio.get_running_loop().time()
@@ -135,56 +159,46 @@ class Rebalancing:
             balance.start_over()
 
         may_relieve = not self._replica_moves and now_s >= self._freed_at_s
-        disks = await self._ask_for_disks()
+        disks = await self._ask_for_disks(balance)
         plan = await self._slicer.run(balance.plan(self._image, self._settings, disks, may_relieve=may_relieve))
         if plan.has_data_moved:
             self._await_removals()
         return plan
 
-    async def _ask_for_disks(self) -> Disks:
-        """The disks of the nodes that answer. Nobody is asked if each node has all data anyway."""
+    async def _ask_for_disks(self, balance: Balance) -> Disks:
+        """The nodes' reports. Nobody is asked if each node has all data anyway, and no leader waits."""
+        from walrusmq.broker.cluster.disk_reports import DiskReports
+
         image = self._image
         factors = {topic.partitions[0].copies for topic in image.topics.values()}
         has_choices = any(possible_replicas(image, factor) < len(image.nodes) for factor in factors)
-        if not (has_choices and image.supports(Feature.BALANCED_PLACEMENT)):
+        if not ((has_choices or balance.has_kept_leaders) and image.supports(Feature.BALANCED_PLACEMENT)):
             return Disks({})
 
-        node_ids = [node.id for node in image.live_nodes]
-        reports = await asyncio.gather(*map(self._ask_for_disk, node_ids))
-        by_node = {node_id: disk for node_id, disk in zip(node_ids, reports, strict=True) if disk is not None}
-        disks = Disks(by_node, self._without_room)
-        self._without_room = {node_id for node_id in image.nodes if not disks.has_room(node_id)}
-
+        self._reports = self._reports or DiskReports(self._parts, self._call_peer)
+        disks = await self._reports.collect()
         for move in self._replica_moves:
             disks.move([], [move.target], move.size_bytes)
         return disks
 
-    async def _ask_for_disk(self, node_id: int) -> Disk | None:
-        from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest
-
-        try:
-            report = await self._call_peer(node_id, DescribeNodeRequest(), REPORT_TIMEOUT_MS)
-        except (TransportError, KafkaError) as error:
-            logger.debug("node %d hasn't reported its disk: %s", node_id, error)
-            return None
-        if report.disk_total_bytes <= 0:
-            return None
-        return Disk(DiskSpace(report.disk_free_bytes, report.disk_total_bytes), report.size_bytes)
-
-    async def _relieve_disks(self) -> None:
+    async def _move_replicas(self) -> None:
         """Move one replica at a time. After a failure, a later check plans again."""
         moves = self._replica_moves
         for node_id in sorted({move.source for move in moves}):
-            size_mb = sum(move.size_bytes for move in moves if move.source == node_id) / 1e6
-            logger.info("the disk of node %d is filling up: moving %.1f MB to other nodes", node_id, size_mb)
+            own = [move for move in moves if move.source == node_id]
+            size_mb = sum(move.size_bytes for move in own) / 1e6
+            if own[0].is_inherited:
+                logger.info("node %d replaces another: moving %.1f MB from node %d", own[0].target, size_mb, node_id)
+            else:
+                logger.info("the disk of node %d is filling up: moving %.1f MB to other nodes", node_id, size_mb)
 
         try:
-            while moves and self._balance is not None:
+            while moves and self._is_in_charge:
                 self._metrics.bytes_to_move = sum(move.size_bytes for move in moves)
                 try:
                     await self._move_replica(moves[0])
                 except KafkaError as error:
-                    logger.warning("a segment can't leave the disk of node %d for now: %s", moves[0].source, error)
+                    logger.warning("a segment can't leave node %d for now: %s", moves[0].source, error)
                     moves[:] = [move for move in moves if move.target != moves[0].target]
                 else:
                     del moves[0]
@@ -208,6 +222,9 @@ class Rebalancing:
     async def _move(self, balance: Balance, moves: Sequence[Move]) -> None:
         """Move one partition at a time, so that few producers wait at once."""
         for topic_id, partition, next_leader, assigned in moves:
+            if not self._is_in_charge:
+                return
+
             try:
                 await self._requested.roll_over(topic_id, partition, next_leader, RolloverReason.REBALANCE, assigned)
             except ReplicaNotAvailable as error:
@@ -225,6 +242,8 @@ class Rebalancing:
                 logger.info("a partition stays where it is: %s", error)
                 if isinstance(error, PolicyViolation):
                     balance.keep_leader(topic_id, partition)
+            else:
+                self.progress.calm_checks = self.progress.idle_checks = 0
 
             self._is_paused = False
             self._metrics.partitions_to_move -= 1

@@ -6,6 +6,7 @@ for assigned nodes that are down. The *holders* of a sealed segment keep its rep
 - ``layout`` has the one rule that spreads replicas over nodes and racks. The other files build on it.
 - ``topic_planner`` and ``new_partitions`` place what is created. ``leaders`` and ``members`` choose the nodes of the
   next segment, in a rotation, a drain or a failover. ``holders`` guides repair, and ``voters`` the Raft membership.
+- ``holdings`` finds the emptiest nodes, which take the data of a node that is gone.
 - ``safety`` has the rule that no move of a sealed segment may break.
 - ``balance`` plans the controller's moves, for the ``pools`` of partitions that may move. ``replica_loads`` and
   ``leader_counts`` even them out, and ``relief`` moves data off filling ``disks``.

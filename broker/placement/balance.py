@@ -8,13 +8,18 @@ Partitions are balanced in *pools*, so that one kind can't make up for another:
   are clearly uneven. A restart changes no assignment, so it moves none of them.
 - Each internal topic is a pool of the second kind, or the cluster's first node would coordinate all groups.
 
+A partition is never copied for the sake of much smaller ones. After a change of the nodes, the largest are evened out
+among themselves, and each smaller size class fills the gaps. At other times, the smallest move first, and larger ones
+only if they are uneven themselves.
+
 Pinned partitions, and compacted ones that were assigned by hand, only return to their preferred leader.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.features import Feature
@@ -23,8 +28,8 @@ from walrusmq.broker.placement.disks import Disks
 from walrusmq.broker.placement.layout import layout_of
 from walrusmq.broker.placement.leaders import can_lead_again, willing_nodes
 from walrusmq.broker.placement.pools import ROTATING, Pools, collect_pools, pool_of
-from walrusmq.broker.placement.relief import ReplicaMove, plan_relief
-from walrusmq.broker.placement.replica_loads import Assignment, ReplicaLoads
+from walrusmq.broker.placement.relief import ReplicaMove, plan_inheritance, plan_relief
+from walrusmq.broker.placement.replica_loads import SMALL_BYTES, Assignment, ReplicaLoads, size_classes
 from walrusmq.broker.settings import Settings
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.segment import PartitionKey
@@ -32,7 +37,9 @@ from walrusmq.segments.segment import PartitionKey
 MOVES_AT_ONCE = 100
 """How many partitions move per check. Each move takes about 10 ms, during which its producers wait."""
 MAX_MOVING_BYTES = 1 << 30
-"""No further partition begins to move its data while this much is still to be copied."""
+"""The limit on what moving partitions have yet to copy. A larger partition moves alone."""
+NEARLY_DONE_BYTES = 16 << 20
+"""So little doesn't keep a large partition waiting."""
 SPARE_CHECKS = 3
 """Extra checks beyond the minimum, because partitions also roll over by themselves, and a node may refuse some."""
 
@@ -55,8 +62,12 @@ class Plan:
     replica_moves: list[ReplicaMove] = field(default_factory=list)
     later_moves: int = 0
     """How many more partitions wait for their turn."""
+    later_bytes: int = 0
+    """What those will copy."""
     has_data_moved: bool = False
     """Whether segments have followed their partitions since the last check."""
+    done_since_index: int = 0
+    """If the balancing that the metadata calls for is done, its `PendingBalance.since_index`."""
 
 
 class Balance:
@@ -65,20 +76,24 @@ class Balance:
     Nothing moves until two checks have found the same nodes, so that a rolling restart is over first.
     """
 
-    def __init__(self, *, has_new_layout: bool = False) -> None:
-        """``has_new_layout`` says that a node has left for good before the first check."""
+    def __init__(self) -> None:
         self._state: object = None
         """The feature level, and the nodes that accept segments with their incarnations, as of the last check."""
         self._staying: list[int] = []
-        self._has_new_layout = has_new_layout
+        self._pending_index = 0
+        self._has_new_layout = False
+        """Whether the pools that take their data along are being evened out thoroughly."""
         self._refused: set[int] = set()
         self._kept_leaders: set[PartitionKey] = set()
         self._checks_left: int | None = 0
         """For the rotating pool. None until the number of checks has been calculated."""
         self._uneven_pools: set[str] = set()
         """The other pools that are being evened out."""
-        self._roomy: set[int] = set()
+        self._roomy: set[tuple[int, int]] = set()
+        """The nodes with room for a move, with the least that such a move brings."""
         self._filling: set[int] = set()
+        self._shedding: set[int] = set()
+        """The filling nodes that have given up whole partitions. They would otherwise get them back."""
         self._moving_bytes = 0
         self._balanced_index: int | None = None
         """The index of the metadata log at which a check has found nothing to do."""
@@ -88,33 +103,47 @@ class Balance:
         if self._have_nodes_changed(image):
             return Plan()
 
-        roomy = set(filter(disks.has_room, image.nodes))
-        if roomy - self._roomy:
-            self.start_over()
-        self._roomy = roomy
-
+        self._follow_reports(image, disks)
         index = image.applied_index
         if index == self._balanced_index and not disks.filling(self._filling):
             return Plan()
+
+        pending = image.pending_balance
+        if pending.since_index != self._pending_index:
+            self._pending_index = pending.since_index
+            self._has_new_layout |= bool(pending.since_index)
 
         takers = set(willing_nodes(image)) - self._refused
         pools = yield from collect_pools(image, settings, disks, self._kept_leaders)
         plan = Plan(moves=(yield from self._returns(image, settings)))
         plan.has_data_moved = pools.moving_bytes < self._moving_bytes
 
-        if may_relieve and not plan.has_data_moved:
-            self._filling = disks.filling(self._filling)
-            plan.replica_moves = yield from plan_relief(image, pools, disks, self._filling, takers)
+        may_relieve &= not plan.has_data_moved
+        if may_relieve:
+            yield from self._relieve(plan, image, pools, disks, takers)
 
+        new_loads = partial(ReplicaLoads, pools.layout, takers, disks, self._shedding)
         for name, partitions in pools.by_name.items():
-            loads = ReplicaLoads(pools.layout, partitions, takers, disks)
-            yield from self._balance_pool(image, name, loads)
+            yield from self._balance_pool(image, name, partitions, new_loads)
             self._note_progress(name, partitions)
-        self._has_new_layout = False
+        self._uneven_pools.intersection_update(pools.by_name)
 
         self._moving_bytes = yield from _add_moves(plan, image, pools)
-        self._balanced_index = index if plan == Plan() else None
+        self._has_new_layout &= bool(self._uneven_pools or self._moving_bytes)
+
+        has_inherited = not pending.heirs(image.removed_nodes)
+        if not has_inherited and may_relieve and not plan.replica_moves:
+            has_inherited = yield from _add_inheritance(plan, image, pools, disks, takers)
+
+        if has_inherited and not (self._has_new_layout or self._is_held_up(image, settings, pools)):
+            plan.done_since_index = pending.since_index
+        self._balanced_index = index if plan == Plan() and has_inherited else None
         return plan
+
+    @property
+    def has_kept_leaders(self) -> bool:
+        """Whether some leaders wait for share groups to leave."""
+        return bool(self._kept_leaders)
 
     def refused(self, node_id: int) -> None:
         """Record that a node refused a segment. It gets no more until `start_over`, or until the nodes change."""
@@ -131,6 +160,37 @@ class Balance:
         self._refused.clear()
         self._checks_left = None
         self._balanced_index = None
+        self._pending_index = 0
+
+    def _follow_reports(self, image: ClusterImage, disks: Disks) -> None:
+        """Start over if a disk has gained room, or the share groups have left a partition."""
+        roomy = {(node_id, least) for node_id in image.nodes for least in (0, 1) if disks.has_room(node_id, least)}
+        if roomy - self._roomy:
+            self.start_over()
+        self._roomy = roomy
+
+        if disks.shared is not None and not self._kept_leaders <= disks.shared:
+            self._kept_leaders.intersection_update(disks.shared)
+            self.start_over()
+
+    def _is_held_up(self, image: ClusterImage, settings: Settings, pools: Pools) -> bool:
+        """Whether a node or a leader has been left out, so that balancing must be resumed later.
+
+        The rotating pool needs no reminder: each controller begins with it.
+        """
+        if self._refused or willing_nodes(image) != pools.layout.nodes:
+            return True
+        kept_topics = {topic_id for topic_id, _ in self._kept_leaders} & image.topics.keys()
+        return any(pool_of(image.topics[topic_id], settings) != ROTATING for topic_id in kept_topics)
+
+    def _relieve(self, plan: Plan, image: ClusterImage, pools: Pools, disks: Disks, takers: set[int]) -> Steps[None]:
+        self._filling = disks.filling(self._filling)
+        self._shedding &= self._filling
+
+        plan.replica_moves = yield from plan_relief(image, pools, disks, self._filling, takers)
+        for partition in pools if self._filling else ():
+            self._shedding |= set(partition.present) - set(partition.planned)
+            yield
 
     def _have_nodes_changed(self, image: ClusterImage) -> bool:
         staying = layout_of(image).nodes
@@ -163,20 +223,51 @@ class Balance:
                 yield
         return moves
 
-    def _balance_pool(self, image: ClusterImage, name: str, loads: ReplicaLoads) -> Steps[None]:
+    def _balance_pool(
+        self, image: ClusterImage, name: str, partitions: Sequence[Assignment], new_loads: Callable[[], ReplicaLoads]
+    ) -> Steps[None]:
         if name == ROTATING and self._checks_left == 0:
             return
-        yield from loads.count()
-        if name != ROTATING and (self._has_new_layout or loads.is_clearly_uneven()):
+
+        loads = new_loads()
+        yield from loads.include(partitions)
+        if name == ROTATING:
+            yield from loads.even_leaders()
+            if image.supports(Feature.BALANCED_PLACEMENT):
+                yield from loads.spread_over_racks()
+                yield from loads.even_followers()
+            yield from loads.hand_over_leaders()
+            return
+
+        if self._has_new_layout or loads.is_clearly_uneven():
             self._uneven_pools.add(name)
 
-        is_evened = name == ROTATING or name in self._uneven_pools
-        if is_evened:
-            yield from loads.even_leaders()
-        if image.supports(Feature.BALANCED_PLACEMENT):
-            yield from loads.spread_over_racks()
-            if is_evened:
-                yield from loads.even_followers()
+        if not image.supports(Feature.BALANCED_PLACEMENT):  # a move can name only the leader
+            if name in self._uneven_pools:
+                yield from loads.even_leaders()
+            return
+
+        yield from loads.spread_over_racks()
+        if name in self._uneven_pools:
+            yield from self._even_out_by_size(partitions, new_loads)
+
+    def _even_out_by_size(self, partitions: Sequence[Assignment], new_loads: Callable[[], ReplicaLoads]) -> Steps[None]:
+        """Let the size classes from ``first`` on move, and include larger ones until the pool is about even."""
+        classes = yield from size_classes(partitions)
+        smallest = len(classes) - 1
+        for first in [0] if self._has_new_layout else range(smallest, -1, -1):
+            loads = new_loads()
+            for size_class in classes[: first + 1]:
+                yield from loads.include(size_class)
+            if not (self._has_new_layout or first == smallest or loads.is_clearly_uneven()):
+                continue
+
+            yield from _even_out(loads)
+            for size_class in classes[first + 1 :]:
+                yield from loads.include(size_class)
+                yield from _even_out(loads)
+            if not loads.is_clearly_uneven():
+                return
 
     def _note_progress(self, name: str, partitions: Sequence[Assignment]) -> None:
         """End a pool's balancing if it needs no more moves."""
@@ -192,6 +283,27 @@ class Balance:
         self._checks_left = 0 if is_done else max(0, self._checks_left - 1)
 
 
+def _even_out(loads: ReplicaLoads) -> Steps[None]:
+    """Hand-overs come first, since they are free. They also come last, since the replicas have moved by then."""
+    yield from loads.hand_over_leaders()
+    yield from loads.even_leaders()
+    yield from loads.even_followers()
+    yield from loads.hand_over_leaders()
+
+
+def _add_inheritance(plan: Plan, image: ClusterImage, pools: Pools, disks: Disks, takers: set[int]) -> Steps[bool]:
+    """Add the next moves to a replacement node. Returns whether all of them have their shares."""
+    for heir in image.pending_balance.heirs(image.removed_nodes):
+        if heir not in takers:
+            return False
+
+        moves = yield from plan_inheritance(image, pools, disks, heir)
+        if moves != []:
+            plan.replica_moves = moves or []
+            return False
+    return True
+
+
 def _add_moves(plan: Plan, image: ClusterImage, pools: Pools) -> Steps[int]:
     """Add as many of the changed assignments as the pace allows. Returns the bytes that are then to be copied."""
     names_followers = image.supports(Feature.BALANCED_PLACEMENT)
@@ -202,9 +314,12 @@ def _add_moves(plan: Plan, image: ClusterImage, pools: Pools) -> Steps[int]:
         if not partition.moves:
             continue
 
-        copied_bytes = partition.size_bytes * len(set(partition.planned) - set(partition.present))
-        if len(plan.moves) == limit or (copied_bytes and moving_bytes >= MAX_MOVING_BYTES):
+        copied_bytes = partition.copied_bytes
+        is_small = copied_bytes <= SMALL_BYTES * len(partition.planned)
+        is_too_much = moving_bytes + copied_bytes > MAX_MOVING_BYTES and moving_bytes > NEARLY_DONE_BYTES
+        if len(plan.moves) == limit or (is_too_much and not is_small):
             plan.later_moves += 1
+            plan.later_bytes += copied_bytes
             continue
 
         moving_bytes += copied_bytes

@@ -29,6 +29,7 @@ def wanted_holders(
     *,
     draw: int = 0,
     is_settled: bool = True,
+    emptiest: Sequence[int] = (),
 ) -> list[int]:
     """The nodes that should hold the segment. Each is live, or holds it already.
 
@@ -36,7 +37,8 @@ def wanted_holders(
     now. A present holder is dropped only as far as `Safety` allows. Only local retention drops them all.
 
     Replicas move to a missing rack only if the cluster ``is_settled``. Otherwise the first node of a returning rack
-    would get them all. The ``draw`` picks among equal nodes, and never decides whether anything changes.
+    would get them all. The ``emptiest`` nodes, or else the ``draw``, pick among equal nodes. They never decide whether
+    anything changes.
     """
     layout = layout_of(image)
     present = segment.holders
@@ -64,7 +66,7 @@ def wanted_holders(
 
     # Other nodes fill the gaps.
     if config.rotates_leader:
-        usual = list(layout.replicas(segment.leader, count, draw))
+        usual = list(emptiest or layout.replicas(segment.leader, count, draw))
     else:
         usual = members_without_move(image, partition, draw=draw)
     expected_takers = [node_id for node_id in expected if node_id in willing]

@@ -11,7 +11,7 @@ segment, so every node gets the same answer.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from functools import cached_property, lru_cache
 from itertools import combinations
 from typing import NamedTuple
@@ -64,6 +64,11 @@ class Layout:
     def crowding(self, node_ids: Iterable[int]) -> int:
         """How many pairs of these nodes share a rack. The fewer, the less a rack's loss costs."""
         return sum(one == other for one, other in combinations(map(self.rack_of, node_ids), 2))
+
+    def keeps_racks(self, old: Collection[int], new: Collection[int]) -> bool:
+        """Whether the ``new`` nodes are as far apart as the ``old`` ones."""
+        has_as_many = len(set(map(self.rack_of, new))) >= len(set(map(self.rack_of, old)))
+        return has_as_many and self.crowding(new) <= self.crowding(old)
 
     def least_crowding(self, count: int) -> int:
         """The lowest `crowding` that so many nodes can have."""

@@ -23,17 +23,20 @@ class LeaderMove(NamedTuple):
     next_leader: int
 
 
-def evened(topics: Sequence[tuple[bytes, Leaders]], nodes: set[int]) -> Steps[list[LeaderMove]]:
+def evened(
+    topics: Sequence[tuple[bytes, Leaders]], nodes: set[int], fixed: Mapping[int, int] = {}
+) -> Steps[list[LeaderMove]]:
     """The fewest moves after which the nodes' leader counts differ by at most one.
 
     Partitions whose leader isn't in ``nodes`` are ignored. The moves are also applied to the lists in ``topics``.
+    ``fixed`` says how many other partitions each node leads. Those don't move, so a larger difference may remain.
     """
-    led = Counter(dict.fromkeys(nodes, 0))
+    led = Counter({node: fixed.get(node, 0) for node in nodes})
     for _, leaders in topics:
         yield
         led.update(leader for leader in leaders if leader in nodes)
 
-    shares = _target_counts(led)
+    shares = _target_counts(led, fixed)
     excess = {node: count - shares[node] for node, count in led.items() if count > shares[node]}
     room = {node: shares[node] - count for node, count in led.items() if count < shares[node]}
 
@@ -44,7 +47,7 @@ def evened(topics: Sequence[tuple[bytes, Leaders]], nodes: set[int]) -> Steps[li
             if not room:
                 return moves
             moves += yield from _moves_of(topic_id, leaders, excess, room, min_gap)
-    assert not room, "a node above its overall share is above its share of some topic"
+    assert fixed or not room, "a node above its overall share is above its share of some topic"
     return moves
 
 
@@ -78,10 +81,16 @@ def _decrement(counts: dict[int, int], node: int) -> None:
         del counts[node]
 
 
-def _target_counts(led: Mapping[int, int]) -> dict[int, int]:
+def _target_counts(led: Mapping[int, int], fixed: Mapping[int, int]) -> dict[int, int]:
     """How many partitions each node should lead. Any remainder goes to the nodes that now lead the most partitions."""
-    if not led:
-        return {}
-    share, left = divmod(sum(led.values()), len(led))
+    targets: dict[int, int] = {}
     ranked = sorted(led, key=lambda node: (-led[node], node))
-    return {node: share + (place < left) for place, node in enumerate(ranked)}
+    while ranked:
+        share, left = divmod(sum(led.values()) - sum(targets.values()), len(ranked))
+        fullest = max(ranked, key=lambda node: fixed.get(node, 0))
+        if fixed.get(fullest, 0) <= share:
+            return targets | {node: share + (place < left) for place, node in enumerate(ranked)}
+
+        targets[fullest] = fixed[fullest]
+        ranked.remove(fullest)
+    return targets

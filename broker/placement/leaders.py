@@ -28,9 +28,11 @@ def spread_over_others(image: ClusterImage, node_id: int, topic_id: bytes, index
 
 def successors(image: ClusterImage, topic_id: bytes, index: int) -> list[int]:
     """The candidates when a leader gives up its partitions. Followers come first, since they have the records."""
-    segment = image.partition(topic_id, index).open
-    others = spread_over_others(image, segment.leader, topic_id, index)
-    return sorted(others, key=lambda node_id: node_id not in segment.members)
+    partition = image.partition(topic_id, index)
+    others = spread_over_others(image, partition.open.leader, topic_id, index)
+    return sorted(
+        others, key=lambda node_id: (node_id not in partition.open.members, node_id not in partition.assigned)
+    )
 
 
 def after_failover(image: ClusterImage, partition: PartitionImage, closer: int, answered: Iterable[int]) -> list[int]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Set
 from dataclasses import dataclass, field
 from itertools import chain
+from typing import NamedTuple
 
+from walrusmq.broker.metadata.chain_summary import Tally
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import possible_replicas
@@ -66,6 +68,8 @@ def collect_pools(
         pool = pool_of(topic, settings)
         for index, partition in enumerate(topic.partitions):
             yield
+            if partition.former_assigned or pool not in (None, ROTATING):
+                _count_bytes_under_way(pools, partition, willing, disks)
             if pool is None or not may_move(image, pool, partition):
                 continue
 
@@ -75,23 +79,57 @@ def collect_pools(
             assignment = Assignment(topic.id, index, present=nodes, planned=nodes)
             assignment.keeps_leader = (topic.id, index) in kept_leaders
             assignment.is_stuck = leader not in willing or len(nodes) < count
+            assignment.open_bytes = (disks.open_bytes or {}).get((topic.id, index), 0)
             pools.by_name.setdefault(pool, []).append(assignment)
 
             if pool != ROTATING:
-                # The open segment's size isn't known here, but it is copied too.
-                assignment.size_bytes = 1 + sum(tally.size_bytes for tally in partition.summary.tallies)
                 assignment.is_stuck |= leader != partition.open.leader or not willing.issuperset(nodes)
-                if not assignment.is_stuck:
-                    pools.moving_bytes += _count_bytes_under_way(partition, disks)
+                _measure(assignment, partition, willing)
     return pools
 
 
-def _count_bytes_under_way(partition: PartitionImage, disks: Disks) -> int:
-    """Count the sealed segments that have yet to follow their partition, and return their size."""
-    moving_bytes = 0
+def _measure(assignment: Assignment, partition: PartitionImage, willing: Set[int]) -> None:
+    """Even an empty partition counts as one byte. It will stay where it goes, so it needs a disk with room."""
+    assignment.size_bytes = 1 + assignment.open_bytes
     for tally in partition.summary.tallies:
-        lacking = set(partition.assigned) - set(tally.holders)
-        if lacking and len(tally.holders) == len(partition.assigned):
-            disks.move(tally.holders, partition.assigned, tally.size_bytes)
-            moving_bytes += len(lacking) * tally.size_bytes
-    return moving_bytes
+        if _is_on_leader_only(partition, tally):
+            assignment.leader_bytes += tally.size_bytes
+        else:
+            assignment.size_bytes += tally.size_bytes
+
+    for under_way in bytes_under_way(partition, willing):
+        assignment.copying |= set(under_way.lacking)
+
+
+def _is_on_leader_only(partition: PartitionImage, tally: Tally) -> bool:
+    """With local retention, the followers leave uploaded segments to the object store."""
+    return tally.is_stored and len(tally.holders) == 1 < len(partition.assigned)
+
+
+def _count_bytes_under_way(pools: Pools, partition: PartitionImage, willing: Set[int], disks: Disks) -> None:
+    layout = pools.layout
+    is_crowded = layout.crowding(partition.assigned) > layout.least_crowding(len(partition.assigned))
+    if is_crowded and partition.is_automatic:  # its segments keep their racks, and wait for a better assignment
+        return
+
+    for lacking, surplus, size_bytes in bytes_under_way(partition, willing):
+        disks.move(surplus, lacking, size_bytes)
+        pools.moving_bytes += len(lacking) * size_bytes
+
+
+class UnderWay(NamedTuple):
+    """Sealed segments that have yet to follow their partition."""
+
+    lacking: list[int]
+    surplus: list[int]
+    """The holders that won't keep them."""
+    size_bytes: int
+
+
+def bytes_under_way(partition: PartitionImage, willing: Set[int]) -> Iterator[UnderWay]:
+    """For a partition that keeps its segments on its assigned nodes. Only the ``willing`` nodes give or take any."""
+    for tally in partition.summary.tallies:
+        wanted = partition.assigned[:1] if _is_on_leader_only(partition, tally) else partition.assigned
+        lacking = [node_id for node_id in wanted if node_id in willing and node_id not in tally.holders]
+        if lacking and tally.size_bytes and not willing.isdisjoint(tally.holders):
+            yield UnderWay(lacking, [node_id for node_id in tally.holders if node_id not in wanted], tally.size_bytes)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition
 from walrusmq.broker.metadata.features import Feature
+from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.topics import (
     COORDINATORS_FACTORS,
     DEFAULT_COUNT,
@@ -46,13 +48,14 @@ class TopicPlanner:
     together.
     """
 
-    __slots__ = ("_image", "_led_counts", "_names_by_metric_name", "_settings")
+    __slots__ = ("_compacted_counts", "_image", "_led_counts", "_names_by_metric_name", "_settings")
 
     def __init__(self, image: ClusterImage, settings: Settings) -> None:
         self._image = image
         self._settings = settings
         #: How many partitions each node leads, including planned ones.
         self._led_counts = image.led_counts.copy()
+        self._compacted_counts: Counter[int] | None = None
         self._names_by_metric_name: dict[str, str] | None = None
 
     def plan(self, requested: CreatableTopic, topic_id: bytes) -> CreateTopic:
@@ -70,13 +73,13 @@ class TopicPlanner:
         for config in configs:
             check_known_to_all(self._image, config.name)
 
+        given = {config.name: config.value or "" for config in configs}
         if requested.assignments:
             partitions = yield from self._assigned_by_hand(requested)
             factor = len(partitions[0].assigned)
         else:
-            factor, partitions = yield from self._placed(requested, topic_id)
+            factor, partitions = yield from self._placed(requested, topic_id, given)
 
-        given = {config.name: config.value or "" for config in configs}
         own = configs_in_effect(requested.name, given, self._settings)
         return CreateTopic(
             topic_id=topic_id,
@@ -106,7 +109,9 @@ class TopicPlanner:
             self._names_by_metric_name = {_metric_name(other): other for other in self._image.topics_by_name}
         return self._names_by_metric_name.get(_metric_name(name))
 
-    def _placed(self, requested: CreatableTopic, topic_id: bytes) -> Steps[tuple[int, list[NewPartition]]]:
+    def _placed(
+        self, requested: CreatableTopic, topic_id: bytes, configs: dict[str, str]
+    ) -> Steps[tuple[int, list[NewPartition]]]:
         """The number of replicas, and each partition's nodes."""
         replicas = requested.replication_factor
         if replicas == DEFAULT_COUNT:
@@ -126,8 +131,28 @@ class TopicPlanner:
         else:
             factor = checked_replicas(self._image, self._settings, replicas)
 
-        placed = yield from places_of_new_topic(self._image, self._led_counts, topic_id, factor, partitions)
+        led_counts = yield from self._led_counts_for(TopicImage(topic_id, requested.name, configs, []))
+        placed = yield from places_of_new_topic(self._image, led_counts, topic_id, factor, partitions)
         return factor, placed
+
+    def _led_counts_for(self, new: TopicImage) -> Steps[Counter[int]]:
+        """The balancer judges compacted topics by themselves, so a new one begins where those are fewest."""
+        if len(self._image.nodes) == 1:
+            return self._led_counts
+
+        from walrusmq.broker.placement.pools import COMPACTED, pool_of
+
+        if pool_of(new, self._settings) != COMPACTED:
+            return self._led_counts
+
+        if self._compacted_counts is None:
+            counts: Counter[int] = Counter()
+            for topic in list(self._image.topics.values()):
+                if pool_of(topic, self._settings) == COMPACTED:
+                    counts.update(partition.assigned[0] for partition in topic.partitions)
+                yield
+            self._compacted_counts = counts
+        return self._compacted_counts
 
     def _assigned_by_hand(self, requested: CreatableTopic) -> Steps[list[NewPartition]]:
         if requested.replication_factor != DEFAULT_COUNT:

@@ -11,6 +11,7 @@ from walrusmq.broker.repair.inventory import Inventory
 from walrusmq.broker.repair.reconciler import Reconciler
 from walrusmq.broker.repair.repair_space import RepairSpace
 from walrusmq.broker.repair.replica_reads import ReplicaReads
+from walrusmq.broker.repair.takers import Takers
 from walrusmq.broker.repair.transfers import Transfers
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
@@ -40,7 +41,7 @@ class RepairServices:
         self.transfers = Transfers(parts, store, replica_reads, RepairSpace(parts, store, log_config).check)
         self._before_replication = BeforeReplication(parts, store, self.transfers, call_peer)
         self.changes = HolderChanges(parts, self.transfers, self._before_replication, call_peer, log_config)
-        self.reconciler = Reconciler(parts, self.changes, log_config)
+        self.reconciler = Reconciler(parts, self.changes, Takers(parts, call_peer), log_config)
         self.inventory = Inventory(parts, store, self.changes, replica_reads, log_config)
         self._was_started = False
 

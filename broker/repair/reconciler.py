@@ -30,6 +30,7 @@ from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.placement.holders import placement_key, wanted_holders
 from walrusmq.broker.placement.layout import draw_of, layout_of
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
+from walrusmq.broker.repair.takers import Takers
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import (
     BrokerNotAvailable,
@@ -69,7 +70,10 @@ Scope = tuple[bytes, int] | bytes | None
 class Reconciler:
     """Finds the segments whose holders should change, and changes them. A new holder must first confirm its replica."""
 
-    def __init__(self, parts: NodeParts, changes: HolderChanges, log_config: Callable[[TopicImage], LogConfig]) -> None:
+    def __init__(
+        self, parts: NodeParts, changes: HolderChanges, takers: Takers, log_config: Callable[[TopicImage], LogConfig]
+    ) -> None:
+        self._takers = takers
         self._parts = parts
         self._image = parts.image
         self._changes = changes
@@ -107,6 +111,7 @@ class Reconciler:
         await self._scans.stop()
         for queue in self._repairs:
             await queue.stop()
+        await self._takers.stop()
 
     def catch_up(self) -> None:
         """Check all segments, for example at startup, or after a snapshot has replaced the metadata."""
@@ -143,6 +148,7 @@ class Reconciler:
             self._nodes = nodes
             self._nodes_changed_s = self._parts.awake.monotonic()
             self._unready_since_s.clear()
+            self._takers.start_over()
             for queue in self._repairs:
                 queue.retry_now()
             self._scan_all()
@@ -241,7 +247,22 @@ class Reconciler:
             passed_over=passed_over,
             draw=draw_of(self._image, topic.id, current.index, current.segment.id, config),
             is_settled=self._is_settled,
+            emptiest=self._takers.order_for(name_of(current)),
         )
+
+    async def _choose_takers(self, current: LocalSegment, config: LogConfig) -> None:
+        """Find the emptiest nodes, if there is a choice. A segment with too few replicas doesn't wait for that."""
+        segment = current.segment
+        wanted = self._wanted(current)
+        newcomers = set(wanted) - {*segment.holders, *segment.absent_members}
+        has_choice = bool(newcomers) and len(wanted) < len(layout_of(self._image).nodes)
+        if not (has_choice and config.rotates_leader and segment.size_bytes and self._has_min_insync(current)):
+            return
+
+        name = name_of(current)
+        await self._takers.update()
+        if find_sealed(self._image, name) == current and self._takers.choose(name, segment.size_bytes):
+            self._takers.count(set(self._wanted(current)) - set(segment.holders), segment.size_bytes)
 
     def _min_insync(self, current: LocalSegment) -> int:
         topic = self._image.topics[current.topic_id]
@@ -257,6 +278,7 @@ class Reconciler:
     async def _repair(self, name: SegmentName) -> None:
         current = self._needing_repair(name)
         if current is None:
+            self._takers.forget(name)
             return
         async with self._bursts.job() if self._can_wait(current) else nullcontext():
             if (current := self._needing_repair(name)) is not None:
@@ -272,6 +294,7 @@ class Reconciler:
                 self._retry_later(current, error)
         else:
             self.problem = None
+            self._takers.forget(name)
 
     async def _change(self, current: LocalSegment) -> None:
         """Ask the wanted nodes to hold the segment, and record the new holders. Raises KafkaError."""
@@ -282,6 +305,7 @@ class Reconciler:
         if not image.supports(Feature.REPLICATION) and not await self._can_all_transfer(current):
             return
 
+        await self._choose_takers(current, config)
         wanted, answers = await self._ask_wanted(current, must_verify=leaves_store)
         confirmed = [node_id for node_id, answer in answers.items() if isinstance(answer, Confirmation)]
         if any(isinstance(answers.get(node_id), KafkaError) for node_id in wanted):

@@ -84,6 +84,10 @@ class NodeDetails:
     partitions_to_move: int = field(Int32, "0+", tag=41)
     bytes_to_move: int = field(Int64, "0+", tag=42)
     """The moves that this node has planned as the controller."""
+    calm_checks: int = field(Int32, "0+", tag=43)
+    """For how many checks in a row it has found the same nodes, and has moved nothing."""
+    idle_checks: int = field(Int32, "0+", tag=44)
+    """For how many of those no rotation has changed what the nodes lead either."""
 
 
 @struct
@@ -92,6 +96,18 @@ class SomeTopics:
 
     names: list[str] = field(Array(String), "0+")
     total: int = field(Int32, "0+")
+
+
+@struct
+class UnevenShare:
+    """Partitions of one kind, of which some node has far more or far fewer than its share."""
+
+    pool: str = field(String, "0+")
+    """One of "ordinary", "compacted" and "internal"."""
+    counts_leaders: bool = field(Bool, "0+")
+    """Whether the counts are of leaders. Otherwise they are of replicas."""
+    node_ids: list[int] = field(Array(Int32), "0+")
+    counts: list[int] = field(Array(Int32), "0+")
 
 
 @struct
@@ -113,6 +129,7 @@ class PlacementDetails:
     """The topics that are assigned to fewer racks than they could be."""
     misplaced_by_hand: SomeTopics = field(SomeTopics, "0+")
     """The topics that would move if they didn't count as assigned by hand."""
+    uneven: list[UnevenShare] = field(Array(UnevenShare), "0+", tag=0)
 
 
 @struct

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from walrusmq.findings.finding import Finding, ok, problem, warning
-from walrusmq.findings.placement import misplaced_topics, moves, racks
+from walrusmq.findings.placement import misplaced_topics, moves, racks, uneven_data, uneven_shares
 from walrusmq.findings.wording import command, count, some_of
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse, NodeDetails, ReplicaDetails
 from walrusmq.runtime.address import address_text
@@ -80,8 +80,10 @@ def unavailable(cluster: DescribeClusterResponse) -> list[Finding]:
 
     if copies.awaited_nodes:
         advice = "start the nodes that are down"
+    elif broken_links(cluster):
+        advice = "repair the network between the nodes"
     else:
-        advice = "a failover is under way: check again. It can't finish while the disks are full"
+        advice = "a failover is under way: check again. If it doesn't end, look for a lossy network or full disks"
 
     topics = some_of(copies.unavailable_topics, copies.unavailable_topic_count)
     return [problem(f"{what}, in {topics}", f"{advice}. {_listing(copies.unavailable_topics)}")]
@@ -163,7 +165,7 @@ def replicas(cluster: DescribeClusterResponse) -> list[Finding]:
         elif broken_links(cluster):
             advice = "repair the network between the nodes"
         else:
-            advice = "the nodes copy them by themselves, as far as their disks have room"
+            advice = "the nodes copy them by themselves. If that doesn't end, look for a lossy network or full disks"
 
         topics = some_of(copies.lacking_topics, copies.lacking_topic_count)
         advice = f"{advice}. Stop no node until then. {_listing(copies.lacking_topics)}"
@@ -241,6 +243,8 @@ RULES: tuple[Rule, ...] = (
     single_copies,
     racks,
     misplaced_topics,
+    uneven_shares,
+    uneven_data,
     moves,
     versions,
     feature_level,

@@ -7,12 +7,17 @@ from collections.abc import Iterable
 
 from walrusmq.findings.finding import Finding, ok, warning
 from walrusmq.findings.wording import command, count, printable, some_of
-from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse, NodeDetails
+from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse, NodeDetails, UnevenShare
 
 BALANCING_LEVEL = 7
 """The feature level from which the cluster spreads followers and voters by itself."""
 SAFE_RACKS = 3
 """With fewer racks, one of them has at least half of the voters."""
+PATIENT_CHECKS = 2
+"""After so many calm checks, the balancer has done what it can."""
+TURN_BALANCING_ON = "set auto.leader.rebalance.enable=true on all nodes"
+UNEVEN_BYTES = 8 << 20
+"""A smaller difference between two nodes isn't worth a line."""
 
 
 def racks(cluster: DescribeClusterResponse) -> list[Finding]:
@@ -68,6 +73,8 @@ def _only_in_one_rack(cluster: DescribeClusterResponse) -> list[Finding]:
     what = f"{count(cluster.copies.segments_in_one_rack, 'segment')} would lose all copies with one rack"
     if names := cluster.copies.placement.racks_with_all_copies:
         what += f": {', '.join(map(printable, names))}"
+    if _is_balancing(cluster):
+        return [warning(what, "the cluster is spreading them by itself: check again in a minute")]
     return [warning(what, "keep a node of each rack live, and assign partitions to nodes in different racks")]
 
 
@@ -129,12 +136,78 @@ def misplaced_topics(cluster: DescribeClusterResponse) -> list[Finding]:
         unpin = command("topics alter", topics.names[0], "--config", "walrus.rotation=on")
         findings.append(warning(what, f"reassign their partitions, or unpin each, as with {unpin}"))
 
-    if (topics := placement.crowded_rotating).names:
+    if (topics := placement.crowded_rotating).names and _is_balancing(cluster):
+        findings.append(ok(f"these topics are about to spread over more racks: {some_of(topics.names, topics.total)}"))
+    elif topics.names:
         what = f"these topics are in fewer racks than they could be: {some_of(topics.names, topics.total)}"
         now = command("rollover", topics.names[0])
         findings.append(warning(what, f"they spread with their next segments. To begin those now, run {now} for each"))
 
     return findings
+
+
+def _is_balancing(cluster: DescribeClusterResponse) -> bool:
+    """Whether the balancer is at work, or has yet to look at the present nodes."""
+    if not cluster.copies.placement.is_balancing_on or cluster.copies.feature_level < BALANCING_LEVEL:
+        return False
+    if any(node.state != "live" for node in cluster.details):
+        return False
+    return cluster.copies.placement.moving_bytes > 0 or all(
+        node.calm_checks < PATIENT_CHECKS for node in cluster.details
+    )
+
+
+def uneven_shares(cluster: DescribeClusterResponse) -> list[Finding]:
+    """Report the nodes that stay far from their shares of the leaders or replicas."""
+    is_on = cluster.copies.placement.is_balancing_on
+    if cluster.copies.feature_level < BALANCING_LEVEL or _is_balancing(cluster):
+        return []
+
+    # Busy partitions bunch up and spread again as they rotate.
+    is_rotating = is_on and all(node.idle_checks < PATIENT_CHECKS for node in cluster.details)
+    return [
+        warning(_describe_uneven(uneven), _advice_on_shares(uneven) if is_on else TURN_BALANCING_ON)
+        for uneven in cluster.copies.placement.uneven
+        if not (is_rotating and uneven.pool == "ordinary")
+    ]
+
+
+def _describe_uneven(uneven: UnevenShare) -> str:
+    counts = dict(zip(uneven.node_ids, uneven.counts, strict=False))
+    busiest = max(counts, key=counts.__getitem__)
+    idlest = min(counts, key=counts.__getitem__)
+    verb = "leads" if uneven.counts_leaders else "has"
+    return (
+        f"the partitions of {printable(uneven.pool)} topics stay uneven: node {busiest} {verb} {counts[busiest]:,}, "
+        f"and node {idlest} {verb} {counts[idlest]:,}"
+    )
+
+
+def _advice_on_shares(uneven: UnevenShare) -> str:
+    causes = "a share group keeps the leaders that it reads"
+    if uneven.pool == "ordinary":
+        return f"{causes}, and a full disk takes nothing. Otherwise, move some with `walrusmq rollover --to`"
+    return f"make room on the idle node: no data moves to a disk that would be over 70% full. Also, {causes}"
+
+
+def uneven_data(cluster: DescribeClusterResponse) -> list[Finding]:
+    """Report a node that holds less than half as much as another in its rack."""
+    nodes = [node for node in cluster.details if node.state == "live" and node.size_bytes != UNKNOWN]
+    pairs = [(one, other) for one in nodes for other in nodes if one.rack == other.rack]
+    if not pairs or _is_balancing(cluster) or any(to_move(cluster)) or cluster.copies.lacking_topic_count:
+        return []
+
+    fuller, emptier = max(pairs, key=lambda pair: pair[0].size_bytes - 2 * pair[1].size_bytes)
+    if fuller.size_bytes - 2 * emptier.size_bytes < UNEVEN_BYTES:
+        return []
+
+    what = (
+        f"node {fuller.node_id} holds {fuller.size_bytes / 2**20:,.0f} MiB, "
+        f"and node {emptier.node_id} only {emptier.size_bytes / 2**20:,.0f} MiB"
+    )
+    if not cluster.copies.placement.is_balancing_on:
+        return [warning(f"the data stays uneven: {what}", f"{TURN_BALANCING_ON}, so that data leaves a filling disk")]
+    return [ok(f"the data is uneven: {what}. Old segments stay until retention deletes them, or a disk is 80% full")]
 
 
 def moves(cluster: DescribeClusterResponse) -> list[Finding]:

@@ -14,6 +14,7 @@ from walrusmq.protocol.messages.describe_cluster import (
     PlacementDetails,
     ReplicaDetails,
     SomeTopics,
+    UnevenShare,
 )
 
 MAX_NAMED_TOPICS = 5
@@ -66,4 +67,8 @@ async def add_replicas(
         crowded_pinned=await counted(survey.crowded_pinned),
         crowded_rotating=await counted(survey.crowded_rotating),
         misplaced_by_hand=await counted(survey.misplaced_by_hand),
+        uneven=[
+            UnevenShare(pool=pool, counts_leaders=counts_leaders, node_ids=list(counts), counts=list(counts.values()))
+            for pool, counts_leaders, counts in survey.uneven
+        ],
     )

@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String
+from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
 
 
 @message(api_key=10007, kind="request", versions="0", flexible="0+")
 class DescribeNodeRequest:
     """Ask for the node's current state."""
+
+    lists_open_segments: bool = field(Bool, "0+", tag=0)
+
+
+@struct
+class LedSegment:
+    """An open segment that the node leads, and that has records or share groups."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    segment_id: int = field(Int32, "0+")
+    size_bytes: int = field(Int64, "0+")
+    has_share_groups: bool = field(Bool, "0+")
 
 
 @struct
@@ -47,3 +60,8 @@ class DescribeNodeResponse:
     partitions_to_move: int = field(Int32, "0+", tag=12)
     bytes_to_move: int = field(Int64, "0+", tag=13)
     """The moves that the node has planned as the controller."""
+    calm_checks: int = field(Int32, "0+", tag=14)
+    idle_checks: int = field(Int32, "0+", tag=15)
+    """See `BalanceProgress` for these two."""
+    open_segments: list[LedSegment] = field(Array(LedSegment), "0+", tag=16)
+    """Empty unless the request asks for them."""

@@ -52,6 +52,8 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
             )
     if image.supports(Feature.STORE_TURNS):
         facts["store_line"] = image.store_lineage
+    if image.supports(Feature.SIZED_BALANCING):
+        facts["pending_balance"] = image.pending_balance
     if image.store.snapshot_index:
         facts["store_snapshot_index"] = image.store.snapshot_index
     for topic in image.topics.values():

@@ -8,12 +8,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.nodes.doctor import complaints, shown_by_both
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import known_to_all, put
 from support.nodes.replicated_topic import replicated_topic
 from support.waiting import PATIENCE_S, until
 from support.wire.group_members import commit, committed, fetch_error, loaded, make_coordinator
 
+from walrusmq.broker.cluster import disk_reports
 from walrusmq.broker.coordination.records import partition_for
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node import Node
@@ -119,7 +121,7 @@ class UnreportedFullDisk(FullDisk):
 async def test_a_node_that_reports_a_full_disk_gets_its_partitions_once_it_has_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(rebalancing, "REPORT_TIMEOUT_MS", PATIENCE_S * 1000)
+    monkeypatch.setattr(disk_reports, "REPORT_TIMEOUT_MS", PATIENCE_S * 1000)
     async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
         await create_topic(wire, "idle", 6)
         async with joined_node(tmp_path / "2", join=join(one), files=FullDisk(), **QUICK):
@@ -138,14 +140,14 @@ async def test_a_full_disk_whose_reports_stop_still_counts_as_full(
         unanswered.append(node_id)
         raise NotSent("there is no connection")
 
-    monkeypatch.setattr(rebalancing, "REPORT_TIMEOUT_MS", PATIENCE_S * 1000)
+    monkeypatch.setattr(disk_reports, "REPORT_TIMEOUT_MS", PATIENCE_S * 1000)
     async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
         await create_topic(wire, "idle", 6)
         async with joined_node(tmp_path / "2", join=join(one), files=FullDisk(), **QUICK):
             balancer = one.partitions._rebalancing
             await until(lambda: getattr(balancer._balance, "_balanced_index", None))
 
-            monkeypatch.setattr(balancer, "_call_peer", reach_nobody)
+            monkeypatch.setattr(balancer._reports, "_send", reach_nobody)
             await until(lambda: unanswered.count(2) >= 3)
             assert moved(one) == 0
 
@@ -217,3 +219,21 @@ async def test_compacted_partitions_are_evened_out_after_the_controller_is_remov
             while 1 in two.image.nodes:
                 await two.cluster.remove_node(1)
         await until(lambda: led(two) == [1, 1])
+
+
+async def test_leaders_that_a_share_group_keeps_are_reported_and_move_when_it_has_left(tmp_path: Path) -> None:
+    async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
+        await create_topic(wire, "jobs", 8)
+        topic_id = one.image.topics_by_name["jobs"].id
+        await until(lambda: all(one.led.get(topic_id, index) for index in range(8)))
+        partitions = [one.led.get(topic_id, index) for index in range(8)]
+        for partition in partitions:
+            partition.add_share_group()
+
+        async with joined_node(tmp_path / "2", join=join(one), **QUICK):
+            await shown_by_both(one, "stay uneven: node 1 leads 8, and node 2 leads 0", "a share group")
+
+            for partition in partitions:
+                partition.remove_share_group()
+            await until(lambda: led(one) == [4, 4])
+            assert not [finding for finding in await complaints(one) if "uneven" in finding.what]

@@ -243,15 +243,6 @@ def test_a_filling_disk_is_relieved(source, rack_mate, moved):
     assert not plan.moves
 
 
-def test_compacted_partitions_leave_a_filling_disk_and_do_not_come_back():
-    cluster = Cluster("abcabc", partitions=18, cleanup_policy="compact")
-    cluster.seal_all(GB)
-    for _ in range(3):
-        for move in cluster.plan({1: disk(9), 4: disk(1)}).moves:
-            cluster.roll(move.partition, move.assigned)
-    assert (cluster.written()[1], cluster.written()[4]) == (7, 11)
-
-
 @examples(max_examples=60)
 @given(st.lists(st.sampled_from("abcd"), min_size=3, max_size=10))
 def test_the_voters_survive_any_rack_if_some_choice_does(racks):

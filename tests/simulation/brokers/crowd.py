@@ -46,7 +46,7 @@ class Crowd(Client):
         self.waiting: dict[int, tuple[Sent, bytes]] = {}
         """By partition, the batches that aren't acknowledged yet."""
         self._id = -1
-        self._sequence = 0
+        self.writes = 0
 
     async def begin(self) -> None:
         topic = CreatableTopic(
@@ -61,8 +61,8 @@ class Crowd(Client):
 
     async def write(self) -> None:
         """Have one more record acknowledged in each partition."""
-        producer = batch.Producer(self._id, 0, self._sequence)
-        self._sequence += 1
+        producer = batch.Producer(self._id, 0, self.writes)
+        self.writes += 1
         for index in range(self.partition_count):
             sent = self.checks.records.new((self.name, index), self.name)
             key = self.chance.randbytes(self._padding_bytes) if self._padding_bytes else None
