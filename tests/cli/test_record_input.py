@@ -16,7 +16,8 @@ from hypothesis import strategies as st
 
 from walrusmq.cli.consume.record_lines import json_line
 from walrusmq.cli.produce.record_dumps import InputRecord
-from walrusmq.cli.produce.record_input import CHUNK_BYTES, BadInput, Input, LineReader, Syntax
+from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax
+from walrusmq.cli.produce.record_input import CHUNK_BYTES, Input
 from walrusmq.client import Record
 
 PLAIN, PAIRS, JSON = Syntax("t"), Syntax("t", b":"), Syntax("t", as_json=True)
@@ -25,7 +26,7 @@ RPK = b'{\n  "topic": "t",\n  %s,\n  "timestamp": 1700000000000,\n  "partition":
 
 
 def parse_lines(data: bytes, syntax: Syntax = JSON, size: int = CHUNK_BYTES) -> list[InputRecord]:
-    reader = LineReader(syntax)
+    reader = RecordReader(syntax)
     chunks = [data[at : at + size] for at in range(0, len(data), size)]
     return [sent for chunk in (*chunks, b"") for _, sent in reader.feed(chunk)]
 
@@ -118,7 +119,7 @@ STORE = "use `walrusmq produce t` without --json"
                 b'{"value": 1, "headers": [{"value": "v"}]}',
             )
         ),
-        (b'{\n"id": 1\n}', "`jq -c . | walrusmq produce t`"),
+        (b'{\n"id": 1\n}', "use --format json"),
         (b'{"value": 1, "value": null}', "twice"),
         (b'{"value": "a", "value_base64": "YQ=="}', "both"),
         (b'{"value_base64": null}', "is null"),

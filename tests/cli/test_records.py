@@ -288,7 +288,8 @@ def test_control_characters_are_escaped_on_a_terminal(line: Callable[[Record], b
 
 def test_long_input_shows_its_progress_on_a_terminal(broker: Broker) -> None:
     screen, terminal = os.openpty()
-    command = [sys.executable, "-m", "walrusmq", "produce", "long", "--bootstrap", broker.bootstrap_servers]
+    at_once = "import walrusmq.cli.output.progress as bar, walrusmq.cli as cli; bar.BAR_AFTER_S = 0; exit(cli.main())"
+    command = [sys.executable, "-c", at_once, "produce", "long", "--bootstrap", broker.bootstrap_servers]
     environment = os.environ | {"TERM": "xterm", "COLUMNS": "100"}
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=terminal, env=environment) as process:
         os.close(terminal)

@@ -41,7 +41,7 @@ class LineSplitter:
     """Cuts a stream of bytes into lines, in linear time. The lines don't depend on where the chunks end.
 
     Lines have no line ending and no byte order mark. UTF-16 and UTF-32 become UTF-8. Other bytes pass unchanged, even
-    if they aren't UTF-8. Blank lines are kept. Both methods are generators: run each to its end.
+    if they aren't UTF-8. Blank lines are kept. Run each generator to its end.
     """
 
     def __init__(self, max_line_bytes: int = MAX_LINE_BYTES) -> None:
@@ -55,15 +55,14 @@ class LineSplitter:
 
     def feed(self, chunk: bytes) -> Iterator[bytes]:
         """Yield each line that this chunk completes. Raises UnreadableText."""
-        yield from self._split(self._as_utf8(chunk, is_last=False))
+        yield from self.split(self.as_utf8(chunk, is_last=False), is_last=False)
 
     def finish(self) -> Iterator[bytes]:
         """Yield the remaining lines at the end of the input. Raises UnreadableText."""
-        yield from self._split(self._as_utf8(b"", is_last=True))
-        if self._begun:
-            yield self._line(b"")
+        yield from self.split(self.as_utf8(b"", is_last=True), is_last=True)
 
-    def _as_utf8(self, chunk: bytes, *, is_last: bool) -> bytes:
+    def as_utf8(self, chunk: bytes, *, is_last: bool) -> bytes:
+        """The first step of `feed`, for text that may not consist of lines. Raises UnreadableText."""
         if self._start is not None:
             self._start += chunk
             encoding = _encoding(self._start, is_whole=is_last)
@@ -83,12 +82,16 @@ class LineSplitter:
             number = self.count + error.object[: error.start].decode(self._encoding).count("\n") + 1
             raise UnreadableText(f"the text begins as {self._encoding}, but line {number} isn't valid in it") from None
 
-    def _split(self, data: bytes) -> Iterator[bytes]:
+    def split(self, data: bytes, *, is_last: bool) -> Iterator[bytes]:
+        """The second step of `feed`: yield the lines of what `as_utf8` has returned. Raises UnreadableText."""
         *ends, rest = data.split(b"\n")
         yield from map(self._line, ends)
         self._begun += rest
         if len(self._begun) > self._max_line_bytes + len(b"\r"):
             raise self._too_long()
+
+        if is_last and self._begun:
+            yield self._line(b"")
 
     def _line(self, end: bytes) -> bytes:
         if self._begun:

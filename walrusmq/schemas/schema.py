@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
 
 class InvalidSchema(ValueError):
@@ -30,6 +30,13 @@ class Problem:
     """Where in the schema, in the user's own names, such as ``Order.customer.email``."""
     reason: str
     way_out: str
+
+
+class FieldForm(NamedTuple):
+    """What a field takes in JSON, as far as that decides how to read a table's cell."""
+
+    is_text: bool
+    is_nullable: bool
 
 
 class Schema(ABC):
@@ -58,6 +65,10 @@ class Schema(ABC):
     def identity(self, *, normalize: bool = False) -> str:
         """A key for lookups: a subject treats two schemas with the same identity as the same schema."""
         return self.canonical(normalize=normalize)
+
+    @abstractmethod
+    def field_forms(self, message: str | None = None) -> dict[str, FieldForm]:
+        """What each field at the top level takes in JSON. ``message`` is for Protobuf."""
 
     @abstractmethod
     def field_names(self) -> set[str]:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
-import stat
 import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, BinaryIO
@@ -15,22 +13,25 @@ import click
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.connecting.registries import has_registry_options, registry_options
 from walrusmq.cli.consume.record_lines import unescaped
-from walrusmq.cli.parsing.commands import Failed, command, count, show_result
+from walrusmq.cli.output.progress import BAR
+from walrusmq.cli.parsing.commands import Failed, command, count, show_result, tell
 from walrusmq.cli.parsing.paths import ExpandedFile
 from walrusmq.cli.produce.deliveries import Deliveries, sending
+from walrusmq.cli.produce.named_files import open_named_dump, warn_of_named_files
 from walrusmq.cli.produce.record_dumps import MAX_RECORD_BYTES, Headers, InputRecord
-from walrusmq.cli.produce.record_input import CHUNK_BYTES, PAUSE_S, Input, LineReader, Syntax
+from walrusmq.cli.produce.record_formats import FORMATS, RecordReader, Syntax, format_of
+from walrusmq.cli.produce.record_input import PAUSE_S, Input
+from walrusmq.cli.produce.record_sizes import LargestRecord
 from walrusmq.cli.records.record_schemas import json_encoder
 
 if TYPE_CHECKING:
-    from rich.progress import Progress
-
     from walrusmq.client import Admin
 
 EXAMPLES = """
     walrusmq produce orders 'first order'              # one record
-    walrusmq produce orders < lines.txt                # a record for each line
+    walrusmq produce orders -i lines.txt               # a record for each line
     walrusmq produce orders -K : < pairs.txt           # lines such as key:value
+    walrusmq produce orders -i orders.csv --key-field id
     walrusmq produce photos -k cat --file cat.jpg -H type=image/jpeg
     walrusmq consume orders --json | walrusmq produce copy --json
 """
@@ -47,6 +48,12 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
     return tuple((name, os.fsencode(value)) for name, _, value in pairs)
 
 
+def _delimiter(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
+    if text is not None and (len(unescaped(text)) != 1 or unescaped(text) in '"\r\n'):
+        raise click.BadParameter(r"it must be one character other than a quote, such as ; or \t")
+    return text and unescaped(text)
+
+
 @command("produce", examples=EXAMPLES)
 @click.argument("topic")
 @click.argument("values", metavar="[VALUE]...", nargs=-1)
@@ -56,9 +63,26 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
 @click.option(
     "-p", "--partition", type=click.IntRange(0), metavar="N", help="The partition to send to. Default: chosen by key."
 )
+@click.option(
+    "-i",
+    "--input",
+    "records",
+    type=ExpandedFile("rb"),
+    metavar="FILE",
+    help="Send the records in this file. May be gzip.",
+)
+@click.option(
+    "--format",
+    "chosen_format",
+    type=click.Choice(FORMATS, case_sensitive=False),
+    help="The input's format. json takes an array apart. Default: by the file's name, or lines.",
+)
+@click.option("--key-field", "--key-column", metavar="NAME", help="The JSON field or CSV column with the key.")
+@click.option("--delimiter", callback=_delimiter, metavar="CHARACTER", help="For CSV. Default: found in the file.")
+@click.option("--header-line", type=click.IntRange(1), metavar="N", help="For CSV. Default: the first after any title.")
 @click.option("--file", type=ExpandedFile("rb"), help="Send this file as one record.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
-@click.option("--json", "as_json", is_flag=True, help="Read a dump from `consume --json`, kcat or rpk. Print JSON.")
+@click.option("--json", "as_json", is_flag=True, help="Read a dump of a topic, unless --format is given. Print JSON.")
 @click.option("--content-only", is_flag=True, help="For --json: ignore all fields but the key, value and headers.")
 @click.option("--repartition", is_flag=True, help="Choose partitions by key, instead of keeping those of the dump.")
 @click.option(
@@ -83,6 +107,11 @@ async def produce(
     key_separator: str | None,
     headers: Headers,
     partition: int | None,
+    records: BinaryIO | None,
+    chosen_format: str | None,
+    key_field: str | None,
+    delimiter: str | None,
+    header_line: int | None,
     file: BinaryIO | None,
     tombstone: bool,
     as_json: bool,
@@ -96,31 +125,57 @@ async def produce(
 ) -> None:
     """Send records to a topic.
 
-    Values come from the arguments, from a file, or from standard input, one per line.
+    Values come from the arguments, from --input, or from standard input. The input may have lines, JSON values, a JSON
+    array, or CSV rows, which become JSON objects. With --json, it is a dump from `consume --json`, kcat, rpk, Kafka UI
+    or Redpanda Console.
     """
     from walrusmq.client import Admin, Producer
     from walrusmq.protocol.records.compression import CodecMissing
 
-    sources = [source for source in (values, file, tombstone) if source]
-    if len(sources) > 1:
-        raise click.UsageError("choose one: values, --file or --tombstone")
-    if key_separator and (key is not None or file or tombstone or (as_json and not values)):
-        raise click.UsageError("--key-separator can't be combined with --key, --file, --tombstone or JSON input")
-    if (content_only or repartition or missing_value) and (sources or not as_json):
+    if sum(map(bool, (values, records, file, tombstone))) > 1:
+        raise click.UsageError("choose one: values, --input, --file or --tombstone")
+
+    if as_json and schema is None and not key_separator and (dump := open_named_dump(values, file)):
+        tell(f"{dump.name} is a dump, so the records in it are sent. --input says so explicitly.", err=True)
+        records, values, file = dump, (), None
+
+    has_input = not (values or file or tombstone)
+    by_name = "lines" if records is None or key_separator else format_of(str(records.name))
+    syntax = Syntax(
+        topic=topic,
+        separator=os.fsencode(unescaped(key_separator or "")),
+        as_json=as_json and has_input and chosen_format is None and by_name != "csv",
+        missing_value=missing_value,
+        content_only=content_only,
+        format=chosen_format or by_name,
+        is_chosen=chosen_format is not None,
+        key_field=key_field,
+        delimiter=delimiter,
+        header_line=header_line,
+    )
+
+    _check_format(syntax, has_input=has_input, has_key=key is not None)
+    if key_separator and (key is not None or file or tombstone or syntax.as_json or syntax.format != "lines"):
+        raise click.UsageError("--key-separator can't be combined with --key, --file, --tombstone, JSON or CSV input")
+    if (content_only or repartition or missing_value) and not syntax.as_json:
         raise click.UsageError(
-            "--content-only, --repartition and --missing-value are for a dump: add --json, and pipe the dump in"
+            "--content-only, --repartition and --missing-value are for a dump: add --json and --input"
         )
-    if schema is not None and as_json and not sources:
-        raise click.UsageError("--schema reads one JSON value per line, and --json reads dumps: leave --json out")
+    if schema is not None and syntax.as_json:
+        raise click.UsageError("--schema reads JSON values, and --json reads dumps: leave --json out")
     if schema is None and (message is not None or has_registry_options()):
         raise click.UsageError("--message and the registry's options need --schema SUBJECT")
 
+    warn_of_named_files(values, file, as_json=as_json)
     separator = unescaped(key_separator or "")
     given = [_from_argument(value, separator) for value in values]
     if file or tombstone:
         given = [InputRecord(None, await _whole(file) if file else None)]
 
     encode = None if schema is None else await json_encoder(bootstrap, schema, message)
+    if encode is not None:
+        syntax = syntax._replace(encode=encode, field_forms=encode.field_forms() if syntax.format == "csv" else None)
+
     for index, sent in enumerate(given):
         try:
             given[index] = sent if encode is None or sent.value is None else sent._replace(value=encode(sent.value))
@@ -139,12 +194,21 @@ async def produce(
             await target.prepare(0)
             await deliveries.send(number, target.placed(sent))
         if not given:
-            syntax = Syntax(topic, os.fsencode(separator), as_json, missing_value, encode, content_only)
-            await _send_input(syntax, target, deliveries)
+            await _send_input(records, syntax, target, deliveries, LargestRecord(compression))
 
     show_result(
         as_json, {"topic": topic, "records": deliveries.count}, f"sent {count(deliveries.count, 'record')} to {topic}"
     )
+
+
+def _check_format(syntax: Syntax, *, has_input: bool, has_key: bool) -> None:
+    """Refuse the options that the input's format would ignore."""
+    if syntax.is_chosen and not has_input:
+        raise click.UsageError("--format is for --input or standard input")
+    if syntax.key_field is not None and (has_key or syntax.as_json or syntax.format == "lines"):
+        raise click.UsageError("--key-field needs --format json, jsonl or csv, and can't be combined with --key")
+    if (syntax.delimiter or syntax.header_line) and syntax.format != "csv":
+        raise click.UsageError("--delimiter and --header-line need --format csv")
 
 
 def _from_argument(text: str, separator: str) -> InputRecord:
@@ -166,42 +230,49 @@ async def _whole(file: BinaryIO) -> bytes:
     return bytes(content)
 
 
-async def _send_input(syntax: Syntax, target: Target, deliveries: Deliveries) -> None:
-    if sys.stdin is None:
+async def _send_input(
+    file: BinaryIO | None, syntax: Syntax, target: Target, deliveries: Deliveries, largest: LargestRecord
+) -> None:
+    stream = file or sys.stdin
+    if stream is None:
         raise Failed("there is no value to send, and standard input is closed")
-    if sys.stdin.isatty():
+    if stream.isatty():
         click.echo("Each line becomes a record. Press Ctrl-D to finish.", err=True)
 
-    source = Input(sys.stdin.fileno())
-    lines = LineReader(syntax)
+    source = Input(stream.fileno())
+    is_plain = not (file or syntax.as_json or syntax.separator or syntax.encode or syntax.format != "lines")
+    needed = 0 if is_plain and not source.is_gzip_file() else await source.check(syntax, largest)
+
+    reader = RecordReader(syntax, note=lambda text: tell(text, err=True))
     records = 0
-    needed = await source.check(syntax) if syntax.as_json or syntax.separator or syntax.encode else 0
+    while True:
+        chunk = await source.read(PAUSE_S)
+        deliveries.check()
+        if chunk is None:
+            continue
 
-    with contextlib.closing(InputProgress()) as progress:
-        while True:
-            chunk = await source.read(PAUSE_S)
-            deliveries.check()
-            if chunk is None:
-                continue
+        for number, sent in reader.feed(chunk):
+            its_need = 0 if sent.partition is None else sent.partition + 1
+            if not records or its_need > needed:
+                deliveries.unit = reader.unit
+                needed = max(needed, its_need)
+                await target.prepare(needed)
+                if not records:
+                    await largest.check(target.admin, syntax.topic)
+            await deliveries.send(number, target.placed(sent))
+            records += 1
 
-            for number, sent in lines.feed(chunk):
-                its_need = 0 if sent.partition is None else sent.partition + 1
-                if not records or its_need > needed:
-                    needed = max(needed, its_need)
-                    await target.prepare(needed)
-                await deliveries.send(number, target.placed(sent))
-                records += 1
-
-            if not chunk:
-                return
-            progress.advance(len(chunk), records)
+        if not chunk:
+            return
+        if not stream.isatty():
+            BAR.show(f"sending: {count(records, 'record')}", *source.progress())
 
 
 class Target:
     """The topic that gets the records. ``defaults`` has the key, headers and partition that the options gave."""
 
     def __init__(self, admin: Admin, topic: str, defaults: InputRecord, *, keeps_partitions: bool) -> None:
-        self._admin = admin
+        self.admin = admin
         self._topic = topic
         self._defaults = defaults
         self._keeps_partitions = keeps_partitions and defaults.partition is None
@@ -227,12 +298,12 @@ class Target:
 
         is_growing = self._is_new and self._partitions < needed <= MAX_NEW_PARTITIONS
         if is_growing:
-            await self._admin.add_partitions(topic, needed)
+            await self.admin.add_partitions(topic, needed)
             self._partitions = needed
 
         size = count(self._partitions, "partition")
         if self._is_new and (is_first or is_growing):
-            click.echo(f"created topic {topic} with {size}" if is_first else f"{topic} now has {size}", err=True)
+            tell(f"created topic {topic} with {size}" if is_first else f"{topic} now has {size}", err=True)
 
         if (self._defaults.partition or 0) >= self._partitions:
             raise Failed(f"there is no partition {self._defaults.partition}: {topic} has {size}, numbered from 0")
@@ -240,7 +311,7 @@ class Target:
         if needed > self._partitions and not self._is_too_small:
             self._is_too_small = True
             self._places_all_by_key = is_first
-            click.echo(
+            tell(
                 f"{topic} has {size}, but the dump has at least {needed:,}, so "
                 f"{'all records' if is_first else 'the records of the others'} are placed by key. "
                 f"For an exact copy, use a new topic, or one with as many partitions.",
@@ -265,7 +336,7 @@ class Target:
         from walrusmq.client import BrokerError
 
         try:
-            return len((await self._admin.describe_topics(self._topic))[0].partitions)
+            return len((await self.admin.describe_topics(self._topic))[0].partitions)
         except BrokerError as error:
             if not error.is_retriable:
                 raise
@@ -281,7 +352,7 @@ class Target:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + CREATION_TIMEOUT_S
         while loop.time() < deadline:
-            response = await self._admin.ask(MetadataRequest(topics=topics, allow_auto_topic_creation=True))
+            response = await self.admin.ask(MetadataRequest(topics=topics, allow_auto_topic_creation=True))
             if partitions := len(response.topics[0].partitions):
                 return partitions
             code = response.topics[0].error_code
@@ -289,36 +360,3 @@ class Target:
                 raise error
             await asyncio.sleep(CREATION_CHECK_S)
         raise Failed(f"there is no topic {self._topic}, and the broker didn't create it: use `walrusmq topics create`")
-
-
-class InputProgress:
-    """A progress bar on the terminal. It appears only for long input, because importing rich takes time."""
-
-    def __init__(self) -> None:
-        self._is_wanted = sys.stderr.isatty() and not sys.stdin.isatty()
-        self._read_bytes = 0
-        self._bar: Progress | None = None
-
-    def advance(self, size_bytes: int, records: int) -> None:
-        """Add a chunk of input. ``records`` is the total so far."""
-        self._read_bytes += size_bytes
-        if self._is_wanted and self._read_bytes > CHUNK_BYTES:
-            self._bar = self._bar or self._open()
-            self._bar.update(self._bar.task_ids[0], completed=self._read_bytes, description=count(records, "record"))
-
-    def close(self) -> None:
-        """Remove the bar."""
-        if self._bar is not None:
-            self._bar.stop()
-
-    @staticmethod
-    def _open() -> Progress:
-        from rich.console import Console
-        from rich.progress import BarColumn, DownloadColumn, Progress, TransferSpeedColumn
-
-        columns = ("{task.description}", BarColumn(), DownloadColumn(), TransferSpeedColumn())
-        bar = Progress(*columns, console=Console(stderr=True), transient=True)
-        source = os.fstat(sys.stdin.fileno())
-        bar.add_task("", total=source.st_size if stat.S_ISREG(source.st_mode) else None)
-        bar.start()
-        return bar

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.cli.parsing.commands import Failed, count, report
 from walrusmq.cli.produce.record_dumps import InputRecord
-from walrusmq.cli.produce.record_input import BadInput
+from walrusmq.cli.produce.record_formats import BadInput
 
 if TYPE_CHECKING:
     from walrusmq.client import Delivery, Producer
@@ -64,7 +64,7 @@ class Deliveries:
         """The error of the first record that failed."""
         self._producer = producer
         self._topic = topic
-        self._unit = unit
+        self.unit = unit
         self._pending: deque[tuple[int, Delivery]] = deque()
         self._settled = 0
         """The number of the last record that has left the queue of pending ones."""
@@ -116,10 +116,10 @@ class Deliveries:
             return "Nothing was sent."
         parts = [f"Sent {count(self.count, 'record')} to {self._topic}."]
         if self._unconfirmed.count:
-            parts.append(f"Not confirmed, but perhaps stored: {self._unconfirmed.describe(self._unit)}.")
-        lost = [self._lost.describe(self._unit)] if self._lost.count else []
+            parts.append(f"Not confirmed, but perhaps stored: {self._unconfirmed.describe(self.unit)}.")
+        lost = [self._lost.describe(self.unit)] if self._lost.count else []
         if has_more:
-            lost.append(f"everything after {self._unit} {self._settled}")
+            lost.append(f"everything after {self.unit} {self._settled}")
         if lost:
             parts.append(f"Not sent: {', and '.join(lost)}.")
         return " ".join(parts)

@@ -12,6 +12,8 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from walrusmq.cli.consume.record_lines import BASE64
+from walrusmq.cli.produce.json_values import MAX_PARTS, has_too_many_parts
+from walrusmq.cli.produce.tool_exports import as_dump, tool_of
 from walrusmq.runtime.saved_text import MAX_LINE_BYTES
 
 MAX_RECORD_BYTES = MAX_LINE_BYTES
@@ -99,9 +101,9 @@ class DumpReader:
         if not (bare := line.strip()):
             return None
         if not self._begun and not bare.startswith(b"{"):
-            hint = " (`jq -c '.[]'` takes a list apart)" if bare.startswith(b"[") else ""
-            raise OtherJson(f"isn't a JSON object{hint}")
+            raise OtherJson("isn't a JSON object")
 
+        _check_size(line)
         if not self._begun and bare.endswith(b"}"):
             try:
                 return self._record(line)
@@ -124,11 +126,18 @@ class DumpReader:
         whole = bytes(self._begun)
         self._begun.clear()
         self._depth = 0
+        _check_size(whole)
         try:
             return self._record(whole)
         except json.JSONDecodeError as error:
             place = f"column {error.colno}" + (f" of its line {error.lineno}" if error.lineno > 1 else "")
             raise BadRecord(f"isn't valid JSON ({error.msg.removesuffix(' at').lower()} at {place})") from None
+
+    def parse_item(self, text: str) -> InputRecord:
+        """The record in an item of an array, which is valid JSON. Raises BadRecord."""
+        if not text.startswith("{"):
+            raise OtherJson("isn't a JSON object")
+        return self._record(text.encode("utf-8", "surrogateescape"))
 
     def finish(self) -> None:
         """The input has ended. Raises BadRecord if it ended within an object."""
@@ -142,10 +151,18 @@ class DumpReader:
                 return self._from_fields(_quickly(text), text)
             except _NeedsText:
                 return self._from_fields(_as_written(text), text)
+        except _NeedsText:
+            raise BadRecord("has a key, value or header that isn't text") from None
         except RecursionError:
             raise BadRecord("is nested too deeply") from None
 
     def _from_fields(self, fields: Fields, text: str) -> InputRecord:
+        if tool := tool_of(fields):
+            try:
+                fields = as_dump(tool, text)
+            except ValueError as error:
+                raise BadRecord(str(error)) from None
+
         is_kcats = "payload" in fields and fields.keys() >= PLACE
         is_rpks = list(fields)[-len(RPK_LAST_FIELDS) :] == RPK_LAST_FIELDS and "topic" in fields
         known = KCAT_FIELDS if is_kcats else OUR_FIELDS
@@ -188,6 +205,11 @@ class DumpReader:
         return b"" if self._missing_value == "empty" else None
 
 
+def _check_size(data: bytes) -> None:
+    if len(data) > MAX_PARTS and has_too_many_parts(data.decode("latin-1")):
+        raise BadRecord(f"has more than {MAX_PARTS:,} items and fields")
+
+
 def _unique(pairs: list[tuple[str, Any]]) -> Fields:
     if len(fields := dict(pairs)) < len(pairs):
         raise _NeedsText
@@ -208,12 +230,12 @@ def _quickly(text: str) -> Fields:
 
 def _as_written(text: str) -> Fields:
     """A record's fields. A key or value that isn't a string or null is returned as its original JSON text."""
-    fields: Fields = _object(text)
+    fields: Fields = fields_of(text)
     for name, content in fields.items():
         if name in NUMBERS:
             fields[name] = int(content) if _NUMBER.fullmatch(content) else _leaf(content)
         elif name == "headers" and content.startswith("{"):
-            fields[name] = {key: _header_as_written(values, "[") for key, values in _object(content).items()}
+            fields[name] = {key: _header_as_written(values, "[") for key, values in fields_of(content).items()}
         elif name == "headers" and content.startswith("["):
             fields[name] = [_header_as_written(item, "{") for _, item in _members(content)]
         else:
@@ -226,7 +248,7 @@ def _header_as_written(text: str, opener: str) -> object:
         return _leaf(text)
     if opener == "[":
         return [_leaf(content) for _, content in _members(text)]
-    return {name: _leaf(content) for name, content in _object(text).items()}
+    return {name: _leaf(content) for name, content in fields_of(text).items()}
 
 
 def _leaf(text: str) -> object:
@@ -264,7 +286,8 @@ def _members(text: str) -> Iterator[tuple[str, str]]:
         raise json.JSONDecodeError("text after the object", text, end)
 
 
-def _object(text: str) -> dict[str, str]:
+def fields_of(text: str) -> dict[str, str]:
+    """The text of each field of an object. Raises BadRecord and JSONDecodeError."""
     fields: dict[str, str] = {}
     for name, content in _members(text):
         if name in fields:

@@ -1,4 +1,4 @@
-"""Reads the input of ``produce`` without blocking the event loop, validates it before sending, and parses records."""
+"""Reads the input of ``produce`` without blocking the event loop, and checks it before anything is sent."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ import os
 import select
 import stat
 from collections import deque
-from collections.abc import Callable, Iterator
-from typing import NamedTuple
 
-from walrusmq.cli.produce.record_dumps import BadRecord, DumpReader, InputRecord, OtherJson
-from walrusmq.runtime.saved_text import LineSplitter, UnreadableText
+from walrusmq.cli.output.progress import BAR
+from walrusmq.cli.produce.gzip_input import GZIP
+from walrusmq.cli.produce.record_formats import RecordReader, Syntax
+from walrusmq.cli.produce.record_sizes import LargestRecord
 from walrusmq.runtime.streams import thread_reader
 
 CHUNK_BYTES = 256 << 10
@@ -21,87 +21,8 @@ MAX_AHEAD_S = 2.0
 """The longest time that a pipe's input is buffered for validation, since its writer may never stop."""
 PAUSE_S = 0.25
 """If a pipe is idle for this long, it is probably a live stream, so the buffered input is sent."""
-
-
-class BadInput(Exception):
-    """The input can't be sent. The message names the line and the cause."""
-
-
-class Syntax(NamedTuple):
-    """The options for parsing lines into records. ``topic`` is only used in error messages."""
-
-    topic: str
-    separator: bytes = b""
-    as_json: bool = False
-    missing_value: str | None = None
-    encode: Callable[[bytes], bytes] | None = None
-    """Encodes a value's JSON, if a schema was given."""
-    content_only: bool = False
-
-
-class LineReader:
-    """Parses lines into records. Blank lines are skipped if the input has keys, has a schema, or is a dump."""
-
-    def __init__(self, syntax: Syntax) -> None:
-        self._syntax = syntax
-        self._lines = LineSplitter()
-        self._dump = DumpReader(syntax.missing_value, content_only=syntax.content_only) if syntax.as_json else None
-        self._first_line = 0
-        """Where the latest record begins."""
-
-    def feed(self, chunk: bytes) -> Iterator[tuple[int, InputRecord]]:
-        """Yield each complete record with the number of its last line. An empty chunk is the end. Raises BadInput."""
-        lines = self._lines
-        dump = self._dump
-
-        try:
-            for line in lines.feed(chunk) if chunk else lines.finish():
-                if not chunk and lines.count == 1 and _has_lines_ending_in_cr(line):
-                    raise BadInput("the lines end in CR alone: save them with LF, or send one record with --file")
-                if dump is None or not dump.is_amid_record:
-                    self._first_line = lines.count
-                if (sent := self._from_text(line) if dump is None else dump.parse(line)) is not None:
-                    yield lines.count, sent
-
-            if dump is not None and not chunk:
-                dump.finish()
-        except UnreadableText as error:
-            raise BadInput(str(error)) from None
-        except BadRecord as error:
-            advice = self._advice() if isinstance(error, OtherJson) else ""
-            raise BadInput(f"line {self._first_line} {error}{advice}") from None
-
-    def _from_text(self, line: bytes) -> InputRecord | None:
-        sent = self._split(line)
-        encode = self._syntax.encode
-        if sent is None or encode is None:
-            return sent
-        try:
-            return sent._replace(value=encode(sent.value or b"")) if line.strip() else None
-        except ValueError as error:
-            raise BadRecord(f"doesn't fit the schema: {error}") from None
-
-    def _split(self, line: bytes) -> InputRecord | None:
-        separator = self._syntax.separator
-        if not separator:
-            return InputRecord(None, line)
-        key, found, value = line.partition(separator)
-        if found:
-            return InputRecord(key, value)
-        if line.strip():
-            raise BadRecord(f"has no {os.fsdecode(separator)!r} after a key")
-        return None
-
-    def _advice(self) -> str:
-        command = f"walrusmq produce {self._syntax.topic}"
-        if self._lines.count > self._first_line:
-            return f". --json reads dumps of topics. To store each object whole, use `jq -c . | {command}`"
-        return f". --json reads dumps of topics. To store each line as it is, use `{command}` without --json"
-
-
-def _has_lines_ending_in_cr(content: bytes) -> bool:
-    """Whether this is text whose lines end in CR alone, as some spreadsheets on macOS save it."""
-    return b"\r" in content and content.translate(None, b"\r\t").decode(errors="surrogateescape").isprintable()
+RECORDS_PER_STEP = 1000
+"""A check lets signals in this often. One chunk of gzip can hold millions of records."""
 
 
 class Input:
@@ -120,27 +41,57 @@ class Input:
             return self._ahead.popleft()
         return await self._read(timeout_s)
 
-    async def check(self, syntax: Syntax) -> int:
+    def progress(self) -> tuple[int, int | None]:
+        """How many bytes are read, and of how many. A pipe has neither."""
+        if not self.is_file:
+            return 0, None
+        return os.lseek(self._descriptor, 0, os.SEEK_CUR), os.fstat(self._descriptor).st_size
+
+    def peek(self) -> bytes:
+        """The next chunk of a file, which stays unread. Empty for a pipe."""
+        if not self.is_file:
+            return b""
+
+        chunk = os.read(self._descriptor, CHUNK_BYTES)
+        os.lseek(self._descriptor, -len(chunk), os.SEEK_CUR)
+        return chunk
+
+    def is_gzip_file(self) -> bool:
+        return self.peek().startswith(GZIP)
+
+    async def check(self, syntax: Syntax, largest: LargestRecord | None = None) -> int:
         """Check all of a file, or the start of a pipe, and leave it to be read again. Raises BadInput.
 
-        Returns the number of partitions that the checked records need.
+        ``largest`` measures each record. Returns the number of partitions that the checked records need.
         """
-        reader = LineReader(syntax)
+        reader = RecordReader(syntax)
         partitions = 0
+        records = 0
 
-        def partitions_in(chunk: bytes) -> int:
-            return max((sent.partition + 1 for _, sent in reader.feed(chunk) if sent.partition is not None), default=0)
+        async def check_chunk(chunk: bytes) -> None:
+            nonlocal partitions, records
+            for number, sent in reader.feed(chunk):
+                if largest is not None:
+                    largest.measure(reader.unit, number, sent)
+                partitions = max(partitions, 0 if sent.partition is None else sent.partition + 1)
+                records += 1
+                if records % RECORDS_PER_STEP == 0:
+                    await asyncio.sleep(0)
+
+            BAR.show(f"checking: {records:,} records", *self.progress())
 
         if self.is_file:
             start = os.lseek(self._descriptor, 0, os.SEEK_CUR)
             while chunk := await self.read():
-                partitions = max(partitions, partitions_in(chunk))
+                await check_chunk(chunk)
+            await check_chunk(b"")
             os.lseek(self._descriptor, start, os.SEEK_SET)
-            return max(partitions, partitions_in(b""))
+            return partitions
+
         if not os.isatty(self._descriptor):
             await self._read_ahead()
         for chunk in self._ahead:
-            partitions = max(partitions, partitions_in(chunk))
+            await check_chunk(chunk)
             await asyncio.sleep(0)
         return partitions
 

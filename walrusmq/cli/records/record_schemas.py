@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.connecting.registries import needed_registry, own_registry, schema_errors
@@ -13,7 +13,8 @@ from walrusmq.schemas.framing import unframe
 if TYPE_CHECKING:
     from walrusmq.client import Record
     from walrusmq.client.registry.registry import SchemaRegistry
-    from walrusmq.client.registry.serializers import SchemaDeserializer
+    from walrusmq.client.registry.serializers import SchemaDeserializer, SchemaSerializer
+    from walrusmq.schemas.schema import FieldForm
 
 MAX_SCHEMAS = 1_000
 """The most schema ids to look up. Any binary data that begins with a zero byte seems to contain a schema id."""
@@ -127,13 +128,33 @@ def _place(record: Record) -> str:
     return f"{record.topic}-{record.partition} at offset {record.offset}"
 
 
-async def json_encoder(bootstrap: str, subject: str, message: str | None) -> Callable[[bytes], bytes]:
-    """Return a function that encodes JSON with the subject's latest schema.
+class JsonEncoder:
+    """Encodes JSON with a loaded schema."""
 
-    That function raises ValueError, with the name of the invalid field.
-    """
+    def __init__(self, serializer: SchemaSerializer) -> None:
+        self._serializer = serializer
+
+    def __call__(self, text: bytes) -> bytes:
+        """Raises ValueError, with the name of the invalid field."""
+        from walrusmq.schemas.json_text import read
+
+        try:
+            value = read(text.decode())
+        except (ValueError, RecursionError) as error:
+            raise ValueError(f"it isn't JSON ({getattr(error, 'msg', error)})") from None
+        return self._serializer(value, as_json=True)
+
+    def field_forms(self) -> dict[str, FieldForm]:
+        """What each field of the schema takes. Raises Failed."""
+        try:
+            return self._serializer._field_forms("")
+        except ValueError as error:
+            raise Failed(str(error)) from None
+
+
+async def json_encoder(bootstrap: str, subject: str, message: str | None) -> JsonEncoder:
+    """Load a subject's latest schema."""
     from walrusmq.client.registry.serializers import SchemaSerializer
-    from walrusmq.schemas.json_text import read
 
     if subject in ("", ".", ".."):
         raise Failed(f"{subject!r} can't be a subject")
@@ -141,11 +162,4 @@ async def json_encoder(bootstrap: str, subject: str, message: str | None) -> Cal
     with schema_errors():
         await serializer.load("")
 
-    def encode(text: bytes) -> bytes:
-        try:
-            value = read(text.decode())
-        except (ValueError, RecursionError) as error:
-            raise ValueError(f"it isn't JSON ({getattr(error, 'msg', error)})") from None
-        return serializer(value, as_json=True)
-
-    return encode
+    return JsonEncoder(serializer)

@@ -21,7 +21,7 @@ from walrusmq.schemas.building import Builder
 from walrusmq.schemas.formats import require
 from walrusmq.schemas.framing import frame, unframe
 from walrusmq.schemas.objects import has_fields
-from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Schema
+from walrusmq.schemas.schema import DoesNotFit, FieldForm, InvalidSchema, Schema
 
 MAX_LOADED_SCHEMAS = 10_000
 """The size of a deserializer's cache. It is large enough that no schema is evicted between its loading and its use."""
@@ -105,6 +105,11 @@ class SchemaSerializer(LoadingSerializer):
         if self._message is not None and (schema_type := loaded.text.schema_type) != "PROTOBUF":
             raise InvalidSchema(f"only Protobuf has messages, and the type of {subject} is {schema_type}")
         self._loaded[subject] = loaded
+
+    def _field_forms(self, topic: str) -> dict[str, FieldForm]:
+        """The fields of a topic's loaded schema, for the command line."""
+        schema: Schema = self._loaded[self._subject_of(topic, is_key=False)].schema
+        return schema.field_forms(self._message)
 
     async def _load_for(self, value: Any, topic: str, *, is_key: bool = False) -> None:
         await self.load(topic, is_key=is_key)

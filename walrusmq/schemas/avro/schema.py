@@ -13,7 +13,7 @@ from walrusmq.schemas.avro.model import Type, TypeMismatch
 from walrusmq.schemas.avro.parser import Parser
 from walrusmq.schemas.avro.printer import Printer
 from walrusmq.schemas.limits import Budget, LimitExceeded, first_problems
-from walrusmq.schemas.schema import DoesNotFit, Problem, Schema
+from walrusmq.schemas.schema import DoesNotFit, FieldForm, Problem, Schema
 
 
 class AvroSchema(Schema):
@@ -49,6 +49,15 @@ class AvroSchema(Schema):
     def resolved(self) -> str:
         """The text with the types of its references written out, as ``format=resolved`` asks."""
         return Printer((), normalize=False).text(self._root)
+
+    def field_forms(self, message: str | None = None) -> dict[str, FieldForm]:
+        forms = {}
+        for name, field in self._root.fields.items():
+            kinds = {branch.kind for branch in (field.type.members if field.type.kind == "union" else [field.type])}
+            is_text = not kinds.isdisjoint({"string", "enum", "bytes", "fixed"})
+            forms[name] = FieldForm(is_text, is_nullable="null" in kinds)
+
+        return forms
 
     def field_names(self) -> set[str]:
         return set(self._root.fields)

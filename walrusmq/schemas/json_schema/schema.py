@@ -16,7 +16,7 @@ from walrusmq.schemas.json_schema.nulls import drop_refused_nulls
 from walrusmq.schemas.json_schema.validation import Validation
 from walrusmq.schemas.limits import MAX_DEPTH, MAX_STEPS, LimitExceeded, first_problems
 from walrusmq.schemas.objects import is_object, taken_apart
-from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Problem, Schema
+from walrusmq.schemas.schema import DoesNotFit, FieldForm, InvalidSchema, Problem, Schema
 
 
 class JsonSchema(Schema):
@@ -56,6 +56,15 @@ class JsonSchema(Schema):
 
     def canonical(self, *, normalize: bool = False) -> str:
         return json_text.printed(json_text.with_sorted_keys(self._content) if normalize else self._content)
+
+    def field_forms(self, message: str | None = None) -> dict[str, FieldForm]:
+        types: dict[str, set[str]] = {}
+        for node in _with_subschemas(self._root):
+            for name, field in node.get("properties", {}).items():
+                for part in _with_subschemas(field):
+                    types.setdefault(name, set()).update(part.get("type", ()))
+
+        return {name: FieldForm("string" in found or not found, "null" in found) for name, found in types.items()}
 
     def field_names(self) -> set[str]:
         return set(self._root.get("properties", ()))
@@ -97,6 +106,19 @@ class JsonSchema(Schema):
         if complaint:
             raise DoesNotFit(f"{self._path}{complaint}.")
         return value
+
+
+def _with_subschemas(root: Node) -> list[Node]:
+    """A node, and each that it combines or refers to, once."""
+    nodes = [root]
+    seen = {id(root)}
+    for node in nodes:
+        for part in (*node.get("allOf", ()), *node.get("anyOf", ()), *node.get("oneOf", ())):
+            if id(part) not in seen:
+                seen.add(id(part))
+                nodes.append(part)
+
+    return nodes
 
 
 def _has_object(value: Any, depth: int) -> bool:

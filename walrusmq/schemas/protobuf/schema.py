@@ -22,7 +22,7 @@ from walrusmq.schemas.protobuf.parser import Parser
 from walrusmq.schemas.protobuf.positions import Positions
 from walrusmq.schemas.protobuf.printer import Printer
 from walrusmq.schemas.protobuf.python_values import fields_of, with_objects_as_json
-from walrusmq.schemas.schema import AmbiguousMessage, DoesNotFit, InvalidSchema, Problem, Schema
+from walrusmq.schemas.schema import AmbiguousMessage, DoesNotFit, FieldForm, InvalidSchema, Problem, Schema
 
 _OWN_NAME = "default"
 _META_FILE = "confluent/meta.proto"
@@ -78,6 +78,18 @@ class ProtobufSchema(Schema):
     def identity(self, *, normalize: bool = False) -> str:
         """A key for lookups. Two texts whose messages have different positions always get different keys."""
         return Printer(self._file, self._pool, self._names, self.positions.foldable_entries(), normalize).text()
+
+    def field_forms(self, message: str | None = None) -> dict[str, FieldForm]:
+        kind, *_ = self._classes([0] if message is None else self.positions.indexes_of(message))
+
+        forms = {}
+        for field in kind.DESCRIPTOR.fields:
+            is_repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
+            is_wrapped = getattr(field.message_type, "full_name", "") == "google.protobuf.StringValue"
+            is_text = not is_repeated and (is_wrapped or field.type in (field.TYPE_STRING, field.TYPE_BYTES))
+            forms[field.name] = forms[field.json_name] = FieldForm(is_text, is_nullable=field.has_presence)
+
+        return forms
 
     def field_names(self) -> set[str]:
         return {field.name for message in self._file.message_type for field in message.field}

@@ -1,0 +1,228 @@
+"""``produce`` reads the files that people have, or names what is wrong with them."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import random
+import tracemalloc
+from pathlib import Path
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from walrusmq.blocking import Admin
+from walrusmq.cli import main
+from walrusmq.cli.output.progress import BAR
+from walrusmq.cli.produce.record_dumps import InputRecord
+from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax
+
+CSV = Syntax("t", format="csv", key_field="id")
+JSON = Syntax("t", format="json")
+DUMP = Syntax("t", as_json=True)
+TABLE = 'id,name,price\n007,"Ann, ""A""\nLee",1.10\n8,Zoë,\n'
+ROWS = [
+    InputRecord(b"007", rb'{"id": "007", "name": "Ann, \"A\"\nLee", "price": "1.10"}'),
+    InputRecord(b"8", '{"id": "8", "name": "Zoë", "price": ""}'.encode()),
+]
+
+
+def parse(data: bytes, syntax: Syntax, size: int = 1 << 18) -> list[InputRecord]:
+    reader = RecordReader(syntax)
+    chunks = [data[at : at + size] for at in range(0, len(data), size)]
+    return [sent for chunk in (*chunks, b"") for _, sent in reader.feed(chunk)]
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        TABLE.encode(),
+        TABLE.encode("utf-8-sig"),
+        TABLE.replace("\n", "\r\n").encode("utf-16"),
+        TABLE.replace(",", ";").replace("Ann;", "Ann,").encode(),
+        ("sep=|\n" + TABLE.replace(",", "|").replace("Ann|", "Ann,")).encode(),
+        ("Orders of May\n\n" + TABLE + "\n,,\n").encode(),
+        ("Orders of May,,\n,,\n" + TABLE).encode(),
+        gzip.compress(TABLE[:20].encode()) + gzip.compress(TABLE[20:].encode()),
+    ],
+    ids=["clean", "BOM", "Windows", "semicolons", "sep", "title", "padded title", "gzip"],
+)
+@pytest.mark.parametrize("size", [1, 1000])
+def test_saved_tables_give_the_same_records(data: bytes, size: int) -> None:
+    assert parse(data, CSV, size) == ROWS
+
+
+def test_decimal_commas_are_no_delimiter() -> None:
+    assert parse(b"id;price\n1;2,5\n2;3,5\n", CSV)[0].value == b'{"id": "1", "price": "2,5"}'
+
+
+@pytest.mark.parametrize(
+    ("syntax", "data", "cause"),
+    [
+        (CSV, b"id,a\n1,2\n3\n4,5\n", "line 3 has 1 cells"),
+        (CSV, b"Orders, May\nid,a,b\n1,2,3\n", "--header-line"),
+        (CSV, b"1,tea\n2,milk\n", "looks like data"),
+        (CSV, b"id,a,a\n1,2,3\n", "'a' twice"),
+        (CSV, b"id,a\n1,2\nid,a\n", "repeats the header"),
+        (CSV, b'id,a\n1,"2\n3,4\n', "line 2 has a quote that is never closed"),
+        (CSV, b"id,a\n1,caf\xe9\n", "line 2 isn't UTF-8"),
+        (CSV, b"ID,a\n1,2\n", "no column 'id' for the key, but 'ID', 'a'"),
+        (CSV, b"id,a\n,2\n", "has no key"),
+        (CSV, b"id,a;b\n1,2;3\n", "--delimiter"),
+        (CSV, b"timestamp,partitionID,offset,key,value,keySize\n", "Redpanda Console"),
+        (CSV, b"PK\x03\x04", "spreadsheet"),
+        (CSV, gzip.compress(TABLE.encode())[:-3], "cut off"),
+        (CSV, gzip.compress(TABLE.encode()) + b"more", "damaged"),
+        (JSON, b"[1,\n2", "cut off"),
+        (JSON, b"[1,\n2,]", "line 2 isn't valid JSON"),
+        (JSON, b"[1]\n[2]", "--format jsonl"),
+        (JSON, b"2024-01-31", "isn't valid JSON"),
+        (JSON, b'{"a": NaN}', "NaN"),
+        (JSON, b'"caf\xe9"', "isn't UTF-8"),
+        (JSON, b'{"topic": "t", "partition": 0, "offset": 0, "value": "v"}', "add --json"),
+        (JSON._replace(key_field="id"), b'[{"id": 1}, {}]', r"line 1 \(item 2\) has no field 'id'"),
+    ],
+)
+def test_a_doubtful_file_is_refused_with_the_cause(syntax: Syntax, data: bytes, cause: str) -> None:
+    with pytest.raises(BadInput, match=cause):
+        parse(data, syntax)
+
+
+LEAVES = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text()
+VALUES = st.recursive(LEAVES, lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner), max_leaves=4)
+
+
+@settings(max_examples=40)
+@given(st.lists(VALUES, max_size=4), st.sampled_from([None, 2]), st.integers(1, 20))
+def test_json_gives_its_values_wherever_the_chunks_end(values: list[object], indent: int | None, size: int) -> None:
+    array = json.dumps(values, indent=indent)
+    lines = "\n".join(json.dumps(value, indent=indent) for value in values)
+    for text, syntax in (array, JSON), (lines, JSON._replace(format="jsonl")):
+        found = [sent.value for sent in parse(text.encode(), syntax, size)]
+        assert list(map(json.loads, found)) == values
+        assert b"\n" not in b"".join(found)
+
+
+def test_json_keeps_its_spelling() -> None:
+    found = parse(b'[\n {\n  "id": 1.10,\n  "a b": 1e400\n }\n]', JSON._replace(key_field="id"))
+    assert found == [InputRecord(b"1.10", b'{"id":1.10,"a b":1e400}')]
+
+
+def test_memory_does_not_grow_with_an_array_on_one_line() -> None:
+    packed = gzip.compress(b"[" + b'"%s",' % (b"x" * 4000) * 5000 + b"1]", compresslevel=1)
+    reader = RecordReader(JSON)
+
+    tracemalloc.start()
+    records = sum(1 for chunk in (packed, b"") for _ in reader.feed(chunk))
+    peak_bytes = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+
+    assert records == 5001
+    assert peak_bytes < 4 << 20
+
+
+@pytest.mark.parametrize("syntax", [JSON, DUMP])
+def test_a_record_of_too_many_parts_is_refused(syntax: Syntax, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("json_values.MAX_PARTS", "json_values.SMALL_CHARACTERS", "record_dumps.MAX_PARTS"):
+        monkeypatch.setattr(f"walrusmq.cli.produce.{name}", 1000)
+    with pytest.raises(BadInput, match="items and fields"):
+        parse(b'{"value": [' + b"1," * 5000 + b"1]}", syntax, size=100)
+
+
+def test_the_export_of_kafka_ui_is_a_dump() -> None:
+    saved = {"Value": "v", "Offset": 4, "Key": "k", "Partition": 2, "Headers": {"h": "1"}}
+    text = json.dumps(saved | {"Timestamp": "2023-11-14T22:13:20.123Z"}, indent="\t")
+    assert parse(text.encode(), DUMP) == [InputRecord(b"k", b"v", (("h", b"1"),), 2, 1_700_000_000_123)]
+
+
+@pytest.mark.parametrize("syntax", [DUMP, DUMP._replace(content_only=True)])
+def test_the_export_of_redpanda_console_is_a_dump(syntax: Syntax) -> None:
+    def values_of(*wrappers: dict[str, object]) -> list[bytes | None]:
+        text = {"payload": "k", "encoding": "text"}
+        place = {"partitionID": 2, "offset": 4, "timestamp": 1_700_000_000_123, "isTransactional": False}
+        saved = [place | {"headers": [{"key": "h", "value": text}], "key": text, "value": each} for each in wrappers]
+        found = parse(json.dumps(saved, indent=4).encode(), syntax)
+        assert {(sent.key, sent.headers) for sent in found} == {(b"k", (("h", b"k"),))}
+        return [sent.value for sent in found]
+
+    avro = {"payload": {"a": 1}, "encoding": "avro", "schemaId": 1}
+    wrappers = {"payload": {"a": 1}, "encoding": "json"}, {"isPayloadNull": True}, avro | {"rawPayload": "AAE="}
+    assert values_of(*wrappers) == [b'{"a":1}', None, b"\0\1"]
+    with pytest.raises(BadInput, match=r"Redpanda Console.*Include raw data"):
+        values_of(avro)
+
+
+@pytest.fixture
+def run(walrus, tmp_path, monkeypatch, capsys):
+    """Runs a command in an empty folder, and returns its output and errors."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("WALRUS_BOOTSTRAP", walrus.bootstrap_servers)
+    monkeypatch.setenv("SCHEMA_REGISTRY_URL", walrus.schema_registry_url)
+
+    def run(line: str, code: int = 0):
+        found = main(line.split())
+        said = capsys.readouterr()
+        assert found == code, said.err
+        return said
+
+    return run
+
+
+def test_a_dump_is_read_by_its_name_and_other_names_get_a_warning(run) -> None:
+    run("produce orders -K : ann:tea bob:milk")
+    Path("dump").write_text(run("consume orders --json").out)
+
+    for topic, words in enumerate(["--json -i dump", "--json --file dump", "dump --json"]):
+        run(f"produce {topic} {words}")
+        assert run(f"consume {topic} --format {{key}}:{{value}}").out == "ann:tea\nbob:milk\n"
+
+    Path("pretty").write_text('{\n"a": 1\n}\n')
+    assert "--input" in run("produce names dump").err
+    assert "standard input" in run("produce names -").err
+    assert "--format json" in run("produce names -i pretty").err
+    assert not run("produce names --json --file pretty").err
+    assert run("consume names --max 2").out == "dump\n-\n"
+
+
+def test_a_bad_file_stores_nothing(run, walrus, monkeypatch) -> None:
+    with Admin(walrus.bootstrap_servers) as admin:
+        admin.create_topic("orders", configs={"max.message.bytes": "2000"})
+    shown = []
+    monkeypatch.setattr(BAR, "show", lambda text, *_: shown.append(text))
+
+    good = "id,name\n" + f"1,{'tea' * 100}\n" * 1000
+    Path("short.csv").write_text(good + "2\n")
+    Path("large.csv").write_text(f"id,name\n1,tea\n2,{random.Random(1).randbytes(3000).hex()}\n")
+    Path("cut.gz").write_bytes(gzip.compress(b"tea\nmilk\n")[:-1])
+
+    assert "line 1002 has 1 cells" in run("produce orders -i short.csv", code=1).err
+    assert shown[0].startswith("checking")
+    assert "line 3 takes" in run("produce orders -i large.csv", code=1).err
+    assert "cut off" in run("produce orders -i cut.gz", code=1).err
+    assert run("consume orders").out == ""
+
+
+SCHEMAS = {
+    "o.avsc": '{"type": "record", "name": "O", "fields": [{"name": "id", "type": "string"}, '
+    '{"name": "n", "type": "int"}, {"name": "paid", "type": "boolean"}, '
+    '{"name": "tip", "type": ["null", "double"]}]}',
+    "o.json": '{"type": "object", "properties": {"id": {"type": "string"}, "n": {"type": "integer"}, '
+    '"paid": {"type": "boolean"}, "tip": {"anyOf": [{"type": "null"}, {"type": "number"}]}}}',
+    "o.proto": 'syntax = "proto3"; message O { string id = 1; int32 n = 2; bool paid = 3; optional double tip = 4; }',
+}
+
+
+@pytest.mark.parametrize("name", SCHEMAS)
+def test_a_schema_gives_cells_their_types(run, name: str) -> None:
+    Path(name).write_text(SCHEMAS[name])
+    run(f"schemas register {name} --subject o")
+    Path("good.csv").write_text("id;n;paid;tip\n007;3;TRUE;1.5\n8;4;true;\n")
+    Path("bad.csv").write_text("id;n;paid;tip\n9;3;true;1,5\n")
+
+    run("produce orders -i good.csv --schema o")
+    assert "line 2 doesn't fit the schema" in run("produce orders -i bad.csv --schema o", code=1).err
+
+    first, second = map(json.loads, run("consume orders").out.splitlines())
+    assert first == {"id": "007", "n": 3, "paid": True, "tip": 1.5}
+    assert second.get("tip") is None

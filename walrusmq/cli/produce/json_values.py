@@ -1,0 +1,149 @@
+"""Cuts a stream of JSON into its values, or into the items of its array, and keeps their text. No I/O."""
+
+from __future__ import annotations
+
+import codecs
+import json
+import re
+from collections.abc import Iterator
+from enum import Enum, auto
+from itertools import islice
+from typing import NoReturn
+
+from walrusmq.runtime.saved_text import MAX_LINE_BYTES, UnreadableText
+
+MAX_PARTS = 1_000_000
+"""The most strings, items and fields in one record. Parsed, each takes up to a hundred times the room of its text."""
+SMALL_CHARACTERS = 1 << 20
+"""An unfinished value is parsed again with each chunk up to this size, and then only when it has grown by half."""
+CUT_TOKEN_CHARACTERS = 12
+"""An error this close to the end of a chunk may only be a cut word, number or escape."""
+
+_STRING = r'"(?:[^"\\]++|\\.)*+"?'
+_PART = re.compile(_STRING + r"|[,\[{]")
+_STRING_OR_BLANKS = re.compile(rf"({_STRING})|[ \t\r\n]+")
+_BLANKS = re.compile("[ \t\r\n\ufeff]*")  # each of several joined files may have a byte order mark
+_CUT_NUMBER = re.compile(r"[0-9.eE+-]*\Z")
+
+
+def _refuse_constant(name: str) -> NoReturn:
+    raise ValueError(f"JSON has no {name}")
+
+
+# Only the text is used, so numbers aren't converted.
+_decode = json.JSONDecoder(parse_int=len, parse_float=len, parse_constant=_refuse_constant).raw_decode
+
+
+class _Place(Enum):
+    START = auto()
+    BETWEEN_VALUES = auto()
+    FIRST_ITEM = auto()
+    NEXT_ITEM = auto()
+    AFTER_ITEM = auto()
+    AFTER_ARRAY = auto()
+
+
+def has_too_many_parts(text: str, start: int = 0) -> bool:
+    """Whether parsing the text would take too much memory."""
+    if len(text) - start <= MAX_PARTS:
+        return False
+    return next(islice(_PART.finditer(text, start), MAX_PARTS, None), None) is not None
+
+
+def on_one_line(text: str) -> str:
+    """Remove the blanks of JSON that is spread over lines. Numbers and strings keep their spelling."""
+    return _STRING_OR_BLANKS.sub(r"\1", text) if "\n" in text or "\r" in text else text
+
+
+class JsonSplitter:
+    """Takes UTF-8 in chunks. With ``opens_array``, a stream that is one array gives its items."""
+
+    def __init__(self, *, opens_array: bool) -> None:
+        self.line = 1
+        """Where the latest value begins."""
+        self._place = _Place.START if opens_array else _Place.BETWEEN_VALUES
+        self._decoder = codecs.getincrementaldecoder("utf-8")("surrogateescape")
+        self._pieces: list[str] = []
+        self._held = 0
+        self._wanted = 0
+
+    def feed(self, chunk: bytes, *, is_last: bool) -> Iterator[str]:
+        """Yield the text of each value that this chunk completes. Raises UnreadableText."""
+        self._pieces.append(self._decoder.decode(chunk, is_last))
+        self._held += len(self._pieces[-1])
+        if self._held < self._wanted and not is_last:
+            return
+
+        text = "".join(self._pieces)
+        at = self._skip_marks(text, 0)
+        while at < len(text) and (end := self._end_of_value(text, at, is_last=is_last)) is not None:
+            yield text[at:end]
+
+            self.line += text.count("\n", at, end)
+            is_item = self._place in (_Place.FIRST_ITEM, _Place.NEXT_ITEM)
+            self._place = _Place.AFTER_ITEM if is_item else _Place.BETWEEN_VALUES
+            at = self._skip_marks(text, end)
+
+        self._hold(text[at:])
+        if is_last and self._place in (_Place.FIRST_ITEM, _Place.NEXT_ITEM, _Place.AFTER_ITEM):
+            raise UnreadableText(f"line {self.line} ends within the array: the file is cut off")
+
+    def _hold(self, rest: str) -> None:
+        if len(rest) > MAX_LINE_BYTES:
+            raise UnreadableText(f"line {self.line} begins a value of more than {MAX_LINE_BYTES >> 20} MiB")
+
+        self._pieces = [rest]
+        self._held = len(rest)
+        self._wanted = 0 if len(rest) < SMALL_CHARACTERS else len(rest) * 3 // 2
+
+    def _skip_marks(self, text: str, at: int) -> int:
+        """Pass over blanks, and the array's brackets and commas. Returns where the next value begins."""
+        while True:
+            blanks = _BLANKS.match(text, at)
+            assert blanks is not None
+            self.line += blanks[0].count("\n")
+            at = blanks.end()
+
+            match self._place, text[at : at + 1]:
+                case _, "":
+                    return at
+                case _Place.START, "[":
+                    self._place = _Place.FIRST_ITEM
+                case _Place.FIRST_ITEM | _Place.AFTER_ITEM, "]":
+                    self._place = _Place.AFTER_ARRAY
+                case _Place.AFTER_ITEM, ",":
+                    self._place = _Place.NEXT_ITEM
+                case _Place.AFTER_ITEM, _:
+                    raise UnreadableText(f"line {self.line} isn't valid JSON (a comma is missing between items)")
+                case _Place.AFTER_ARRAY, _:
+                    advice = "if each line is a record, add --format jsonl"
+                    raise UnreadableText(f"line {self.line} has text after the array: {advice}")
+                case _:
+                    return at
+            at += 1
+
+    def _end_of_value(self, text: str, at: int, *, is_last: bool) -> int | None:
+        """None if the value may go on in the next chunk."""
+        if at == 0 and has_too_many_parts(text[: self._wanted]):
+            raise UnreadableText(f"line {self.line} begins a value of more than {MAX_PARTS:,} items and fields")
+
+        try:
+            _, end = _decode(text, at)
+        except json.JSONDecodeError as error:
+            is_cut = error.msg.startswith("Unterminated") or len(text) - error.pos <= CUT_TOKEN_CHARACTERS
+            if is_cut and not is_last:
+                return None
+            line = self.line + text.count("\n", at, error.pos)
+            raise UnreadableText(f"line {line} isn't valid JSON ({error.msg.removesuffix(' at').lower()})") from None
+        except ValueError as error:
+            raise UnreadableText(f"line {self.line} isn't valid JSON ({error})") from None
+        except RecursionError:
+            raise UnreadableText(f"line {self.line} is nested too deeply") from None
+
+        if text[end - 1] in '"]}':
+            return end
+        if _CUT_NUMBER.match(text, end) and not is_last:
+            return None
+        if text[end : end + 1] not in " \t\r\n,]":  # 2024-01-31 isn't three numbers
+            raise UnreadableText(f"line {self.line} isn't valid JSON (text after a value)")
+        return end

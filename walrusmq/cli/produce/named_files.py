@@ -1,0 +1,50 @@
+"""Notices when a value or ``--file`` names a file of records, which belongs after ``--input``."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import BinaryIO
+
+import click
+
+from walrusmq.cli.parsing.commands import tell
+from walrusmq.cli.produce.record_dumps import InputRecord
+from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax, format_of
+from walrusmq.cli.produce.record_input import Input
+
+
+def open_named_dump(values: Sequence[str], file: BinaryIO | None) -> BinaryIO | None:
+    """The dump that ``--file`` or the only value names. With ``--json``, nobody means its name or text as a record."""
+    if file is None and len(values) == 1 and os.path.isfile(values[0]) and os.access(values[0], os.R_OK):
+        file = click.get_current_context().with_resource(open(values[0], "rb"))  # noqa: SIM115
+
+    first = None if file is None else _first_record(file)
+    return file if first is not None and None not in (first.partition, first.timestamp_ms) else None
+
+
+def warn_of_named_files(values: Sequence[str], file: BinaryIO | None, *, as_json: bool) -> None:
+    """Warn once if the user probably means the records in a file."""
+    if "-" in values:
+        tell("warning: - is sent as a value. To read standard input, leave it out.", err=True)
+    elif name := next(filter(os.path.isfile, values), None):
+        tell(f"warning: the name {name} is sent, not the file. --input sends its records, --file all of it.", err=True)
+    elif file is not None:
+        has_records = format_of(str(file.name)) in ("csv", "jsonl") or (as_json and _first_record(file) is not None)
+        if has_records:
+            tell(f"warning: {file.name} is sent as one record. --input sends the records in it.", err=True)
+
+
+def _first_record(file: BinaryIO) -> InputRecord | None:
+    """None unless the file begins as a dump does."""
+    if not os.path.isfile(str(file.name)):  # what is read from a pipe is gone
+        return None
+
+    reader = RecordReader(Syntax("", as_json=True, missing_value="empty"))
+    with suppress(BadInput):
+        for chunk in (Input(file.fileno()).peek(), b""):
+            for _, first in reader.feed(chunk):
+                return first
+
+    return None

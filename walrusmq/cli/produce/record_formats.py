@@ -1,0 +1,234 @@
+"""Parses the input of ``produce`` into records: lines, JSON values, CSV rows or a dump, perhaps in gzip. No I/O."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
+
+from walrusmq.cli.produce.gzip_input import Unpacker
+from walrusmq.cli.produce.json_values import JsonSplitter, on_one_line
+from walrusmq.cli.produce.record_dumps import PLACE, BadRecord, DumpReader, InputRecord, OtherJson, fields_of
+from walrusmq.cli.produce.tool_exports import tool_of
+from walrusmq.runtime.saved_text import LineSplitter, UnreadableText
+from walrusmq.runtime.shell_commands import UnsafeWord, command_line
+
+if TYPE_CHECKING:
+    from walrusmq.cli.produce.csv_rows import CsvReader, Row
+    from walrusmq.schemas.schema import FieldForm
+
+FORMATS = ("lines", "json", "jsonl", "csv")
+SUFFIXES = {".json": "json", ".jsonl": "jsonl", ".ndjson": "jsonl", ".csv": "csv", ".tsv": "csv"}
+MAX_SHOWN_NAMES = 10
+
+Numbered = tuple[int, InputRecord]
+
+
+class BadInput(Exception):
+    """The input can't be sent. The message names the line and the cause."""
+
+
+class Syntax(NamedTuple):
+    """The options for parsing the input. ``topic`` is only used in error messages."""
+
+    topic: str
+    separator: bytes = b""
+    as_json: bool = False
+    """Whether the input is a dump. ``format`` is then ignored."""
+    missing_value: str | None = None
+    encode: Callable[[bytes], bytes] | None = None
+    """Encodes a value's JSON, if a schema was given."""
+    content_only: bool = False
+    format: str = "lines"
+    is_chosen: bool = False
+    """Whether the user has chosen the format. If not, input that looks like another is pointed out."""
+    key_field: str | None = None
+    delimiter: str | None = None
+    header_line: int | None = None
+    field_forms: Mapping[str, FieldForm] | None = None
+    """The schema's fields, which give a CSV file's cells their types."""
+
+
+def format_of(path: str) -> str:
+    """The format that a file's name stands for."""
+    return SUFFIXES.get(os.path.splitext(path.lower().removesuffix(".gz"))[1], "lines")
+
+
+class RecordReader:
+    """Parses chunks into records. Blank lines are skipped, unless the input is plain lines. ``note`` gets warnings."""
+
+    def __init__(self, syntax: Syntax, note: Callable[[str], None] = lambda _: None) -> None:
+        self._syntax = syntax
+        self._note = note
+        self._unpacker = Unpacker()
+        self._lines = LineSplitter()
+        self._dump = DumpReader(syntax.missing_value, content_only=syntax.content_only) if syntax.as_json else None
+        self._has_text = False
+        self._items = 0
+        self._first_line = 0
+        """Where the latest record begins."""
+
+        self._values: JsonSplitter | None = None
+        self._table: CsvReader | None = None
+        if self._dump is None and syntax.format in ("json", "jsonl"):
+            self._values = JsonSplitter(opens_array=syntax.format == "json")
+        elif self._dump is None and syntax.format == "csv":
+            from walrusmq.cli.produce import csv_rows
+
+            self._table = csv_rows.CsvReader(syntax.delimiter, syntax.header_line, note)
+
+    @property
+    def unit(self) -> str:
+        """What the numbers of the records count. JSON values may share a line."""
+        return "line" if self._values is None else "item"
+
+    def feed(self, chunk: bytes) -> Iterator[Numbered]:
+        """Yield each complete record with its number. An empty chunk is the end. Raises BadInput."""
+        try:
+            for piece in self._unpacker.feed(chunk):
+                yield from self._parse(self._lines.as_utf8(piece, is_last=False), is_last=False)
+            if not chunk:
+                yield from self._parse(self._lines.as_utf8(b"", is_last=True), is_last=True)
+        except UnreadableText as error:
+            raise BadInput(str(error)) from None
+        except BadRecord as error:
+            item = "" if self._values is None or self._items == self._first_line else f" (item {self._items})"
+            advice = self._advice() if isinstance(error, OtherJson) else ""
+            raise BadInput(f"line {self._first_line}{item} {error}{advice}") from None
+
+    def _parse(self, data: bytes, *, is_last: bool) -> Iterator[Numbered]:
+        if self._dump is not None and not self._has_text and (start := data.lstrip()):
+            self._has_text = True
+            if start.startswith(b"["):
+                self._values = JsonSplitter(opens_array=True)
+                self._values.line += self._lines.count
+
+        if self._values is not None:
+            for text in self._values.feed(data, is_last=is_last):
+                self._items += 1
+                self._first_line = self._values.line
+                yield self._items, self._from_json(text) if self._dump is None else self._dump.parse_item(text)
+        elif self._table is not None:
+            for row in self._rows(self._table, data, is_last=is_last):
+                self._first_line = self._table.line
+                yield self._first_line, self._from_row(row)
+        else:
+            yield from self._parse_lines(data, is_last=is_last)
+
+    def _split_lines(self, data: bytes, *, is_last: bool) -> Iterator[bytes]:
+        for line in self._lines.split(data, is_last=is_last):
+            if is_last and self._lines.count == 1 and _has_lines_ending_in_cr(line):
+                raise BadInput("the lines end in CR alone: save them with LF, or send one record with --file")
+            yield line
+
+    def _rows(self, table: CsvReader, data: bytes, *, is_last: bool) -> Iterator[Row]:
+        for line in self._split_lines(data, is_last=is_last):
+            yield from table.parse(self._lines.count, line)
+        if is_last:
+            yield from table.finish()
+
+    def _parse_lines(self, data: bytes, *, is_last: bool) -> Iterator[Numbered]:
+        lines = self._lines
+        dump = self._dump
+
+        for line in self._split_lines(data, is_last=is_last):
+            if dump is None or not dump.is_amid_record:
+                self._first_line = lines.count
+            if dump is None and not self._has_text and line.strip():
+                self._has_text = True
+                self._warn_of_spread_json(line)
+            if (sent := self._from_text(line) if dump is None else dump.parse(line)) is not None:
+                yield lines.count, sent
+
+        if dump is not None and is_last:
+            dump.finish()
+
+    def _warn_of_spread_json(self, line: bytes) -> None:
+        bare = line.strip()
+        is_spread = bare.startswith((b"{", b"[")) and bare.endswith((b"{", b"[", b","))
+        if not self._syntax.is_chosen and (is_spread or bare.startswith(b"[{")):
+            self._note("The input looks like JSON, but each line becomes a record. --format json sends each value.")
+
+    def _from_text(self, line: bytes) -> InputRecord | None:
+        sent = self._split(line)
+        if sent is None or self._syntax.encode is None:
+            return sent
+        return sent._replace(value=self._encoded(sent.value or b"")) if line.strip() else None
+
+    def _split(self, line: bytes) -> InputRecord | None:
+        separator = self._syntax.separator
+        if not separator:
+            return InputRecord(None, line)
+        key, found, value = line.partition(separator)
+        if found:
+            return InputRecord(key, value)
+        if line.strip():
+            raise BadRecord(f"has no {os.fsdecode(separator)!r} after a key")
+        return None
+
+    def _from_json(self, text: str) -> InputRecord:
+        if self._items == 1 and not self._syntax.is_chosen and is_dumped(text):
+            advice = f"add --json to send the records in it, or --format {self._syntax.format} to send it as it is"
+            raise BadRecord(f"is from a dump or an export of a topic: {advice}")
+
+        try:
+            key = None if self._syntax.key_field is None else self._key_in_json(text).encode()
+            value = on_one_line(text).encode()
+        except UnicodeEncodeError:
+            raise BadRecord("isn't UTF-8: save the file as UTF-8") from None
+        return InputRecord(key, self._encoded(value))
+
+    def _key_in_json(self, text: str) -> str:
+        written = self._key_in(fields_of(text) if text.startswith("{") else {}, "field")
+        if written == "null":
+            raise BadRecord(f"has no key: its {self._syntax.key_field!r} is null")
+        return str(json.loads(written)) if written.startswith('"') else on_one_line(written)
+
+    def _from_row(self, row: Row) -> InputRecord:
+        from walrusmq.cli.produce.csv_rows import with_types
+
+        key = None if self._syntax.key_field is None else self._key_in(row, "column").encode()
+        if key is not None and not key.strip():
+            raise BadRecord(f"has no key: its {self._syntax.key_field!r} is empty")
+
+        forms = self._syntax.field_forms
+        value = json.dumps(row if forms is None else with_types(row, forms), ensure_ascii=False)
+        return InputRecord(key, self._encoded(value.encode()))
+
+    def _key_in(self, fields: Mapping[str, str], kind: str) -> str:
+        name = self._syntax.key_field or ""
+        if name not in fields:
+            names = ", ".join(repr(other[:40]) for other in list(fields)[:MAX_SHOWN_NAMES])
+            raise BadRecord(f"has no {kind} {name!r} for the key" + (f", but {names}" if names else ""))
+        return fields[name]
+
+    def _encoded(self, value: bytes) -> bytes:
+        try:
+            return value if self._syntax.encode is None else self._syntax.encode(value)
+        except ValueError as error:
+            raise BadRecord(f"doesn't fit the schema: {error}") from None
+
+    def _advice(self) -> str:
+        if self._values is not None or self._lines.count > self._first_line:
+            return ". --json reads dumps of topics. To store each value whole, use --format json"
+
+        command = "produce"
+        with suppress(UnsafeWord):  # no topic has such a name
+            command = f"`{command_line('produce', [self._syntax.topic])}`"
+        return f". --json reads dumps of topics. To store each line as it is, use {command} without --json"
+
+
+def is_dumped(text: str) -> bool:
+    """Whether valid JSON is a record of a dump or an export, and not an event of its own."""
+    try:
+        names = fields_of(text).keys() if text.startswith("{") else set()
+    except BadRecord:
+        return False
+    return names >= PLACE or tool_of(names) is not None
+
+
+def _has_lines_ending_in_cr(content: bytes) -> bool:
+    """Whether this is text whose lines end in CR alone, as some spreadsheets on macOS save it."""
+    return b"\r" in content and content.translate(None, b"\r\t").decode(errors="surrogateescape").isprintable()
