@@ -1,7 +1,7 @@
 """Tells from a connection's two addresses whether ``localhost`` leads the client to this node.
 
 A container runtime forwards a published port from its host, and each runtime gives such connections another source
-address. docs/containers.md lists them.
+address. With most, it is the container's gateway: Docker on Linux, Docker Desktop on Windows, Colima and OrbStack.
 """
 
 from __future__ import annotations

@@ -5,7 +5,8 @@ from __future__ import annotations
 import logging
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.runtime.address import HostPort, address_text, is_loopback
+from walrusmq.broker.settings.listeners import UNKNOWN, complete_address
+from walrusmq.runtime.address import Address, HostPort, address_text, is_loopback
 from walrusmq.runtime.sockets import is_wildcard
 from walrusmq.runtime.vicinity import Vicinity
 
@@ -70,5 +71,5 @@ def _is_given(context: Context) -> bool:
     if context.is_gateway:
         return True
 
-    own = settings.advertised_by_others.get(context.connection.listener_name, settings.advertised_listener)
-    return own is not None and own not in settings.assumed_addresses
+    own = Address(*complete_address(settings, context.connection.listener_name, UNKNOWN))
+    return bool(own.host) and own not in settings.assumed_addresses
