@@ -216,7 +216,7 @@ BYTES_FETCHED = Metric(
     "walrus_bytes_fetched_total",
     Kind.COUNTER,
     "Bytes of batches that consumers have fetched from this node, by their rack: same, other, or unknown.",
-    ("rack",),
+    ("consumer_rack",),
 )
 FORWARDED = Metric(
     "walrus_forwarded_total",

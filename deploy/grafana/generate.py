@@ -216,6 +216,13 @@ def cluster() -> str:
                 },
                 "Bps",
             ),
+            stack(
+                "Fetched, by the consumer's rack",
+                "Clouds bill the bytes between zones. A consumer with client.rack reads in its own rack.",
+                {"{{consumer_rack}}": rate("walrus_bytes_fetched_total", ALL, by="consumer_rack")},
+                "Bps",
+                colours={"same": "green", "other": "orange", "unknown": "blue"},
+            ),
             graph(
                 "Produce latency, 99th percentile",
                 "The Node dashboard shows where the time goes.",

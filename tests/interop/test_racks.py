@@ -100,7 +100,9 @@ class Trial:
         """The bytes that the running nodes have sent to consumers in the same and in other racks."""
         running = [node for node in self._nodes.nodes.values() if node.is_up]
         kinds = "same", "other"
-        return Counter({kind: sum(node.metric(BYTES_FETCHED.name, rack=kind) for node in running) for kind in kinds})
+        return Counter(
+            {kind: sum(node.metric(BYTES_FETCHED.name, consumer_rack=kind) for node in running) for kind in kinds}
+        )
 
     async def settle_in_rack(self) -> None:
         """Write until a whole transaction is read in the consumers' rack."""
