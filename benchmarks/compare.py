@@ -32,17 +32,17 @@ from benchmarks.target import Target
 
 ROOT = Path(__file__).parents[1]
 BEGIN, END = "<!-- python -m benchmarks.compare --write -->\n", "<!-- end of its output -->\n"
-#: The README has the rows that start like this. They include a load where Kafka wins.
+#: The README has the rows that start like this, without their ratios. They include those where Kafka wins.
 HEADLINES = (
-    "| load |",
-    "| --- |",
-    "| 100 records/s, 12 partitions, 1 group |",
-    "| 2,000 records/s, 12 partitions, 1 group |",
-    "| start |",
-    "| 32 connections, both sync | requests/s |",
-    "| produce large batches |",
+    "| load | unit | WalrusMQ | Kafka ",
+    "| --- | --- | ---: | ---: |",
+    "| 2,000 records/s, 12 partitions, 1 group | broker CPU",
+    "| 2,000 records/s, 12 partitions, 1 group | end-to-end latency in ms, median |",
     "| consume |",
+    "| start |",
 )
+#: The README's row that this command can't measure fairly, and so keeps. docs/performance.md says why.
+TOP_RATE = "| top rate "
 #: A start takes long, and varies little.
 MAX_START_ROUNDS = 3
 #: The time between a broker's first answer and the look at its memory.
@@ -102,7 +102,8 @@ class Comparison:
     def _three_nodes(self) -> None:
         """Measure only WalrusMQ: three nodes of Kafka overload a small machine, so a ratio would be unfair."""
         fsync, idle_s = self._options.fsync, IDLE_S * self._options.scale
-        self._table(f"Three nodes: replication with `fsync={fsync}`, the rest with the default settings")
+        title = f"Three nodes: replication with `fsync={fsync}`, the rest with the default settings"
+        self._say("", f"### {title}", "", "| load | unit | WalrusMQ |", "| --- | --- | ---: |")
         with self._reporting("three replicas"), local_cluster(settings={"fsync": fsync}) as nodes:
             self._loads(THREE_REPLICAS, as_one(nodes))
 
@@ -153,7 +154,7 @@ class Comparison:
             traceback.print_exc()
             self.has_failed = True
             reason = " ".join(f"{type(error).__name__}: {error}".replace("|", " ").split())
-            self._say(f"| {name} | {unit} | **failed** | | {reason[:MAX_ERROR_CHARACTERS]} |")
+            self._say(f"| {name} | {unit} | **failed:** {reason[:MAX_ERROR_CHARACTERS]} |")
 
     def _table(self, title: str) -> None:
         columns = f"| load | unit | WalrusMQ | Kafka {self._kafka_version} | ratio |"
@@ -172,8 +173,12 @@ def _killed_leader(index: int) -> Round:
 
 def write_pages(root: Path, lines: Sequence[str]) -> None:
     """Write a run's tables into docs/performance.md, and its main figures into the README."""
-    headlines = list(dict.fromkeys(line for line in lines if line.startswith(HEADLINES)))
-    for page, part in ((root / "docs" / "performance.md", lines), (root / "README.md", headlines)):
+    readme = root / "README.md"
+    headlines = dict.fromkeys(line for line in lines if line.startswith(HEADLINES))
+    without_ratios = ["|".join(line.split("|")[:5]).removesuffix("|") + "|" for line in headlines]
+    kept = [line for line in readme.read_text("utf-8").splitlines() if line.startswith(TOP_RATE)]
+
+    for page, part in ((root / "docs" / "performance.md", lines), (readme, without_ratios + kept)):
         before, rest = page.read_text("utf-8").split(BEGIN)
         page.write_text("\n".join([before + BEGIN, *part, "", END + rest.split(END)[1]]), "utf-8")
 

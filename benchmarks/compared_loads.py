@@ -103,9 +103,13 @@ EVERYDAY = (
     Everyday(partitions=100, rate_per_s=500, groups=1),
     Everyday(partitions=1000, rate_per_s=500, groups=1),
     Everyday(partitions=12, rate_per_s=500, groups=8),
-    Everyday(partitions=100, rate_per_s=10_000, groups=1),
 )
-DEFAULTS = tuple(Load(str(load), load.measure, PER_RECORD) for load in EVERYDAY)
+#: Both brokers are near the limit of their core here, so their latencies would be a matter of chance.
+NEAR_THE_LIMIT = Everyday(partitions=100, rate_per_s=10_000, groups=1)
+DEFAULTS = (
+    *(Load(str(load), load.measure, PER_RECORD) for load in EVERYDAY),
+    Load(str(NEAR_THE_LIMIT), NEAR_THE_LIMIT.measure, ("broker_cpu_us_per_record",)),
+)
 SAME_DURABILITY = (
     Load("32 connections, both sync", _requests(32, 4, {"flush.messages": "1"}), PER_REQUEST),
     Load("produce large batches", _produce(LARGE), PER_GB),

@@ -99,9 +99,7 @@ def one_round(index: int, measures: Sequence[Callable[[], Figure]]) -> Round:
 def row(name: str, key: str, rounds: Sequence[Round]) -> str:
     """One line of a table: each broker's median, and the median and range of their ratio within a round."""
     cells = [_cell(key, figures) for figures in zip(*rounds, strict=True)]
-    if len(cells) == 1:
-        cells += ["not measured", ""]
-    else:
+    if len(cells) > 1:
         ratios = [_value(ours, key) / _value(kafkas, key) for ours, kafkas in rounds]
         cells.append(f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
     return f"| {name} | {UNITS[key]} | {' | '.join(cells)} |"

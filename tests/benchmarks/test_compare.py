@@ -42,8 +42,8 @@ def test_a_row_that_fails_says_so_and_the_next_one_is_measured(kind):
     comparison.rows("second", ["idle_mb"], lambda index: [{"idle_mb": 5}], 1)
     assert comparison.has_failed
     assert comparison.lines == [
-        f"| first | MB idle | **failed** | | {kind.__name__}: no answer |",
-        "| second | MB idle | 5 | not measured |  |",
+        f"| first | MB idle | **failed:** {kind.__name__}: no answer |",
+        "| second | MB idle | 5 |",
     ]
 
 
@@ -66,9 +66,14 @@ def test_the_warm_up_repeats_the_loads_until_its_time_is_over_even_if_one_fails(
 
 def test_a_run_replaces_the_tables_of_the_page_and_the_readme_and_nothing_else(tmp_path):
     (tmp_path / "docs").mkdir()
-    head, start = ["| load | unit |", "| --- | --- |"], "| start | MB idle |"
-    lines = ["a machine", "", *head, start, "", *head, "| TLS, consume | broker CPU s/GB |"]
-    expected = {"docs/performance.md": lines, "README.md": [*head, start]}
+    head = ["| load | unit | WalrusMQ | Kafka 4 | ratio |", "| --- | --- | ---: | ---: | ---: |"]
+    start, failed = "| start | MB idle | 1 | 2 | 0.5 |", "| consume | broker CPU s/GB | **failed:** no answer |"
+    alone = ["| load | unit | WalrusMQ |", "| --- | --- | ---: |", "| three idle nodes | % of a core | 2 |"]
+    lines = ["a machine", "", *head, start, "", *head, failed, "| TLS, consume | broker CPU s/GB |", "", *alone]
+
+    (top_rate,) = (line for line in (ROOT / "README.md").read_text("utf-8").splitlines() if "| top rate" in line)
+    short = ["| load | unit | WalrusMQ | Kafka 4 |", "| --- | --- | ---: | ---: |", "| start | MB idle | 1 | 2 |"]
+    expected = {"docs/performance.md": lines, "README.md": [*short, failed, top_rate]}
     for name in expected:
         (tmp_path / name).write_bytes((ROOT / name).read_bytes())
     write_pages(tmp_path, lines)
@@ -112,4 +117,6 @@ def test_the_everyday_load_gives_the_figures_of_its_rows():
 
 
 def test_the_readme_gets_an_everyday_load():
-    assert any(f"| {load.name} |" in compare.HEADLINES for load in DEFAULTS)
+    figure = dict.fromkeys(DEFAULTS[0].keys, 1)
+    rows = [row(load.name, key, [(figure, figure)]) for load in DEFAULTS for key in load.keys]
+    assert len([each for each in rows if each.startswith(compare.HEADLINES)]) == 2
