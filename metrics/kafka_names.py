@@ -40,7 +40,7 @@ LEADER = Metric(
 LEADER_IS_PREFERRED = Metric(
     "kafka_topic_partition_leader_is_preferred",
     Kind.GAUGE,
-    "Always 1: leaders change as segments fill up, and none is preferred.",
+    "Always 1, since leaders change as segments fill up. It is 1 for pinned partitions too.",
     _PARTITION,
 )
 REPLICAS = Metric("kafka_topic_partition_replicas", Kind.GAUGE, "Nodes that should hold the open segment.", _PARTITION)

@@ -95,7 +95,7 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
 
 SIMULATIONS = [
     pytest.param(command, marks=pytest.mark.soak if command.endswith(("--growth", "--merges", "--brokers")) else ())
-    for command in commands("".join(snippets("docs/simulation.md")))
+    for command in commands("".join(snippets("tests/simulation/README.md")))
 ]
 
 

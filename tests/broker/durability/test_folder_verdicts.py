@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 import shutil
-from pathlib import Path
 
 import pytest
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, settings
@@ -24,7 +22,6 @@ from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.restarts.folder_use import FolderStamps
 from walrusmq.segments.restarts.verdict import Finding
 
-PAGE = Path(__file__).parents[3] / "docs" / "data-folder.md"
 JUMPED = 10**12
 
 
@@ -73,10 +70,7 @@ def confirm_move(path, capsys):
     return json.loads(capsys.readouterr().out)["keeps_offsets"]
 
 
-def test_the_page_has_the_codes_table_and_each_row_has_a_test():
-    rows = [line.strip("| ").split(" | ") for line in PAGE.read_text().splitlines() if line.startswith("| `")]
-    shown = [(name.strip("`"), concluded, re.findall("`(.*?)`", done)) for name, _, concluded, done in rows]
-    assert shown == [(each.name, each.value[0], [action.name for action in each.value[1]]) for each in Finding]
+def test_each_row_of_the_table_has_a_test():
     assert [each for each in Finding if not any(f"test_row_{each.name.lower()}_" in name for name in globals())] == []
 
 

@@ -39,7 +39,7 @@ def check(url: str | None, as_json: bool, settings: Settings) -> int:
     """Read every object that a restore needs, and list what is missing. It changes nothing.
 
     URL is what you would give to --restore, by default remote.storage.url. No node has to run. The exit code is 1 if
-    a restore would fail, lack a segment or a tail, or skip a corrupt snapshot.
+    a restore would fail, lack a segment or a tail, have a stale partition, or skip a corrupt snapshot.
     """
     from walrusmq.broker.restore.check import check_store
     from walrusmq.broker.restore.source import NotRestorable
