@@ -17,4 +17,5 @@ def test_each_command_prints_what_the_page_says(walrus, monkeypatch, capsys):
             walrus.compact()  # the page tells its reader to wait for this
         assert main(shlex.split(command)) == 0
         printed = capsys.readouterr()
-        assert printed.err + printed.out == shown
+        address = f" -b {walrus.bootstrap_servers}"  # the page's reader has the default address, which isn't printed
+        assert (printed.err + printed.out).replace(address, "") == shown
