@@ -1,5 +1,6 @@
 """The clients at a limit: nothing is lost there, and a refusal names the limit."""
 
+import ssl
 import subprocess
 import sys
 
@@ -32,6 +33,23 @@ def test_what_is_flushed_without_acks_over_tls_has_left_the_process():
         subprocess.run(program, check=True, timeout=100)
 
         assert [len(record.value) for record in broker.wait_for_records("large", 1)] == [30_000_000]
+
+
+def test_a_refusal_without_acks_over_tls_stores_no_other_record_twice():
+    with Broker(tls=True) as broker:
+        broker.create_topic("orders", partitions=1)
+        broker.create_topic("small", partitions=1, max_message_bytes=200)
+        context = ssl.create_default_context(cafile=broker.certificates.ca)
+        options = {"compression_type": None, "linger_ms": 1000, "delivery_timeout_ms": 10_000}
+
+        with Producer(broker.bootstrap_servers, acks=0, ssl_context=context, **options) as producer:
+            for small in (b"", bytes(1000)):  # the first round finds the leaders, so the second is one request
+                producer.enqueue("orders", b"%d" % len(small))
+                producer.enqueue("small", small)
+                producer.flush()
+
+        assert [record.value for record in broker.wait_for_records("orders", 2)] == [b"0", b"1000"]
+        assert len(broker.records("orders")) == 2
 
 
 def test_the_producer_refuses_only_the_record_that_consumers_cannot_unpack(bootstrap, topic, monkeypatch):

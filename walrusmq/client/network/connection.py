@@ -150,6 +150,8 @@ class Connection(asyncio.BufferedProtocol):
         self._unwritten: deque[InFlightRequest] = deque()
         """Requests that get no response. They are done once the kernel has their bytes."""
         self._is_congested = False
+        self._unconfirmed: set[asyncio.Future[Any]] = set()
+        """With TLS, the answers of requests that get no response, and that may have reached the broker."""
         self._correlation_id = 0
         self._versions: dict[int, tuple[int, int]] = {API_VERSIONS: (0, FIRST_VERSION_WITH_A_NAME)}
 
@@ -365,13 +367,15 @@ class Connection(asyncio.BufferedProtocol):
         """
 
         def complete(later: asyncio.Future[Any]) -> None:
-            if request.answer.done():  # the caller has given up
+            self._unconfirmed.discard(request.answer)
+            if request.answer.done():  # the caller has given up, or the broker has hung up
                 return
             if (error := later.exception()) is not None:
                 request.answer.set_exception(error)
             else:
                 request.answer.set_result(None)
 
+        self._unconfirmed.add(request.answer)
         later = self.send(MetadataRequest(topics=[]), request.timeout_s, limit_s=request.limit_s)
         later.add_done_callback(complete)
 
@@ -541,6 +545,13 @@ class Connection(asyncio.BufferedProtocol):
             self.close(self._not_kafka(str(error)))
 
     def connection_lost(self, exc: Exception | None) -> None:
+        # With acks=0, a broker hangs up when it refuses a part of a request. A retry would store the rest again.
+        if self.lost is None and self._unconfirmed:
+            log.warning("%s has closed the connection: the latest records with acks=0 may be lost", self.address)
+            for answer in self._unconfirmed:
+                if not answer.done():
+                    answer.set_result(None)
+
         why = "the broker closed the connection" if exc is None else f"the connection was lost: {exc}"
         self.close(ConnectError(ConnectError.LOST, self.address, why))
 
