@@ -145,6 +145,11 @@ def numbered(host, broker_id, **more):
         ("kafka1.example.com", 1, {}, None, "127.0.0.1"),
         ("kafka1", 1, {"KAFKA_AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer"}, None, "127.0.0.1"),
         ("kafka1", 1, {"KAFKA_LISTENERS": "PLAINTEXT://127.0.0.1:9092"}, None, "127.0.0.1"),
+        ("kafka1", 1, {"WALRUS_LISTEN": "127.0.0.1:9092"}, None, "127.0.0.1"),
+        ("kafka1", 1, {"KAFKA_LISTENERS": "PLAINTEXT://10.0.0.5:9092"}, None, "10.0.0.5"),
+        ("kafka1", 1, {"KAFKA_LISTENERS": "PLAINTEXT://:9500"}, None, "127.0.0.1"),
+        ("kafka1", 1, {"WALRUS_HTTP_LISTEN": "0.0.0.0:9500"}, None, "127.0.0.1"),
+        ("kafka1", 1, {"WALRUS_GATEWAY_LISTEN": ":9095", "WALRUS_GATEWAY_SECURITY_PROTOCOL": "SSL"}, None, "127.0.0.1"),
         ("kafka2", 2, {"WALRUS_JOIN_OR_FOUND": "true"}, None, "127.0.0.1"),
     ],
 )

@@ -176,3 +176,22 @@ async def test_the_registry_answers_at_each_of_its_addresses():
                 assert answer.read() == b"[]"
     finally:
         await node.stop()
+
+
+@pytest.mark.parametrize(
+    "logins",
+    [
+        {"WALRUS_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT"},
+        {"WALRUS_GATEWAY_LISTEN": ":9095", "WALRUS_GATEWAY_SECURITY_PROTOCOL": "SASL_PLAINTEXT"},
+    ],
+)
+def test_a_node_with_logins_gets_no_secret_that_anybody_can_compute(logins):
+    arguments = "--kafka-addr 0.0.0.0:9092 --rpc-addr 0.0.0.0:33145"
+    with pytest.raises(SettingError, match="set WALRUS_CLUSTER_SECRET"):
+        started(arguments, **logins)
+
+    assert started(arguments, WALRUS_CLUSTER_SECRET="s" * 20, **logins).protection.is_on
+
+
+def test_a_property_that_is_set_to_null_keeps_its_default():
+    assert started("--set redpanda.retention_bytes=null").log_retention_bytes == -1

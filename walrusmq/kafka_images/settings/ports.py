@@ -42,6 +42,12 @@ def ports_in(setup: KafkaSetup, setting: str = "listeners") -> list[Port]:
     return ports
 
 
+def has_protected_port(setup: KafkaSetup) -> bool:
+    """Whether a listener or the gateway has TLS or logins."""
+    gateway_protocol = setup.in_force("gateway.security.protocol").upper()
+    return gateway_protocol not in ("", PLAINTEXT) or any(port.is_protected for port in ports_in(setup))
+
+
 def protocols_in(setup: KafkaSetup) -> dict[str, str]:
     """The protocols that are given for listeners' names."""
     return dict(re.findall(r"(?<![\w-])([\w-]++)\s*+:\s*+(\w++)", setup.in_force(PROTOCOL_MAP).upper()))

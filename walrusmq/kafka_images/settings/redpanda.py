@@ -16,6 +16,7 @@ from walrusmq.broker.settings.sources import Source
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, Outcome, kafka_variables, unreadable
 from walrusmq.kafka_images.settings.image import mounted_file
+from walrusmq.kafka_images.settings.ports import has_protected_port
 from walrusmq.kafka_images.settings.quorum import imply_secret
 from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT, Address, is_loopback
 from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
@@ -199,7 +200,7 @@ def _add_property(setup: KafkaSetup, entry: Entry, addresses: Mapping[str, Entry
     name = path.removeprefix("redpanda.")
     if name not in PROPERTIES:
         setup.record_outcome(entry, Outcome.UNKNOWN)
-    elif setting := PROPERTIES[name]:
+    elif (setting := PROPERTIES[name]) and entry.text != "null":
         setup.add(setting, entry)
     else:
         setup.record_outcome(entry, Outcome.NO_EFFECT)
@@ -308,4 +309,4 @@ def _join_seeds(setup: KafkaSetup, addresses: Mapping[str, Entry]) -> None:
             setup.imply("join.or.found", "true", cause)
 
     if not setup.has("cluster.secret") and not is_loopback(own_address.host):
-        imply_secret(setup, cause, ["redpanda"], is_protected=False)
+        imply_secret(setup, cause, ["redpanda"], is_protected=has_protected_port(setup))

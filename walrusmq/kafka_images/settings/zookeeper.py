@@ -13,13 +13,15 @@ from collections.abc import Callable
 
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.kafka_images.settings.given import KafkaSetup
-from walrusmq.kafka_images.settings.ports import ports_in
+from walrusmq.kafka_images.settings.ports import has_protected_port, ports_in
 from walrusmq.kafka_images.settings.quorum import SERVERS, VOTERS, imply_secret, may_be_protected
-from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.address import Address, is_ip_address, is_loopback
 
 ZOOKEEPER = "zookeeper.connect"
 #: The brokers reach each other on this port. Kafka's set-ups don't use it.
 INTERNAL_PORT = 9500
+#: The settings that may have taken that port.
+PORT_SETTINGS = ("listeners", "listen", "gateway.listen", "http.listen", "schema.registry.listen")
 #: A value above 1 in any of these settings suggests a cluster of several brokers.
 REPLICA_COUNTS = (
     "default.replication.factor",
@@ -40,8 +42,8 @@ def find_other_brokers(setup: KafkaSetup, *, is_in_image: bool, is_protected: bo
         return
 
     broker_id = _number(setup.in_force("node.id") or setup.text("broker.id"))
-    is_open = not (is_protected or may_be_protected(setup) or setup.has("internal.listen"))
-    host_of = _naming(setup, broker_id) if is_in_image and is_open else None
+    is_open = not (is_protected or may_be_protected(setup) or has_protected_port(setup))
+    host_of = _naming(setup, broker_id) if is_in_image and is_open and _may_open_port(setup) else None
     replicas = max(_number(setup.text(name)) for name in REPLICA_COUNTS)
 
     # Without replicas, broker 0 may well be the only one, so it runs alone. The brokers from 2 on then refuse to start.
@@ -62,7 +64,7 @@ def find_other_brokers(setup: KafkaSetup, *, is_in_image: bool, is_protected: bo
 
 def _join_first(setup: KafkaSetup, host_of: Callable[[int], str], broker_id: int, replicas: int) -> None:
     cause = setup.entries[ZOOKEEPER]
-    setup.imply("internal.listen", f"{ALL_INTERFACES}:{INTERNAL_PORT}", cause)
+    setup.imply("internal.listen", str(Address(_choose_interface(setup), INTERNAL_PORT)), cause)
 
     if broker_id != 1:
         setup.imply("join", f"{host_of(1)}:{INTERNAL_PORT}", cause)
@@ -80,11 +82,28 @@ def _join_first(setup: KafkaSetup, host_of: Callable[[int], str], broker_id: int
         imply_secret(setup, cause, [host_of(1)], is_protected=False)
 
 
+def _may_open_port(setup: KafkaSetup) -> bool:
+    """Whether `INTERNAL_PORT` is free, and clients can reach the node from outside anyway."""
+    taken = ",".join(map(setup.in_force, PORT_SETTINGS))
+    if setup.has("internal.listen") or re.search(rf"(?<![^:,]){INTERNAL_PORT}\b", taken):
+        return False
+    return not all(map(is_loopback, _listening_hosts(setup)))
+
+
+def _choose_interface(setup: KafkaSetup) -> str:
+    """If the user has restricted the clients' ports to certain addresses, the nodes' port follows."""
+    hosts = [host for host in _listening_hosts(setup) if not is_loopback(host)]
+    is_restricted = all(is_ip_address(host) and host not in (ALL_INTERFACES, "::") for host in hosts)
+    return hosts[0] if is_restricted else ALL_INTERFACES
+
+
+def _listening_hosts(setup: KafkaSetup) -> list[str]:
+    ports = ports_in(setup, "listen") + ports_in(setup)
+    return [port.address.host for port in ports] or [ALL_INTERFACES]
+
+
 def _naming(setup: KafkaSetup, broker_id: int) -> Callable[[int], str] | None:
     """A function from a broker's id to its host, if this broker advertises a name with its own id and no domain."""
-    if all(is_loopback(port.address.host) for port in ports_in(setup)) and setup.has("listeners"):
-        return None
-
     hosts = [port.address.host for port in ports_in(setup, "advertised.listeners")]
     for host in (*hosts, setup.text("advertised.listener").partition(":")[0]):
         parts = re.fullmatch(r"([a-zA-Z][\w-]*?)([0-9]{1,3})([a-zA-Z_-]*)", host)
