@@ -27,6 +27,9 @@ from walrusmq.testing.process.unpatched import running_library, sleep
 __tracebackhide__ = True
 
 POLL_S = 0.05
+PAUSE_PER_READING = 2
+"""Reading the results may slow the service down, so a pause this many times as long follows."""
+MAX_PAUSE_S = 0.5
 GRACE_POLLS = 30
 """How often the results are read during the grace period."""
 FIRST_RUN_S = 1.0
@@ -68,6 +71,8 @@ class CrashTest:
         self._resumes_without_commits = False
         self._schedule = Schedule(options.seed)
         self._burst = 0
+        self._reading_s = 0.0
+        """How long the latest call of ``results`` took."""
         self._began_s = perf_counter()
         self._status: Status
 
@@ -99,6 +104,7 @@ class CrashTest:
         self._crash_in_stalls(output_topics)
         has_stalled = bool(output_topics) or self._options.stall is not None
         self._inputs.fit_backlog()
+        self._burst = self._inputs.peak_surplus // 2
 
         for signal in STOP_SIGNALS:
             self._stop_at_each_moment(signal, has_kafka_output=bool(output_topics))
@@ -209,7 +215,8 @@ class CrashTest:
     def _wait_for_moment(self, share: float) -> None:
         """Keep the service busy up to this point of its cycle."""
         ends_s = perf_counter() + QUIET_S + find_delay_s(share, self._inputs.result_pause_s)
-        self._feed_until(lambda: False, ends_s - perf_counter() - 2 * POLL_S - QUIET_S)
+        feeding_s = POLL_S + (1 + PAUSE_PER_READING) * self._reading_s
+        self._feed_until(lambda: False, ends_s - perf_counter() - feeding_s - QUIET_S)
 
         self._send(self._inputs.shortfall(perf_counter()) + self._burst)
         sleep(max(QUIET_S, ends_s - perf_counter()))
@@ -413,8 +420,11 @@ class CrashTest:
     def _feed(self, pause_s: float) -> None:
         """Top up the backlog, let the service work, and look at what it has done."""
         self._send(self._inputs.shortfall(perf_counter()))
-        sleep(pause_s)
+        sleep(max(pause_s, min(PAUSE_PER_READING * self._reading_s, MAX_PAUSE_S)))
+
+        began_s = perf_counter()
         self._read_results()
+        self._reading_s = perf_counter() - began_s
         self._refresh_status()
 
     def _send(self, count: int) -> None:

@@ -41,6 +41,7 @@ class Inputs:
         """For each partition, the highest input since the restart that has a result."""
 
         self._min_backlog = MIN_BACKLOG
+        self._max_extra_backlog = MAX_BUSY_BACKLOG
         self._largest_bulk = 0
         self._most_recent_results = 0
         """The most results that have come within `BUSY_S`."""
@@ -49,7 +50,7 @@ class Inputs:
         self._recent_results_s: deque[float] = deque(maxlen=MAX_BUSY_BACKLOG)
         self._last_result_s = 0.0
         self._longest_pauses_s = [0.0]
-        """For each run, the longest time without a new result."""
+        """For each run, the longest time without a result."""
 
     @property
     def usual_backlog(self) -> int:
@@ -58,12 +59,18 @@ class Inputs:
 
     @property
     def result_pause_s(self) -> float:
-        """How long the service usually goes without a new result."""
+        """How long the service usually goes without a result."""
         return median([pause_s for pause_s in self._longest_pauses_s if pause_s] or [0.0])
 
+    @property
+    def peak_surplus(self) -> int:
+        """How many more inputs than `MIN_BACKLOG` the service has handled within `BUSY_S`, at its fastest."""
+        return max(0, self._most_recent_results - MIN_BACKLOG)
+
     def fit_backlog(self) -> None:
-        """From now on, give a slow service no more than keeps it busy, because each kill costs it a whole backlog."""
-        self._min_backlog = max(BATCH_RECORDS, min(self._most_recent_results, MIN_BACKLOG))
+        """From now on, keep the backlog small. After each kill, a service repeats all that it hasn't committed."""
+        self._min_backlog = max(BATCH_RECORDS, min(self._most_recent_results // 2, MIN_BACKLOG))
+        self._max_extra_backlog = 0
 
     def plan(self, count: int, partitions: Sequence[int]) -> dict[int, int]:
         """The numbers of the next inputs, each with the partition that it goes to if it has no key."""
@@ -89,6 +96,7 @@ class Inputs:
     def update(self, result_counts: Counter[int], now_s: float) -> None:
         """Replace the results. One that has disappeared is missing again."""
         found = self.missing & result_counts.keys()
+        has_repeated = result_counts.total() - self.result_counts.total() > len(found)
         self._note_vanished(result_counts, now_s)
         self.result_counts = result_counts
         self.missing = {
@@ -108,7 +116,7 @@ class Inputs:
             if number < self.newest_results.get(self.positions[number].partition, 0)
         }
 
-        if found:
+        if found or has_repeated:  # a service that repeats its work isn't silent
             pause_s = now_s - self._last_result_s
             if pause_s > BURST_GAP_S:
                 self._largest_bulk = max(self._largest_bulk, len(found_in_run))
@@ -156,7 +164,8 @@ class Inputs:
         """How many inputs to send now, to keep the service busy."""
         # A silent service may be waiting for a full batch, or just be slow. So its backlog grows slowly at first.
         silent_s = now_s - self._last_result_s
-        busy_backlog = self._min_backlog + self._count_recent_results(now_s) + int(2 * silent_s**2)
+        extra = min(self._count_recent_results(now_s), self._max_extra_backlog)
+        busy_backlog = self._min_backlog + extra + int(2 * silent_s**2)
 
         wanted = min(max(self.usual_backlog, busy_backlog), MAX_BACKLOG)
         return whole_batches(wanted - self.count_backlog())
