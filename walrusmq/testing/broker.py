@@ -1,7 +1,5 @@
 """A broker for tests. It runs in a child process, and any thread can call it."""
 
-# mypy: disable-error-code="no-any-return"
-
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
@@ -14,6 +12,7 @@ from walrusmq.testing.process.handles import Handle, RemoteClock
 
 if TYPE_CHECKING:
     from walrusmq.protocol.acls import Acl
+    from walrusmq.testing.nodes.local_broker import LocalBroker
 
 __tracebackhide__ = True
 
@@ -43,6 +42,7 @@ class Broker(Controls):
     """
 
     _noun = "broker"
+    _handle: Handle[LocalBroker]
     _addresses: Mapping[str, str] = {}
     _node_id: int | None = None
 
@@ -58,11 +58,13 @@ class Broker(Controls):
     ) -> None:
         warn_of_data_dir(settings)
         security = {"users": checked_users(users), "tls": bool(tls), "acls": checked_acls(acls)}
-        handle = Handle(("broker", {"port": port, "assert_faults_used": assert_faults_used, **security, **settings}))
+        handle: Handle[LocalBroker] = Handle(
+            ("broker", {"port": port, "assert_faults_used": assert_faults_used, **security, **settings})
+        )
         super().__init__(handle, RemoteClock(handle))
 
     @classmethod
-    def _in_cluster(cls, handle: Handle, clock: RemoteClock) -> Broker:
+    def _in_cluster(cls, handle: Handle[LocalBroker], clock: RemoteClock) -> Broker:
         """A node that its cluster has started."""
         broker = cls.__new__(cls)
         Controls.__init__(broker, handle, clock, is_running=True)
@@ -91,7 +93,7 @@ class Broker(Controls):
         """The node's id, as clients see it. In a cluster, ``lose_disk`` gives the node a new id."""
         if self._handle.is_foreign and self._node_id is not None:
             return self._node_id
-        return self._handle.get("node_id")
+        return self._handle.attributes.node_id
 
     def _address(self, name: str) -> str:
         if name not in (addresses := self._known_addresses()):
@@ -104,7 +106,7 @@ class Broker(Controls):
         return self._addresses
 
     def _refresh(self) -> None:
-        self._node_id, self._addresses = self._handle.get("id_and_addresses")
+        self._node_id, self._addresses = self._handle.attributes.id_and_addresses
 
     def _forget(self) -> None:
         super()._forget()

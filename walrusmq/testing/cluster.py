@@ -1,19 +1,21 @@
 """A cluster of brokers. A test can kill, pause, wipe or cut off each of them."""
 
-# mypy: disable-error-code="no-any-return"
-
 from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.testing.arguments import Unusable, checked_acls
 from walrusmq.testing.broker import Broker
 from walrusmq.testing.controls import Controls, warn_of_data_dir
-from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteUndo
+from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteUndo, handle_of
 from walrusmq.testing.process.unpatched import InThread
+
+if TYPE_CHECKING:
+    from walrusmq.testing.nodes.local_broker import LocalBroker
+    from walrusmq.testing.nodes.local_cluster import LocalCluster
 
 __tracebackhide__ = True
 
@@ -37,6 +39,7 @@ class Cluster(Controls):
     """
 
     _noun = "cluster"
+    _handle: Handle[LocalCluster]
 
     def __init__(self, nodes: int = 3, *, ports: Sequence[int] = (), **settings: Any) -> None:
         if not 1 <= nodes <= MAX_NODES:
@@ -45,7 +48,7 @@ class Cluster(Controls):
             raise ValueError(f"{nodes} nodes need {nodes} ports, not {len(ports)}")
         warn_of_data_dir(settings)
         settings["acls"] = checked_acls(settings.get("acls"))
-        handle = Handle(("cluster", {"nodes": nodes, "ports": tuple(ports), **settings}))
+        handle: Handle[LocalCluster] = Handle(("cluster", {"nodes": nodes, "ports": tuple(ports), **settings}))
         super().__init__(handle, RemoteClock(handle))
         self.brokers: tuple[Broker, ...] = ()
         """The nodes, each a full ``Broker``. The first is the node that created the cluster."""
@@ -60,53 +63,53 @@ class Cluster(Controls):
 
     def leader(self, topic: str, partition: int = 0) -> Broker:
         """The node that leads a partition now. Raises LookupError if there is no such partition."""
-        return self._broker_of(self._handle.call("leader", topic, partition))
+        return self._broker_of(self._handle.methods.leader(topic, partition))
 
     def coordinator(self, group: str) -> Broker:
         """The node that coordinates a consumer group now, or will when its first member joins."""
-        return self._broker_of(self._handle.call("coordinator", group))
+        return self._broker_of(self._handle.methods.coordinator(group))
 
     def controller(self) -> Broker:
         """The node that leads the metadata log now."""
-        return self._broker_of(self._handle.call("controller"))
+        return self._broker_of(self._handle.methods.controller())
 
     def cut_link(self, one: Broker, other: Broker) -> AbstractContextManager[None]:
         """Keep two nodes from reaching each other until ``heal``, or the end of a with block. Clients reach both."""
-        return RemoteUndo(self._call_with_nodes("cut_link", one, other))
+        return RemoteUndo(handle_of(self._handle.methods.cut_link(*self._refer_to(one, other))))
 
     def isolate(self, broker: Broker) -> AbstractContextManager[None]:
         """Cut all links of a node until ``heal``, or the end of a ``with`` block. Clients still reach it."""
-        return RemoteUndo(self._call_with_nodes("isolate", broker))
+        return RemoteUndo(handle_of(self._handle.methods.isolate(*self._refer_to(broker))))
 
     def heal(self, *brokers: Broker) -> None:
         """Heal the link between two nodes, all links of one node, or without an argument all links."""
-        self._call_with_nodes("heal", *brokers)
+        self._handle.methods.heal(*self._refer_to(*brokers))
 
     def wait_for_copies(self, *, timeout: float = 30) -> None:
         """Wait until all records and committed offsets are fully replicated on working nodes.
 
         Raises AssertionError after ``timeout`` seconds, with what is missing.
         """
-        self._handle.call("wait_for_copies", timeout=timeout)
+        self._handle.methods.wait_for_copies(timeout=timeout)
 
     async def wait_for_copies_async(self, *, timeout: float = 30) -> None:
         """Like ``wait_for_copies``, but the event loop keeps running."""
         await InThread(partial(self.wait_for_copies, timeout=timeout))
 
-    def _call_with_nodes(self, method: str, *brokers: Broker) -> Any:
-        """Call a method that takes nodes. The child process raises for any that isn't a node of this cluster."""
-        nodes = [
+    def _refer_to(self, *brokers: Broker) -> list[Any]:
+        """Nodes as arguments of a call. The child process raises for any that isn't a node of this cluster."""
+        return [
             broker._handle.reference if broker in self.brokers else Unusable("Broker", repr(broker))
             for broker in brokers
         ]
-        return self._handle.call(method, *nodes)
 
-    def _broker_of(self, handle: Handle) -> Broker:
-        return next(broker for broker in self.brokers if broker._handle is handle)
+    def _broker_of(self, node: LocalBroker) -> Broker:
+        return next(broker for broker in self.brokers if broker._handle is handle_of(node))
 
     def _refresh(self) -> None:
         if not self.brokers:
-            self.brokers = tuple(Broker._in_cluster(handle, self.clock) for handle in self._handle.get("brokers"))
+            nodes = self._handle.attributes.brokers
+            self.brokers = tuple(Broker._in_cluster(handle_of(node), self.clock) for node in nodes)
         for broker in self.brokers:
             broker._refresh()
 

@@ -1,7 +1,5 @@
 """What a test can do to a broker or a cluster. Each call is carried out by ``local_controls`` in the child process."""
 
-# mypy: disable-error-code="no-any-return"
-
 from __future__ import annotations
 
 import logging
@@ -21,7 +19,7 @@ from walrusmq.testing.errors import ProcessDied
 from walrusmq.testing.faults.planned_fault import Fault, Request
 from walrusmq.testing.hints import hint
 from walrusmq.testing.process.child import LOG
-from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteFault, RemoteUndo
+from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteFault, RemoteUndo, handle_of
 from walrusmq.testing.process.unpatched import InThread
 from walrusmq.testing.results import Group, Member, with_ssl_context
 from walrusmq.testing.waits import HOLD_S, Waits, advising
@@ -30,6 +28,7 @@ if TYPE_CHECKING:
     from walrusmq.certificates import Certificates
     from walrusmq.client import RecordMetadata
     from walrusmq.client.consumer.isolation import IsolationLevel
+    from walrusmq.testing.nodes.local_controls import LocalControls
 
 __tracebackhide__ = True
 
@@ -42,12 +41,16 @@ class Controls(Waits):
     _noun: str
     """The word for this object in error messages: "broker" or "cluster"."""
 
-    def __init__(self, handle: Handle, clock: RemoteClock, *, is_running: bool = False) -> None:
+    def __init__(self, handle: Handle[LocalControls], clock: RemoteClock, *, is_running: bool = False) -> None:
         self._handle = handle
         self._clock = clock
         self._is_running = is_running
         self._log_position = LOG.position
         self._checks: list[AtLeastOnce] = []
+
+    @property
+    def _remote(self) -> LocalControls:
+        return self._handle.methods
 
     def __enter__(self) -> Self:
         self.start()
@@ -61,7 +64,7 @@ class Controls(Waits):
             self.stop()
 
         if self._handle.is_reachable:
-            self._handle.call("check_faults", has_failed=has_failed)
+            self._remote.check_faults(has_failed=has_failed)
         _warn_of_missed_faults(missed_faults)
 
         has_unused_check = not all(check.was_entered for check in self._checks)
@@ -70,7 +73,7 @@ class Controls(Waits):
             raise AssertionError("nothing was checked: assert_at_least_once needs a `with` block that sends a record")
 
     def _missed_faults(self) -> list[str]:
-        return self._handle.get("missed_faults") if self._handle.is_reachable else []
+        return self._handle.attributes.missed_faults if self._handle.is_reachable else []
 
     async def __aenter__(self) -> Self:
         starting = InThread(self.start)
@@ -110,7 +113,7 @@ class Controls(Waits):
         self._handle.prepare_start()
         self._is_running = True
         try:
-            self._handle.call("start")
+            self._remote.start()
             self._refresh()
         except BaseException:
             with suppress(ProcessDied):
@@ -167,11 +170,11 @@ class Controls(Waits):
         With ``decode=True``, keys and values are decoded with the schemas in this broker's registry. For another
         registry, pass its URL. A key or value stays bytes if its schema is unknown, or doesn't fit.
         """
-        return self._handle.call("records", topic, isolation_level=isolation_level, decode=decode)
+        return self._remote.records(topic, isolation_level=isolation_level, decode=decode)
 
     def aborted_records(self, topic: str) -> list[Record]:
         """The records of aborted transactions, which a ``read_committed`` consumer skips."""
-        return self._handle.call("aborted_records", topic)
+        return self._remote.aborted_records(topic)
 
     def send(
         self,
@@ -191,9 +194,7 @@ class Controls(Waits):
         >>> broker.send("orders", b"42", key="customer-7")
         """
         headers = encode_headers(headers)
-        return self._handle.call(
-            "send", topic, value, key=key, headers=headers, partition=partition, timestamp_ms=timestamp_ms
-        )
+        return self._remote.send(topic, value, key=key, headers=headers, partition=partition, timestamp_ms=timestamp_ms)
 
     def lag(self, group: str) -> int:
         """How many records of its topics a consumer group hasn't committed. Markers and aborted records don't count.
@@ -201,13 +202,13 @@ class Controls(Waits):
         For a share group, this is its backlog: the offsets that aren't accepted or given up.
         Raises LookupError if there is no such group, or if it doesn't read any topic yet.
         """
-        return self._handle.call("lag", group)
+        return self._remote.lag(group)
 
     def _count_offsets(self, topic: str) -> int:
-        return self._handle.call("_count_offsets", topic)
+        return self._remote._count_offsets(topic)
 
     def _why_behind(self, group: str | None) -> str:
-        return self._handle.call("_why_behind", group)
+        return self._remote._why_behind(group)
 
     def wait_until_reading(self, group: str, *, timeout: float = 10) -> None:
         """Wait until a group's members fetch all their partitions. They then get each record that is sent later.
@@ -216,7 +217,7 @@ class Controls(Waits):
         Raises AssertionError after ``timeout`` seconds, with what is missing.
         """
         with advising():
-            self._handle.call("wait_until_reading", group, timeout=timeout)
+            self._remote.wait_until_reading(group, timeout=timeout)
 
     async def wait_until_reading_async(self, group: str, *, timeout: float = 10) -> None:
         """Like ``wait_until_reading``, but the event loop keeps running."""
@@ -299,7 +300,7 @@ class Controls(Waits):
             command, cwd=cwd, env=env, bootstrap_servers=self.bootstrap_servers, registry_url=registry_url
         )
 
-        test = CrashTest(self._handle.call("supervisor", service, group=group, topic=topic), options)
+        test = CrashTest(handle_of(self._remote.supervisor(service, group=group, topic=topic)), options)
         test.run()
 
         for warning in test.warnings:
@@ -323,13 +324,13 @@ class Controls(Waits):
         """
         if topics is not None:
             topics = [topics] if isinstance(topics, str) else list(topics)
-        check = AtLeastOnce(self._handle.call("at_least_once", group, topics, hold_for=hold_for, timeout=timeout))
+        check = AtLeastOnce(handle_of(self._remote.at_least_once(group, topics, hold_for=hold_for, timeout=timeout)))
         self._checks = [*(earlier for earlier in self._checks if not earlier.was_entered), check]
         return check
 
     def summary(self) -> str:
         """Summarise the topics and groups in one line."""
-        return self._handle.call("summary")
+        return self._remote.summary()
 
     def create_topic(
         self, name: str, *, partitions: int | None = None, replication_factor: int | None = None, **configs: object
@@ -339,17 +340,17 @@ class Controls(Waits):
         ``configs`` are Kafka's, with underscores for dots: ``cleanup_policy="compact"``. Raises a BrokerError that
         says what is wrong with the topic.
         """
-        self._handle.call("create_topic", name, partitions=partitions, replication_factor=replication_factor, **configs)
+        self._remote.create_topic(name, partitions=partitions, replication_factor=replication_factor, **configs)
 
     @property
     def transactions(self) -> dict[str, str]:
         """The transactional ids, with Kafka's name for the state of each, such as ``Ongoing`` or ``CompleteCommit``."""
-        return self._handle.get("transactions")
+        return self._handle.attributes.transactions
 
     @property
     def groups(self) -> dict[str, Group]:
         """The consumer groups and share groups by name, with their members and offsets."""
-        return self._handle.get("groups")
+        return self._handle.attributes.groups
 
     def client_config(
         self, library: str, user: str | None = None, *, password: str | None = None, mechanism: str | None = None
@@ -361,9 +362,7 @@ class Controls(Waits):
 
         >>> producer = Producer(broker.client_config("confluent-kafka", "alice"))
         """
-        return with_ssl_context(
-            self._handle.call("portable_config", library, user, password=password, mechanism=mechanism)
-        )
+        return with_ssl_context(self._remote.portable_config(library, user, password=password, mechanism=mechanism))
 
     @property
     def schema_registry_url(self) -> str:
@@ -371,54 +370,54 @@ class Controls(Waits):
 
         In a cluster, this is the URL of the first running node. Each node in ``brokers`` also has its own URL.
         """
-        return _past_the_proxy(self._handle.get("schema_registry_url"))
+        return _past_the_proxy(self._handle.attributes.schema_registry_url)
 
     @property
     def certificates(self) -> Certificates:
         """The files of ``tls=True``. Clients must trust ``certificates.ca``."""
-        return self._handle.get("certificates")
+        return self._handle.attributes.certificates
 
     def set_user(self, name: str, password: str) -> None:
         """Add a user, or change its password."""
-        self._handle.call("set_user", name, password)
+        self._remote.set_user(name, password)
 
     def delete_user(self, name: str) -> None:
         """Remove a user, which also closes its connections. Raises LookupError if there is no such user."""
-        self._handle.call("delete_user", name)
+        self._remote.delete_user(name)
 
     def restart(self) -> None:
         """Restart with the same addresses and data. This also works after ``kill`` and ``shut_down``.
 
         A node of a cluster can't start without a majority. Then this returns at once, and the node starts when it can.
         """
-        self._handle.call("restart")
+        self._remote.restart()
 
     def kill(self) -> None:
         """Die as after SIGKILL: connections close, and requests in progress get no response.
 
         The data stays as it is. ``restart`` brings it back.
         """
-        self._handle.call("kill")
+        self._remote.kill()
 
     def shut_down(self) -> None:
         """Stop gracefully, as after SIGTERM. Unlike ``stop``, this keeps the data for ``restart``."""
-        self._handle.call("shut_down")
+        self._remote.shut_down()
 
     def lose_disk(self) -> None:
         """Die, and come back at the same address with an empty disk.
 
         One node of a cluster gets a new ``node_id``, and the other nodes copy the data back to it in the background.
         """
-        self._handle.call("lose_disk")
+        self._remote.lose_disk()
         self._refresh()
 
     def pause(self) -> AbstractContextManager[None]:
         """Freeze until ``resume``, or the end of a ``with`` block. Connections stay open, and requests wait."""
-        return RemoteUndo(self._handle.call("pause"))
+        return RemoteUndo(handle_of(self._remote.pause()))
 
     def resume(self) -> None:
         """Continue after ``pause``."""
-        self._handle.call("resume")
+        self._remote.resume()
 
     def reset(self) -> None:
         """Delete all topics, groups, schemas, quotas and planned faults, and abort open transactions.
@@ -426,7 +425,7 @@ class Controls(Waits):
         Clients stay connected. They may remember schemas by their ids, so old schema ids aren't reused.
         """
         missed_faults = self._missed_faults()
-        self._handle.call("reset")
+        self._remote.reset()
         _warn_of_missed_faults(missed_faults)
 
     def fail(
@@ -450,7 +449,7 @@ class Controls(Waits):
         >>> broker.fail("Produce", error="NOT_LEADER_OR_FOLLOWER", topic="invoices")
         """
         aim = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
-        return RemoteFault(self._handle.call("fail", request, error=error, times=times, **aim))
+        return RemoteFault(handle_of(self._remote.fail(request, error=error, times=times, **aim)))
 
     def delay(
         self,
@@ -465,7 +464,7 @@ class Controls(Waits):
     ) -> Fault:
         """Serve the next requests of this type, but delay their responses by ``seconds``. Aim it like `fail`."""
         aim = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
-        return RemoteFault(self._handle.call("delay", request, seconds, times=times, **aim))
+        return RemoteFault(handle_of(self._remote.delay(request, seconds, times=times, **aim)))
 
     def drop_connection(
         self,
@@ -484,18 +483,18 @@ class Controls(Waits):
         is lost.
         """
         aim = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
-        return RemoteFault(self._handle.call("drop_connection", request, after=after, times=times, **aim))
+        return RemoteFault(handle_of(self._remote.drop_connection(request, after=after, times=times, **aim)))
 
     def expire_session(self, member: Member) -> None:
         """Remove a member from its group, as if its session had timed out.
 
         >>> broker.expire_session(broker.groups["billing"].members[0])
         """
-        self._handle.call("expire_session", member)
+        self._remote.expire_session(member)
 
     def rebalance(self, group: str) -> None:
         """Make all members of a consumer group rejoin. Raises LookupError if there is no such group."""
-        self._handle.call("rebalance", group)
+        self._remote.rebalance(group)
 
     def redeliver(self, group: str, count: int | None = 1, *, timeout: float = 10) -> list[Record]:
         """Give a running consumer group the last ``count`` records of each partition again, or with None all records.
@@ -506,7 +505,7 @@ class Controls(Waits):
         Raises LookupError if the group has read nothing, and BrokerError if a member can't follow.
         """
         with advising():
-            return self._handle.call("redeliver", group, count, timeout=timeout)
+            return self._remote.redeliver(group, count, timeout=timeout)
 
     async def redeliver_async(self, group: str, count: int | None = 1, *, timeout: float = 10) -> list[Record]:
         """Like ``redeliver``, but the event loop keeps running."""
@@ -521,38 +520,38 @@ class Controls(Waits):
         """
         if record is not None:  # its key and value may be objects that only this process knows
             record = Record(record.topic, record.partition, record.offset, 0, None, None)
-        return self._handle.call("expire_locks", group, record)
+        return self._remote.expire_locks(group, record)
 
     def delivery_counts(self, group: str, topic: str, partition: int = 0) -> dict[int, int]:
         """A share group's delivery counts by offset, for the records that were delivered but aren't finished."""
-        return self._handle.call("delivery_counts", group, topic, partition)
+        return self._remote.delivery_counts(group, topic, partition)
 
     def time_out_transaction(self, transactional_id: str) -> None:
         """Abort an open transaction now, as if its timeout had passed. Raises LookupError if there is none."""
-        self._handle.call("time_out_transaction", transactional_id)
+        self._remote.time_out_transaction(transactional_id)
 
     def fence_producer(self, transactional_id: str) -> None:
         """Fence the producer with this id, as a newer producer would. Its open transaction is aborted."""
-        self._handle.call("fence_producer", transactional_id)
+        self._remote.fence_producer(transactional_id)
 
     def lose_commit_response(self, *, times: int | None = 1, client_id: str | None = None) -> Fault:
         """Commit the next transactions, but close the connection instead of responding. Aborts aren't affected.
 
         A client repeats its commit. With ``times=None``, it gets no answer until the fault is cancelled.
         """
-        return RemoteFault(self._handle.call("lose_commit_response", times=times, client_id=client_id))
+        return RemoteFault(handle_of(self._remote.lose_commit_response(times=times, client_id=client_id)))
 
     def roll_over(self, topic: str) -> None:
         """Begin a new segment in each partition of a topic."""
-        self._handle.call("roll_over", topic)
+        self._remote.roll_over(topic)
 
     def compact(self) -> None:
         """Compact all topics with ``cleanup.policy=compact``, up to their last records."""
-        self._handle.call("compact")
+        self._remote.compact()
 
     def apply_retention(self) -> None:
         """Remove the records that exceed their topic's retention time or size."""
-        self._handle.call("apply_retention")
+        self._remote.apply_retention()
 
 
 def warn_of_data_dir(settings: Mapping[str, object]) -> None:

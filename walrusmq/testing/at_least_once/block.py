@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
 from walrusmq.testing.hints import hint
 from walrusmq.testing.process.handles import Handle
 from walrusmq.testing.process.unpatched import InThread, running_library
+
+if TYPE_CHECKING:
+    from walrusmq.testing.at_least_once.commit_check import CommitCheck
 
 __tracebackhide__ = True
 
@@ -12,13 +18,13 @@ __tracebackhide__ = True
 class AtLeastOnce:
     """Begins the check when its block begins, and gives the verdict when it ends."""
 
-    def __init__(self, handle: Handle) -> None:
+    def __init__(self, handle: Handle[CommitCheck]) -> None:
         self._handle = handle
         self.was_entered = False
 
     def __enter__(self) -> None:
         try:
-            self._step("begin")
+            self._step(self._handle.methods.begin)
         except BaseException:
             self._handle.clean_up("cancel")
             raise
@@ -26,14 +32,14 @@ class AtLeastOnce:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         try:
             if error is None:
-                self._step("finish")
+                self._step(self._handle.methods.finish)
                 self._warn()
         finally:
             self._end(error)
 
     async def __aenter__(self) -> None:
         try:
-            await InThread(self._step, "begin")
+            await InThread(self._step, self._handle.methods.begin)
         except BaseException:
             self._handle.clean_up("cancel")
             raise
@@ -41,21 +47,21 @@ class AtLeastOnce:
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
         try:
             if error is None:
-                await InThread(self._step, "finish")
+                await InThread(self._step, self._handle.methods.finish)
                 self._warn()
         finally:
             self._end(error)
 
-    def _step(self, name: str) -> None:
+    def _step(self, step: Callable[[], None]) -> None:
         self.was_entered = True
         try:
-            self._handle.call(name)
+            step()
         except AssertionError as error:
             advice = "\nThis check blocked the event loop: in a coroutine, use `async with`."
             raise AssertionError(f"{error}{advice if running_library() else ''}") from None
 
     def _warn(self) -> None:
-        if warning := self._handle.get("warning"):
+        if warning := self._handle.attributes.warning:
             hint(warning, stacklevel=3)
 
     def _end(self, error: BaseException | None) -> None:

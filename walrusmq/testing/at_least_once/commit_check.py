@@ -10,6 +10,7 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.handlers.list_offsets import EARLIEST, LATEST
 from walrusmq.client.metadata import TopicPartition
@@ -29,7 +30,10 @@ from walrusmq.testing.at_least_once.held_output import HeldOutput, Output
 from walrusmq.testing.at_least_once.late_output import LateOutput
 from walrusmq.testing.at_least_once.offset_lookups import Lookup
 from walrusmq.testing.results import Group
-from walrusmq.testing.state.readers import Readers, Watchable
+from walrusmq.testing.state.readers import Readers
+
+if TYPE_CHECKING:
+    from walrusmq.testing.nodes.local_controls import LocalControls
 
 __tracebackhide__ = True
 
@@ -49,7 +53,7 @@ class CommitCheck:
     """One check. The test's process calls `begin`, `finish` unless its block has raised, and always `cancel`."""
 
     def __init__(
-        self, controls: Watchable, group: str, topics: list[str] | None, hold_s: float, timeout_s: float
+        self, controls: LocalControls, group: str, topics: list[str] | None, hold_s: float, timeout_s: float
     ) -> None:
         check_seconds("hold_for", hold_s)
         check_seconds("timeout", timeout_s)

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from signal import Signals
+from typing import TYPE_CHECKING
 
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.system.process_tree import STOP_SIGNALS
@@ -23,6 +24,9 @@ from walrusmq.testing.crashes.status import SIGNAL_NAMES, Moment, Status
 from walrusmq.testing.errors import Unreachable, shown
 from walrusmq.testing.process.handles import Handle
 from walrusmq.testing.process.unpatched import running_library, sleep
+
+if TYPE_CHECKING:
+    from walrusmq.testing.crashes.supervisor import Supervisor
 
 __tracebackhide__ = True
 
@@ -59,10 +63,11 @@ MISTAKES_IN_RESULTS = (TypeError, NameError, AttributeError, Unreachable)
 class CrashTest:
     """One crash test. ``supervisor`` refers to the `Supervisor` in the brokers' process."""
 
-    def __init__(self, supervisor: Handle, options: Options) -> None:
+    def __init__(self, supervisor: Handle[Supervisor], options: Options) -> None:
         self.warnings: list[str] = []
         """What a pass hasn't covered."""
-        self._supervisor = supervisor
+        self._handle = supervisor
+        self._supervisor = supervisor.methods
         self._options = options
         self._inputs = Inputs()
         self._kills: list[Kill] = []
@@ -79,15 +84,15 @@ class CrashTest:
     def run(self) -> None:
         """Carry out all kills. Raises AssertionError."""
         try:
-            self._inputs.unread_partitions = set(range(self._supervisor.call("open")))
+            self._inputs.unread_partitions = set(range(self._supervisor.open()))
             self._read_results()
             self._crash_at_each_moment()
         except Failure as failure:
-            self._supervisor.call("kill")  # this waits for the rest of the output
-            message = failures.describe_failure(failure, self._options.seed, self._supervisor.call("output"))
+            self._supervisor.kill()  # this waits for the rest of the output
+            message = failures.describe_failure(failure, self._options.seed, self._supervisor.output())
             raise AssertionError(message) from self._results_error
         finally:
-            self._supervisor.clean_up("close")
+            self._handle.clean_up("close")
 
         if unread := sorted(self._inputs.unread_partitions):
             self.warnings.append(f"the service doesn't read the partitions {unread} of {self._options.topic!r}")
@@ -137,7 +142,7 @@ class CrashTest:
         # A service with offsets of its own gets the time to save them once.
         limit_s = self._options.stall_s if self._keeps_own_offsets() else self._options.timeout_s
         began_s = perf_counter()
-        self._supervisor.call("kill_at", Moment.AT_COMMIT)
+        self._supervisor.kill_at(Moment.AT_COMMIT)
         has_committed = self._feed_until(lambda: self._status.is_killed, limit_s)
         waited_s = perf_counter() - began_s
 
@@ -154,7 +159,7 @@ class CrashTest:
         return self._resumes_without_commits or not behaviour.groups
 
     def _crash_at_produce(self, topic: str) -> None:
-        self._supervisor.call("kill_at", Moment.AT_PRODUCE, topic)
+        self._supervisor.kill_at(Moment.AT_PRODUCE, topic)
         first_new = len(self._inputs.positions) + self._inputs.usual_backlog
 
         # Results for newer inputs show that the service rarely writes to this topic.
@@ -176,14 +181,14 @@ class CrashTest:
             self._crash_in_kafka_stall(None)
 
     def _crash_in_kafka_stall(self, topics: list[str] | None) -> None:
-        self._supervisor.call("stall", topics, self._options.stall_s)
+        self._supervisor.stall(topics, self._options.stall_s)
         self._wait_in_stall()
         self._kill_and_recover(Moment.STALLED)
 
     def _crash_in_own_stall(self, stall: Callable[[], AbstractContextManager[object]]) -> None:
         with stall():
             self._wait_in_stall()
-            self._supervisor.call("kill")
+            self._supervisor.kill()
 
         self._read_results()
         if not self._inputs.missing:
@@ -196,14 +201,14 @@ class CrashTest:
 
         # A service may exit when its output fails. That is as good as a kill.
         ends_s = perf_counter() + self._options.stall_s
-        while perf_counter() < ends_s and self._supervisor.call("status").exit_status is None:
+        while perf_counter() < ends_s and self._supervisor.status().exit_status is None:
             sleep(POLL_S)
 
     def _crash_at_random(self, share: float) -> None:
         """A kill that finds the service idle proves little, so it is repeated with more inputs."""
         while True:
             self._wait_for_moment(share)
-            self._supervisor.call("kill")
+            self._supervisor.kill()
             self._read_results()
             was_busy = self._inputs.count_backlog() > 0
             self._kill_and_recover(Moment.RANDOM)
@@ -246,32 +251,32 @@ class CrashTest:
             sleep(find_delay_s(1, self._inputs.result_pause_s))
             self._send_signal(signal)
             self._wait_for_exit(SIGNAL_STALL_S)
-            self._supervisor.call("kill")
+            self._supervisor.kill()
         self._kill_and_recover(Moment.STALLED, signal)
 
     def _stop_in_kafka_stall(self, signal: Signals) -> bool:
         """Returns whether the service has exited by itself."""
-        self._supervisor.call("stall", None, self._options.timeout_s)
+        self._supervisor.stall(None, self._options.timeout_s)
         limit_s = SIGNAL_STALL_S + find_delay_s(1, self._inputs.result_pause_s)
         is_stalled = self._feed_until(lambda: self._status.is_output_held, limit_s)
 
         # A service may commit first, and wait for its output afterwards. Its time could run out in between.
         if is_stalled:
-            self._supervisor.call("kill_at", Moment.AT_COMMIT)
+            self._supervisor.kill_at(Moment.AT_COMMIT)
         self._send_signal(signal)
         self._wait_for_exit(SIGNAL_STALL_S)
-        self._supervisor.call("end_stall")
+        self._supervisor.end_stall()
         return self._finish_stop(Moment.STALLED if is_stalled else Moment.RANDOM, signal)
 
     def _send_signal(self, signal: Signals) -> None:
         try:
-            self._supervisor.call("send_signal", signal.value)
+            self._supervisor.send_signal(signal.value)
         except OSError as error:
             self.warnings.append(f"{SIGNAL_NAMES[signal]} didn't reach the service: {error}")
 
     def _wait_for_exit(self, limit_s: float) -> bool:
         ends_s = perf_counter() + limit_s
-        while not self._supervisor.call("status").has_ended:
+        while not self._supervisor.status().has_ended:
             if perf_counter() > ends_s:
                 return False
             sleep(POLL_S)
@@ -289,12 +294,12 @@ class CrashTest:
 
     def _kill_and_recover(self, moment: Moment, signal: Signals | None = None) -> None:
         """Kill the service unless it is dead, start it again, and judge the results."""
-        self._supervisor.call("kill")
+        self._supervisor.kill()
         kill = Kill(
             number=len(self._kills) + 1,
             moment=moment,
             signal=signal,
-            committed_offsets=self._supervisor.call("committed_offsets"),
+            committed_offsets=self._supervisor.committed_offsets(),
             stored_results=self._inputs.result_counts,
         )
         self._kills.append(kill)
@@ -320,7 +325,7 @@ class CrashTest:
     def _start(self, kill_moment: Moment | None = None) -> None:
         """Start the service, and wait until it reads."""
         try:
-            self._supervisor.call("start", kill_moment)
+            self._supervisor.start(kill_moment)
         except OSError as error:
             raise NoVerdict(f"the service can't be started: {error}") from None
 
@@ -399,7 +404,7 @@ class CrashTest:
             return
 
         lost = {number: self._inputs.positions[number] for number in missing}
-        committed = self._supervisor.call("committed_offsets")
+        committed = self._supervisor.committed_offsets()
         for partition, offset in lost.values():
             is_skipped = offset < self._status.start_offsets.get(partition, 0)
             if not (is_skipped or offset < committed.get(partition, 0) or self._keeps_own_offsets()):
@@ -431,7 +436,7 @@ class CrashTest:
         planned = self._inputs.plan(count, sorted(self._status.start_offsets))
         records = [self._options.build_input(number, partition) for number, partition in planned.items()]
         if records:
-            self._inputs.add(self._supervisor.call("send", records))
+            self._inputs.add(self._supervisor.send(records))
 
     def _read_results(self) -> None:
         try:
@@ -453,7 +458,7 @@ class CrashTest:
             raise NoVerdict(f"without a crash, the result of {listed(replaced)} has disappeared. {advice}")
 
     def _refresh_status(self) -> None:
-        self._status = self._supervisor.call("status")
+        self._status = self._supervisor.status()
         self._inputs.unread_partitions -= self._status.start_offsets.keys()
         if self._status.exit_status is not None and not self._status.is_killed:
             raise NoVerdict(f"the service has exited with status {self._status.exit_status}{self._after_kill()}")

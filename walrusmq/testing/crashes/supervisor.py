@@ -7,7 +7,6 @@ import os
 import shutil
 import threading
 import time
-from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from signal import Signals
@@ -25,10 +24,10 @@ from walrusmq.testing.crashes.status import Behaviour, Command, Moment, Position
 from walrusmq.testing.faults.injection import Handler
 from walrusmq.testing.polling import POLL_S
 from walrusmq.testing.state.contents import OWN_CLIENT_ID
-from walrusmq.testing.state.readers import Watchable
 
 if TYPE_CHECKING:
     from walrusmq.client import Producer
+    from walrusmq.testing.nodes.local_controls import LocalControls
 
 __tracebackhide__ = True
 
@@ -42,26 +41,10 @@ DISCONNECT_S = 1.0
 """How long the nodes may take to notice a dead process's connections. One that stays open isn't the service's."""
 
 
-class Supervisable(Watchable):
-    """What a `Supervisor` needs from a broker or a cluster."""
-
-    @abstractmethod
-    def _empty_group(self, group: str) -> None:
-        """Remove all members of a group, even those that are still joining. Raises LookupError."""
-
-    @abstractmethod
-    def expire_locks(self, group: str) -> int:
-        """Free the records that a share group's members hold. Raises LookupError."""
-
-    @abstractmethod
-    def time_out_transaction(self, transactional_id: str) -> None:
-        """Abort an open transaction. Raises LookupError."""
-
-
 class Supervisor:
     """The test's process calls `open` first, and always `close`. After Ctrl-C, that may overlap with another call."""
 
-    def __init__(self, controls: Supervisable, command: Command, *, group: str | None, topic: str) -> None:
+    def __init__(self, controls: LocalControls, command: Command, *, group: str | None, topic: str) -> None:
         self._controls = controls
         self._command = command
         self._group = group

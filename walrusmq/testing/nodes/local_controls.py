@@ -30,7 +30,7 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.testing.at_least_once.commit_check import CommitCheck
 from walrusmq.testing.at_least_once.offset_lookups import Lookup
 from walrusmq.testing.crashes.status import Command
-from walrusmq.testing.crashes.supervisor import Supervisable, Supervisor
+from walrusmq.testing.crashes.supervisor import Supervisor
 from walrusmq.testing.faults import injection
 from walrusmq.testing.faults.aims import RequestFilter
 from walrusmq.testing.faults.planned_fault import Fault, Request
@@ -39,7 +39,7 @@ from walrusmq.testing.nodes.network import Network, in_parallel
 from walrusmq.testing.polling import POLL_S
 from walrusmq.testing.results import Group, Member, with_ssl_context
 from walrusmq.testing.state import maintenance, shares
-from walrusmq.testing.state.contents import OWN_CLIENT_ID, Span, View, no_group
+from walrusmq.testing.state.contents import OWN_CLIENT_ID, Contents, Span, View, no_group
 from walrusmq.testing.state.groups import (
     delete_group_configs,
     delete_groups,
@@ -66,12 +66,13 @@ Question = Callable[[Services, Partition], Awaitable[T]]
 """Runs on a partition's leader."""
 
 
-class LocalControls(Supervisable):
+class LocalControls(Contents):
     """What `LocalBroker` and `LocalCluster` share. `Controls` describes the public methods."""
 
     _hosts: Sequence[Host]
     _network: Network
     """The network of the whole cluster, even if this object is only one of its nodes."""
+    _is_checking = False
 
     def __enter__(self) -> Self:
         self.start()
@@ -265,7 +266,20 @@ class LocalControls(Supervisable):
         return Supervisor(self, command, group=group, topic=topic)
 
     @contextmanager
+    def _only_check(self) -> Iterator[None]:
+        """Keep other checks for lost records out, until the end of the ``with`` block."""
+        if self._is_checking:
+            raise RuntimeError("checks would hold back each other's output: run them one after the other")
+
+        self._is_checking = True
+        try:
+            yield
+        finally:
+            self._is_checking = False
+
+    @contextmanager
     def _watching(self, watcher: injection.Watcher) -> Iterator[None]:
+        """Show each request of every node to a watcher, until the end of the ``with`` block."""
         hosts = self._open_hosts()
         if len(hosts) < len(self._network.hosts):
             raise RuntimeError("a group's clients use all nodes: call this on the cluster, not on one of its nodes")
@@ -282,6 +296,8 @@ class LocalControls(Supervisable):
                 host.plan.watchers.remove(watcher)
 
     def _end_waiting_fetches(self) -> None:
+        """Answer the fetches that wait for records."""
+
         async def end(node: Node) -> None:
             for fetch in list(node.services.waiting_fetches):
                 fetch.end()
@@ -289,12 +305,14 @@ class LocalControls(Supervisable):
         self._ask_each(end)
 
     def _offset_lookups(self) -> set[Lookup]:
+        """The ListOffsets requests that the nodes remember."""
         return {lookup for host in self._open_hosts() for lookup in host.offset_lookups.seen.copy()}
 
     def expire_session(self, member: Member) -> None:
         self._ask_coordinator(member.group, lambda node, _: expire_session(node, member))
 
     def _empty_group(self, group: str) -> None:
+        """Remove all members of a group, even those that are still joining. Raises LookupError."""
         self._ask_coordinator(group, lambda node, _: empty_group(node, group))
 
     def rebalance(self, group: str) -> None:
@@ -362,6 +380,8 @@ class LocalControls(Supervisable):
         )
 
     def _share_states(self, group: str) -> dict[TopicPartition, ShareState]:
+        """A share group's stored progress in each partition."""
+
         async def states(node: Services, _: Partition) -> dict[TopicPartition, ShareState]:
             return shares.stored_states(node, node.groups().group(group))
 

@@ -8,8 +8,10 @@ import logging
 import os
 import sys
 import weakref
+from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
-from typing import Any
+from functools import partial
+from typing import Any, Generic, TypeVar, cast
 
 from walrusmq.runtime.clock import SystemClock
 from walrusmq.runtime.system.piped_process import working_folder
@@ -22,14 +24,17 @@ from walrusmq.testing.process.messages import InheritedState, Reference
 
 __tracebackhide__ = True
 
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+
 Recipe = tuple[str, dict[str, Any]]
 """``broker`` or ``cluster``, and its arguments."""
 
 _logger = logging.getLogger("walrusmq")
-_handles: weakref.WeakValueDictionary[Reference, Handle] = weakref.WeakValueDictionary()
+_handles: weakref.WeakValueDictionary[Reference, Handle[Any]] = weakref.WeakValueDictionary()
 
 
-class Handle:
+class Handle(Generic[T_co]):
     """Forwards calls to one object in the child, which keeps the object for as long as the handle exists."""
 
     def __init__(self, recipe: Recipe | None = None) -> None:
@@ -53,6 +58,16 @@ class Handle:
     def is_reachable(self) -> bool:
         """Whether the object exists, and this process can call it."""
         return self._child is not None and not self._child.is_foreign and self._child.exit_reason is None
+
+    @property
+    def methods(self) -> T_co:
+        """The object's methods, with their types: ``handle.methods.lag(group)``. See also `handle_of`."""
+        return cast("T_co", _Forwarder(lambda name: partial(self.call, name)))
+
+    @property
+    def attributes(self) -> T_co:
+        """The object's attributes and properties, with their types: ``handle.attributes.groups``."""
+        return cast("T_co", _Forwarder(self.get))
 
     def call(self, method: str, /, *arguments: object, **named: object) -> Any:
         """Call a method of the object. A result that must stay in the child comes back as a handle."""
@@ -111,6 +126,20 @@ class Handle:
         weakref.finalize(self, child.release, reference.number).atexit = False
 
 
+class _Forwarder:
+    def __init__(self, look_up: Callable[[str], object]) -> None:
+        self.__look_up = look_up
+
+    def __getattr__(self, name: str) -> object:
+        return self.__look_up(name)
+
+
+def handle_of(result: T) -> Handle[T]:
+    """Give a result its true type: an object that stays in the child has come back as a handle."""
+    assert isinstance(result, Handle), "`Hosted` keeps objects of this type"
+    return result
+
+
 def _with_handles(child: Child | NoChild, result: object) -> object:
     if type(result) is tuple:
         return tuple(_with_handles(child, item) for item in result)
@@ -122,7 +151,7 @@ def _with_handles(child: Child | NoChild, result: object) -> object:
     return handle
 
 
-def _restored(recipe: Recipe | None, reference: Reference | None) -> Handle:
+def _restored(recipe: Recipe | None, reference: Reference | None) -> Handle[Any]:
     """Unpickle a handle. The original process gets the same handle back, and any other gets a foreign handle."""
     if reference is None or (handle := _handles.get(reference)) is None:
         handle = Handle(recipe)
@@ -133,7 +162,7 @@ def _restored(recipe: Recipe | None, reference: Reference | None) -> Handle:
 class RemoteClock(SystemClock):
     """A broker's wall clock. It keeps running after it is advanced, and ignores freezegun and time-machine."""
 
-    def __init__(self, owner: Handle) -> None:
+    def __init__(self, owner: Handle[object]) -> None:
         self._owner = owner
 
     def now_ms(self) -> int:
@@ -160,14 +189,14 @@ class RemoteFault(Fault):
     _text = _remote_attribute("_text")
     _is_cancelled = _remote_attribute("_is_cancelled")
 
-    def __init__(self, handle: Handle) -> None:
+    def __init__(self, handle: Handle[object]) -> None:
         self._handle = handle
 
 
 class RemoteUndo(AbstractContextManager[None]):
     """Ends a pause, or heals links, at the end of a ``with`` block."""
 
-    def __init__(self, handle: Handle) -> None:
+    def __init__(self, handle: Handle[object]) -> None:
         self._handle = handle
 
     def __enter__(self) -> None:

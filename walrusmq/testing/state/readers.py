@@ -6,23 +6,21 @@ A Fetch request names no group. So it is matched with a member by its client id 
 from __future__ import annotations
 
 import time
-from abc import abstractmethod
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from walrusmq.broker.groups.share.share_state import ShareState
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.connection import Connection
-from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.runtime.clock import perf_counter
-from walrusmq.testing.at_least_once.offset_lookups import Lookup
 from walrusmq.testing.faults.aims import api_name, fetch_offsets, partitions_of
-from walrusmq.testing.faults.injection import Handler, Watcher
+from walrusmq.testing.faults.injection import Handler
 from walrusmq.testing.polling import Polling
 from walrusmq.testing.results import Group, Member
-from walrusmq.testing.state.contents import Contents, no_group
+from walrusmq.testing.state.contents import no_group
+
+if TYPE_CHECKING:
+    from walrusmq.testing.nodes.local_controls import LocalControls
 
 __tracebackhide__ = True
 
@@ -34,40 +32,6 @@ MAX_READERS = 1000
 """The limit on remembered connections. The one that has been silent longest is forgotten first."""
 CREATE_FIRST = "If the service runs, create its topics before it starts: clients may take minutes to notice a new topic"
 IF_ASSIGNED = "Test such a service with assert_survives_crashes"
-
-
-class Watchable(Contents):
-    """A broker or a cluster in this process, whose requests can be watched."""
-
-    _is_checking = False
-
-    @contextmanager
-    def _only_check(self) -> Iterator[None]:
-        """Keep other checks for lost records out, until the end of the ``with`` block."""
-        if self._is_checking:
-            raise RuntimeError("checks would hold back each other's output: run them one after the other")
-
-        self._is_checking = True
-        try:
-            yield
-        finally:
-            self._is_checking = False
-
-    @abstractmethod
-    def _watching(self, watcher: Watcher) -> AbstractContextManager[None]:
-        """Show each request of every node to a watcher, until the end of the ``with`` block."""
-
-    @abstractmethod
-    def _end_waiting_fetches(self) -> None:
-        """Answer the fetches that wait for records."""
-
-    @abstractmethod
-    def _offset_lookups(self) -> set[Lookup]:
-        """The ListOffsets requests that the nodes remember."""
-
-    @abstractmethod
-    def _share_states(self, group: str) -> dict[TopicPartition, ShareState]:
-        """A share group's stored progress in each partition."""
 
 
 class Reader(NamedTuple):
@@ -84,7 +48,7 @@ class Reader(NamedTuple):
 class Readers:
     """A `Watcher` that remembers each connection's last fetch. The nodes' threads write, and the test's call reads."""
 
-    def __init__(self, controls: Watchable, group: str) -> None:
+    def __init__(self, controls: LocalControls, group: str) -> None:
         if not isinstance(group, str):
             raise TypeError(f"a group's name is text, not {group!r}")
         self._controls = controls
