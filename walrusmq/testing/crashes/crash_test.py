@@ -16,7 +16,7 @@ from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.system.process_tree import STOP_SIGNALS
 from walrusmq.testing.crashes import failures
 from walrusmq.testing.crashes.failures import Failure, Kill, NoVerdict, listed
-from walrusmq.testing.crashes.inputs import BATCH_RECORDS, MIN_BACKLOG, Inputs, whole_batches
+from walrusmq.testing.crashes.inputs import BATCH_RECORDS, Inputs, whole_batches
 from walrusmq.testing.crashes.options import Options, input_number
 from walrusmq.testing.crashes.progress import report_pass, report_step
 from walrusmq.testing.crashes.schedule import Schedule, find_delay_s
@@ -39,8 +39,8 @@ GRACE_POLLS = 30
 FIRST_RUN_S = 1.0
 """How long the first run reads, unless it has a result or commits before."""
 QUIET_S = 0.03
-"""The test leaves the broker alone for this long before a random kill, so that it doesn't bias the moment."""
-MAX_BURST = 1024
+"""The test leaves the broker alone for at least this long before a random kill, so that it doesn't bias the moment."""
+MAX_BURST = 512
 """The most inputs that a fast service gets on top before a random kill, so that the kill finds it busy."""
 RANDOM_KILLS_PER_SIGNAL = 5
 """For this many random kills, each signal comes once at a random moment."""
@@ -109,7 +109,9 @@ class CrashTest:
         self._crash_in_stalls(output_topics)
         has_stalled = bool(output_topics) or self._options.stall is not None
         self._inputs.fit_backlog()
-        self._burst = self._inputs.peak_surplus // 2
+        self._burst = self._inputs.most_recent_results // 4
+        if has_stalled:  # otherwise only the kills at commits find a commit timer, and they need a busy service
+            self._inputs.drop_extra_backlog()
 
         for signal in STOP_SIGNALS:
             self._stop_at_each_moment(signal, has_kafka_output=bool(output_topics))
@@ -119,6 +121,7 @@ class CrashTest:
             if has_stalled and waited_s > COMMIT_TIMER_S:
                 break
 
+        self._inputs.drop_extra_backlog()
         for topic in output_topics[:MAX_OUTPUT_TOPICS]:
             self._crash_at_produce(topic)
         for share in self._schedule.draw_shares(self._options.random_kills):
@@ -215,16 +218,17 @@ class CrashTest:
 
             if was_busy or self._burst >= MAX_BURST:
                 return
-            self._burst = max(MIN_BACKLOG, 4 * self._burst)
+            self._burst = max(BATCH_RECORDS, 2 * self._burst)
 
     def _wait_for_moment(self, share: float) -> None:
         """Keep the service busy up to this point of its cycle."""
-        ends_s = perf_counter() + QUIET_S + find_delay_s(share, self._inputs.result_pause_s)
+        ends_s = perf_counter() + find_delay_s(share, self._inputs.result_pause_s)
         feeding_s = POLL_S + (1 + PAUSE_PER_READING) * self._reading_s
-        self._feed_until(lambda: False, ends_s - perf_counter() - feeding_s - QUIET_S)
+        self._feed_until(lambda: False, ends_s - perf_counter() - feeding_s)
+        sleep(max(0, ends_s - perf_counter()))
 
         self._send(self._inputs.shortfall(perf_counter()) + self._burst)
-        sleep(max(QUIET_S, ends_s - perf_counter()))
+        sleep(QUIET_S * (1 + share))
 
     def _stop_at_each_moment(self, signal: Signals, *, has_kafka_output: bool) -> None:
         """Stop the service in the middle of its work, as a deploy does. That runs its cleanup, which no kill does."""

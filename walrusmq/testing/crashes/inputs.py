@@ -39,12 +39,12 @@ class Inputs:
         """The first input after the last restart."""
         self.newest_results: dict[int, int] = {}
         """For each partition, the highest input since the restart that has a result."""
+        self.most_recent_results = 0
+        """The most results that have come within `BUSY_S`."""
 
         self._min_backlog = MIN_BACKLOG
         self._max_extra_backlog = MAX_BUSY_BACKLOG
         self._largest_bulk = 0
-        self._most_recent_results = 0
-        """The most results that have come within `BUSY_S`."""
         self._overtaken_at_s: dict[int, float] = {}
         self._vanished_at_s: dict[int, float] = {}
         self._recent_results_s: deque[float] = deque(maxlen=MAX_BUSY_BACKLOG)
@@ -62,14 +62,12 @@ class Inputs:
         """How long the service usually goes without a result."""
         return median([pause_s for pause_s in self._longest_pauses_s if pause_s] or [0.0])
 
-    @property
-    def peak_surplus(self) -> int:
-        """How many more inputs than `MIN_BACKLOG` the service has handled within `BUSY_S`, at its fastest."""
-        return max(0, self._most_recent_results - MIN_BACKLOG)
-
     def fit_backlog(self) -> None:
-        """From now on, keep the backlog small. After each kill, a service repeats all that it hasn't committed."""
-        self._min_backlog = max(BATCH_RECORDS, min(self._most_recent_results // 2, MIN_BACKLOG))
+        """From now on, give a slow service no more than keeps it busy, because each kill costs it a whole backlog."""
+        self._min_backlog = max(BATCH_RECORDS, min(self.most_recent_results // 2, MIN_BACKLOG))
+
+    def drop_extra_backlog(self) -> None:
+        """From now on, let a fast service idle at times. After each kill, it repeats all that it hasn't committed."""
         self._max_extra_backlog = 0
 
     def plan(self, count: int, partitions: Sequence[int]) -> dict[int, int]:
@@ -124,7 +122,7 @@ class Inputs:
             self._last_result_s = now_s
 
             self._recent_results_s.extend([now_s] * len(found))
-            self._most_recent_results = max(self._most_recent_results, self._count_recent_results(now_s))
+            self.most_recent_results = max(self.most_recent_results, self._count_recent_results(now_s))
 
     def _note_vanished(self, result_counts: Counter[int], now_s: float) -> None:
         if self.newest_results:  # until this run has a result, the restart may be the cause
