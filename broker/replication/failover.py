@@ -327,7 +327,8 @@ class Failover:
 
         cant_seal: KafkaError | None = None
         if me not in closers(self._image, members, 0):
-            cant_seal = ReplicaNotAvailable("this node's disk is full, and no other member has closed its segment")
+            why = "this node's disk is full" if self._parts.disk.is_full() else "a node has left or returned meanwhile"
+            cant_seal = ReplicaNotAvailable(f"{why}, and no other member has closed its segment")
 
         try:
             await self._handler.complete(follower, question, end.node_id)
