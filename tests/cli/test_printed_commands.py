@@ -16,7 +16,8 @@ from walrusmq.cli import commands, main
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.output.terminal import show_document
 from walrusmq.cli.parsing.commands import command, tell
-from walrusmq.cli.serve.log_lines import AimedCommands
+from walrusmq.cli.serve.log_lines import AimedCommands, KeyValueFormatter
+from walrusmq.runtime import shell_commands
 from walrusmq.runtime.shell_commands import CLUSTER_COMMANDS
 from walrusmq.testing import Broker
 
@@ -92,6 +93,15 @@ def test_the_commands_in_a_log_get_the_nodes_address() -> None:
     record = logging.LogRecord("walrusmq", logging.WARNING, "", 0, "%d%% full: run %s", (9, "`walrusmq doctor`"), None)
     assert AimedCommands("kafka:9092").filter(record)
     assert record.getMessage() == "9% full: run `walrusmq doctor -b kafka:9092`"
+
+
+def test_a_log_line_has_no_command_that_its_escapes_would_change() -> None:
+    def logged(path: str) -> str:
+        message = shell_commands.command("dump", path)
+        return KeyValueFormatter().format(logging.LogRecord("walrusmq", logging.WARNING, "", 0, message, (), None))
+
+    assert "`walrusmq dump '/my data'`" in logged("/my data")
+    assert "touch" not in logged("/bob's;touch x")
 
 
 def test_a_document_is_escaped_only_on_a_terminal(

@@ -63,6 +63,7 @@ def test_decimal_commas_are_no_delimiter() -> None:
         (CSV, b"id,a\n1,2\n3\n4,5\n", "line 3 has 1 cells"),
         (CSV, b"Orders, May\nid,a,b\n1,2,3\n", "--header-line"),
         (CSV, b"1,tea\n2,milk\n", "looks like data"),
+        (CSV, b"id,a\n1,2\nTotal,2\n\n", "line 3 looks like a row of totals"),
         (CSV, b"id,a,a\n1,2,3\n", "'a' twice"),
         (CSV, b"id,a\n1,2\nid,a\n", "repeats the header"),
         (CSV, b'id,a\n1,"2\n3,4\n', "line 2 has a quote that is never closed"),
@@ -98,7 +99,7 @@ VALUES = st.recursive(LEAVES, lambda inner: st.lists(inner) | st.dictionaries(st
 def test_json_gives_its_values_wherever_the_chunks_end(values: list[object], indent: int | None, size: int) -> None:
     array = json.dumps(values, indent=indent)
     lines = "\n".join(json.dumps(value, indent=indent) for value in values)
-    for text, syntax in (array, JSON), (lines, JSON._replace(format="jsonl")):
+    for text, syntax in (array, JSON), (lines, JSON._replace(format="jsonl", is_chosen=True)):
         found = [sent.value for sent in parse(text.encode(), syntax, size)]
         assert list(map(json.loads, found)) == values
         assert b"\n" not in b"".join(found)

@@ -122,6 +122,16 @@ def aim_line(line: str, options: Sequence[Word]) -> str:
     return " | ".join(" ".join(words) for words in steps)
 
 
+def drop_fragile_commands(text: str) -> str:
+    """For text that will be escaped: drop the commands whose quoting would then change its meaning."""
+
+    def replace(found: re.Match[str]) -> str:
+        is_fragile = "'\"" in found[0] or '"$(' in found[0]
+        return "# a command that this log format cannot show safely" if is_fragile else found[0]
+
+    return _BETWEEN_BACKTICKS.sub(replace, text) if '"' in text else text
+
+
 def _quote_or_leave_open(option: Word) -> str:
     """A command that lacks the option could reach another cluster. With this in its place, it fails."""
     try:

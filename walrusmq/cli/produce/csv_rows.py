@@ -26,6 +26,7 @@ EXPORTS = {
 
 _NUMBER_OR_DATE = re.compile(r"[-+]?[0-9][0-9.,:/ TZ+-]*")
 _DECLARED_DELIMITER = re.compile(r'"?sep=(.)"?')
+_TOTAL = re.compile(r"(?:grand )?totals?:?|sum:?", re.IGNORECASE)
 _INTEGER = re.compile(r"[-+]?[0-9]{1,40}")
 
 Row = dict[str, str]
@@ -52,7 +53,8 @@ class CsvReader:
         self._title_line = 0
         self._has_spaces = False
         self._names: list[str] = []
-        self._has_rows = False
+        self._last_row: list[str] = []
+        self._last_row_line = 0
         csv.field_size_limit(MAX_ROW_CHARACTERS)
 
     def parse(self, number: int, content: bytes) -> Iterator[Row]:
@@ -81,10 +83,15 @@ class CsvReader:
 
         if self._begun:
             raise UnreadableText(f"line {self.line} has a quote that is never closed")
-        if self._title_line and not self._has_rows:
+        if self._title_line and not self._last_row:
             raise UnreadableText(f"line {self._title_line} looks like a title, and no rows follow: add --header-line")
         if self._header_line and not self._names:
             raise UnreadableText(f"there is no header in line {self._header_line}")
+
+        label = next(filter(None, map(str.strip, self._last_row)), "")
+        if self._header_line is None and _TOTAL.fullmatch(label):
+            advice = "remove it, or add --header-line to send every row below the header"
+            raise UnreadableText(f"line {self._last_row_line} looks like a row of totals: {advice}")
 
     def _read_sample(self) -> Iterator[Row]:
         sample = self._sample or []
@@ -107,13 +114,14 @@ class CsvReader:
         width = len(self._names)
         if len(cells) < width or any(map(str.strip, cells[width:])):
             advice = (
-                "check its quotes and delimiters" if self._has_rows else "if a title is above it, add --header-line"
+                "check its quotes and delimiters" if self._last_row else "if a title is above it, add --header-line"
             )
             raise UnreadableText(f"line {self.line} has {len(cells)} cells, but the header has {width}: {advice}")
         if cells[0].strip("\ufeff ") == self._names[0] and [cell.strip() for cell in cells[1:width]] == self._names[1:]:
             raise UnreadableText(f"line {self.line} repeats the header: remove it")
 
-        self._has_rows = True
+        self._last_row = cells
+        self._last_row_line = self.line
         yield dict(zip(self._names, cells, strict=False))
 
     def _cells(self, number: int, line: str) -> list[str] | None:

@@ -73,7 +73,7 @@ class RecordReader:
         self._values: JsonSplitter | None = None
         self._table: CsvReader | None = None
         if self._dump is None and syntax.format in ("json", "jsonl"):
-            self._values = JsonSplitter(opens_array=syntax.format == "json")
+            self._values = JsonSplitter(opens_array=syntax.format == "json" or not syntax.is_chosen)
         elif self._dump is None and syntax.format == "csv":
             from walrusmq.cli.produce import csv_rows
 

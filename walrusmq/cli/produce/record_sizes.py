@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 LIMIT = "max.message.bytes"
 SMALL_BYTES = 512
 """A record up to this size isn't measured. Files of such records need no request for the limit."""
+LARGE_BYTES = 32 << 10
+"""Below this size, only a record that is longer than all before it is measured. Limits are rarely so low."""
 
 
 class LargestRecord:
@@ -22,14 +24,16 @@ class LargestRecord:
         self._compression = compression
         self._place = ""
         self._batch_bytes = 0
+        self._longest_bytes = 0
 
     def measure(self, unit: str, number: int, sent: InputRecord) -> None:
         """Consider a record, such as line 7."""
         size_bytes = len(sent.key or b"") + len(sent.value or b"")
         for name, value in sent.headers:
             size_bytes += len(name) + len(value or b"")
-        if size_bytes <= max(SMALL_BYTES, self._batch_bytes):
+        if size_bytes <= max(SMALL_BYTES, self._batch_bytes, min(self._longest_bytes, LARGE_BYTES)):
             return
+        self._longest_bytes = max(self._longest_bytes, size_bytes)
 
         from walrusmq.protocol.records.batch import Record, encode_batch
         from walrusmq.protocol.records.compression import Codec

@@ -12,7 +12,7 @@ import click
 
 from walrusmq.cli.output.terminal import printable
 from walrusmq.cli.parsing.commands import colors_wanted
-from walrusmq.runtime.shell_commands import aim
+from walrusmq.runtime.shell_commands import aim, drop_fragile_commands
 from walrusmq.runtime.system import system
 
 #: The attributes of every record. Any other attribute came from ``extra=``, and is shown in the line.
@@ -109,4 +109,6 @@ def _quoted(text: str) -> str:
     """Put the text in quotes and escape it, unless it is one plain word."""
     if _PLAIN.fullmatch(text) and text.isprintable():
         return text
+
+    text = drop_fragile_commands(text)
     return '"' + printable(text.replace("\\", "\\\\").replace('"', '\\"')) + '"'
