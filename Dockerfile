@@ -26,7 +26,7 @@ RUN install -d -o 10001 -g 10001 /data && install -d -m 1777 -o 10001 -g 10001 \
 # What their start scripts and health checks call, at the paths of Apache's, Bitnami's, Confluent's and Redpanda's images.
 RUN python -c "from walrusmq.kafka_images.commands.kafka_start import install; install()"
 # The base image has no bytecode for the standard library. Compiling it would more than double the time of a start's imports.
-RUN PYTHONDONTWRITEBYTECODE= python -c "import walrusmq.broker.node, walrusmq.cli.serve.command"
+RUN PYTHONDONTWRITEBYTECODE= python -c "import walrusmq.broker.node, walrusmq.cli.serve.command, walrusmq.cli.kafka_tools.console_consumer"
 USER 10001:10001
 VOLUME /data
 EXPOSE 9092 9094

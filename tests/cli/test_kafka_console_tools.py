@@ -82,6 +82,7 @@ def test_kafka_topics_still_takes_our_own_flags_and_units(monkeypatch: pytest.Mo
         ("kafka-console-producer --topic a --compression-codec rar", "rar"),
         ("kafka-console-consumer --topic a --formatter io.Mine", "--formatter io.Mine isn't supported"),
         ("kafka-console-consumer --topic a --value-deserializer io.Mine", "io.Mine isn't supported"),
+        ("kafka-console-consumer --topic a --group ''", "a group's name"),
         ("kafka-console-consumer --topic a --isolation-level some", "some"),
         ("kafka-console-consumer --topic a --consumer.config /missing", "can't read /missing"),
         ("kafka-consumer-groups --delete --group g --dry-run", "--dry-run can't be used with --delete"),
@@ -107,6 +108,13 @@ def test_what_kafka_would_ignore_is_named(broker: Broker, capsys: pytest.Capture
 
     errors = capsys.readouterr().err
     assert all(name in errors for name in ("'true' belongs to no flag", "no effect: --execute", "here: retries"))
+
+
+def test_a_refusal_keeps_kafkas_exit_code_and_names_kafkas_exception(capsys: pytest.CaptureFixture[str]) -> None:
+    with Broker(acls=[]) as broker:
+        for line in ("producer --topic a", "consumer --topic a --partition 0"):
+            assert run(f"kafka-console-{line}", broker.bootstrap_servers, "line\n") == (0, "")
+            assert "TopicAuthorizationException" in capsys.readouterr().err
 
 
 def test_a_few_lines_without_keys_stay_in_one_partition_and_many_are_spread(broker: Broker) -> None:
@@ -186,6 +194,7 @@ def test_all_tools_work_with_tls_and_a_login_at_apache_kafka(tmp_path: Path) -> 
     address = free_address()
     server = f"""
 listeners=PLAINTEXT://{{address}},CONTROLLER://{{controller}},SASL_SSL://{address}
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL
 sasl.enabled.mechanisms=PLAIN
 listener.name.sasl_ssl.plain.sasl.jaas.config={PLAIN} user_ada="secret";
 ssl.keystore.type=PEM

@@ -12,7 +12,14 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.cli.consume.record_output import Printer, is_terminal
 from walrusmq.cli.kafka_tools.clients import CONNECT_AGAIN_S, Properties, find_servers, wait_for_broker
 from walrusmq.cli.kafka_tools.flags import MAX_LONG, Flags, Refused, parse_number, tool, warn
-from walrusmq.cli.kafka_tools.java import ToolError, compile_regex, explain, parse_duration_ms, print_line
+from walrusmq.cli.kafka_tools.java import (
+    ERRORS_PACKAGE,
+    ToolError,
+    compile_regex,
+    explain,
+    parse_duration_ms,
+    print_line,
+)
 from walrusmq.cli.kafka_tools.record_formats import RecordFormatter
 from walrusmq.cli.output.terminal import drop_output
 from walrusmq.cli.parsing.commands import tell
@@ -57,6 +64,8 @@ ASSIGNORS = {
 }
 COMMIT_INTERVAL_MS = 5000
 SESSION_TIMEOUT_MS = 45_000
+MAX_NAME_BYTES = 32_767
+"""The longest string that a request can hold."""
 MAX_POLL_RECORDS = 500
 POLL_S = 0.25
 """How often a waiting consumer checks whether it should commit, or has lost the reader of its output."""
@@ -84,7 +93,7 @@ async def kafka_console_consumer(flags: Flags) -> None:
     except ClientError as error:
         warn(explain(error))
     except TimeoutError:
-        warn("no record has arrived within --timeout-ms")
+        warn(f"no record has arrived within --timeout-ms [{ERRORS_PACKAGE}.TimeoutException]")
     except BrokenPipeError:
         drop_output()
     finally:
@@ -216,6 +225,8 @@ def _read_group(flags: Flags, properties: Properties) -> tuple[str | None, bool]
     names = {flags.text("--group"), properties.take("group.id")} - {None}
     if len(names) > 1:
         raise Refused("--group and the property group.id name different groups")
+    if any(not name or not name.isprintable() or len(name.encode()) > MAX_NAME_BYTES for name in names):
+        raise Refused(f"a group's name must be printable text of 1 to {MAX_NAME_BYTES} bytes")
     if names and "--partition" in flags:
         raise Refused("--partition can't be used with a group")
 

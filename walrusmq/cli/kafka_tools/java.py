@@ -21,6 +21,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 
 Key = TypeVar("Key", str, TopicPartition)
 
+ERRORS_PACKAGE = "org.apache.kafka.common.errors"
 _MASK = 0xFFFF_FFFF
 #: The errors whose exception isn't named after the code, or for which brokers send no message.
 EXCEPTIONS = {
@@ -37,6 +38,7 @@ EXCEPTIONS = {
         "The request attempted to perform an operation on an invalid topic.",
     ),
     ErrorCode.NON_EMPTY_GROUP: ("GroupNotEmpty", "The group is not empty."),
+    ErrorCode.TOPIC_ALREADY_EXISTS: ("TopicExists", "Topic with this name already exists."),
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: ("TopicAuthorization", "Topic authorization failed."),
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: (
         "UnknownTopicOrPartition",
@@ -63,19 +65,25 @@ def format_message(error: ClientError | ToolError) -> str:
         return error.message
     if isinstance(error, BrokerError) and error.code in EXCEPTIONS:
         return EXCEPTIONS[error.code][1]
-    return explain(error)
+    return explained(error) if isinstance(error, ClientError) else str(error)
 
 
 def format_exception(error: ClientError | ToolError) -> str:
     """The class and the message of the exception that Kafka's client would raise."""
     if not isinstance(error, BrokerError):
         return format_message(error)
-    name = EXCEPTIONS[error.code][0] if error.code in EXCEPTIONS else error.code.name.title().replace("_", "")
-    return f"org.apache.kafka.common.errors.{name}Exception: {format_message(error)}"
+    return f"{_name_class(error.code)}: {format_message(error)}"
+
+
+def _name_class(code: ErrorCode) -> str:
+    name = EXCEPTIONS[code][0] if code in EXCEPTIONS else code.name.title().replace("_", "")
+    return f"{ERRORS_PACKAGE}.{name}Exception"
 
 
 def explain(error: ClientError | ToolError) -> str:
-    """Our own words for an error, for standard error."""
+    """Our own words for an error, for standard error. They name Kafka's exception too, since scripts look for it."""
+    if isinstance(error, BrokerError) and error.code in EXCEPTIONS:
+        return f"{explained(error)} [{_name_class(error.code)}]"
     return explained(error) if isinstance(error, ClientError) else str(error)
 
 
