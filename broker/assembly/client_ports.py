@@ -114,7 +114,7 @@ class ClientPorts:
                 # Drop the fast path, which skips ACLs and quotas. Keep it until the client has logged in, because after
                 # SaslHandshake v0 the fast path is what reads the SASL messages.
                 if connection.login is None or connection.login.has_logged_in:
-                    connection.repeated = None
+                    connection.fast_path = None
                 if has_new_quotas:
                     connection.unmute()
 

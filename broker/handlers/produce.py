@@ -216,10 +216,10 @@ def produce_fast_path_of(
         kinds[kind] = None
         return None
 
-    repeated = kinds[kind]
-    if not isinstance(repeated, ProduceFastPath):
-        repeated = kinds[kind] = ProduceFastPath(request, context, route)
-    return repeated if repeated.remember(frame, data.records) else None
+    fast_path = kinds[kind]
+    if not isinstance(fast_path, ProduceFastPath):
+        fast_path = kinds[kind] = ProduceFastPath(request, context, route)
+    return fast_path if fast_path.remember(frame, data.records) else None
 
 
 class PendingProduce:

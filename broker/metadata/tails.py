@@ -25,7 +25,7 @@ from walrusmq.segments.log.transactions import Aborts, Transactions
 from walrusmq.segments.segment import Abort, OpenTransaction, SealedSegment, place_of
 
 MAX_TAILS = 32
-"""The limit for one segment. `begin_of_next` keeps a segment of 16 MB below 20."""
+"""The limit for one segment. `count_tails_to_keep` keeps a segment of 16 MB below 20."""
 
 
 class Tail(NamedTuple):
@@ -152,7 +152,7 @@ def with_aborts_of(tails: Sequence[Tail], segment: SealedSegment, size_bytes: in
     return replace(segment, crossing_aborts=tuple(sorted(aborts, key=attrgetter("marker_offset", "producer_id"))))
 
 
-def begin_of_next(tails: Sequence[Tail], end_position: int) -> int:
+def count_tails_to_keep(tails: Sequence[Tail], end_position: int) -> int:
     """How many of a segment's tails stay when the bytes up to ``end_position`` are uploaded. It replaces the others.
 
     The new tail takes in each tail that isn't of a higher power of two in size, like the carry of a binary counter. So

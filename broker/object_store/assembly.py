@@ -62,7 +62,7 @@ FAILING_CHECK_S = 1.0
 DOWN_AFTER_S = 5.0
 """Compaction stops waiting for the store once all uploads have failed for this long."""
 STAND_IN_S = 60.0
-"""If other nodes have uploaded since then, they get this long for their next upload."""
+"""How long to wait for another node's next upload before the store counts as down."""
 RETENTION_CHECK_S = 30.0
 """How often local retention is checked, unless ``log.retention.check.interval.ms`` is shorter."""
 SHORTEST_CHECK_S = 0.05
@@ -72,7 +72,7 @@ LAST_SNAPSHOT_S = 2.0
 STORE_CONFIGS = "remote."
 """Every config that decides whether a topic is stored has this in its name."""
 CACHE_FOLDER = "cache"
-WHAT = "be used"  # in reports, this follows "the object store can't"
+OPERATION = "be used"  # in reports, this follows "the object store can't"
 
 
 class ObjectStore:
@@ -96,7 +96,7 @@ class ObjectStore:
         self.bucket = bucket
 
         self.health = health = Health(parts.clock, parts.metrics)
-        self.claim = claim = Claim(parts, bucket, health, self._fill_again)
+        self.claim = claim = Claim(parts, bucket, health, self._reupload_missing)
         self._downloads = downloads = Downloads(
             bucket, partial(open_bucket, settings=settings), parts.metrics, lambda key: self._repairs.suspect(key)
         )
@@ -157,7 +157,7 @@ class ObjectStore:
 
     def _is_down(self) -> bool:
         """Whether this node has failed to use the store for a while, and no other node has uploaded in its place."""
-        failing_s = max(self.health.failing_for_s(WHAT), self.health.failing_for_s(uploads.WHAT))
+        failing_s = max(self.health.failing_for_s(OPERATION), self.health.failing_for_s(uploads.OPERATION))
         quiet_s = self._parts.clock.monotonic() - self._last_upload_s
         return failing_s >= DOWN_AFTER_S and quiet_s >= min(failing_s - DOWN_AFTER_S, STAND_IN_S)
 
@@ -248,7 +248,7 @@ class ObjectStore:
             case _ if change.affects_everything or isinstance(command, CompactSegment):
                 self._rewrites.forget()
 
-    def _fill_again(self) -> None:
+    def _reupload_missing(self) -> None:
         self._rewrites.end_deferrals()
         self._tasks.run(self.sweeper.sweep_here(), "looking for missing objects")
         self.snapshots.store_soon()
@@ -258,10 +258,10 @@ class ObjectStore:
             try:
                 await self.claim.watch()
             except StoreError as error:
-                self.health.failed(WHAT, error)
+                self.health.failed(OPERATION, error)
                 await asyncio.sleep(FAILING_CHECK_S)
             else:
-                self.health.worked(WHAT)
+                self.health.worked(OPERATION)
                 await asyncio.sleep(CHECK_S)
 
 

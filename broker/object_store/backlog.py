@@ -54,7 +54,7 @@ CHECKS_PER_TAIL = 4
 SHORTEST_CHECK_MS = 20
 SEALS_AT_ONCE = 50
 POLL_S = 0.02
-WHAT = "keep up"  # in reports, this follows "the object store can't"
+OPERATION = "keep up"  # in reports, this follows "the object store can't"
 
 
 class Backlog:
@@ -150,9 +150,9 @@ class Backlog:
         if self.is_late and key is not None and (topic := self._image.topics.get(key[0])):
             age = in_words(int(self.age_s * 1000))
             why = f"a restore would lose records that are {age} old"
-            self._health.failed(WHAT, StoreError(why), where=f"{topic.name}-{key[1]}")
+            self._health.failed(OPERATION, StoreError(why), where=f"{topic.name}-{key[1]}")
         else:
-            self._health.worked(WHAT)
+            self._health.worked(OPERATION)
 
     async def _check_open(self) -> dict[PartitionKey, float]:
         """Returns the time of each open segment's oldest record that a restore would lose."""

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.store")
 
 MAX_CONCURRENT_DROPS = 4
-WHAT = "replace local copies"  # in reports, this follows "the object store can't"
+OPERATION = "replace local copies"  # in reports, this follows "the object store can't"
 
 Due = tuple[SegmentName, str]
 """A segment to drop, and the key that its object had when the drop was queued."""
@@ -173,9 +173,9 @@ class LocalRetention:
                     return
                 if await self._settle_producers(partition) and not partition.is_gone:
                     await self._changes.record(current, self._staying(partition, segment))
-            self._health.worked(WHAT)
+            self._health.worked(OPERATION)
         except StoreError as error:
-            self._health.failed(WHAT, error)
+            self._health.failed(OPERATION, error)
         except (KafkaError, OSError) as error:
             logger.info("%s: segment %d keeps its replicas until the next check: %s", partition, segment.id, error)
 

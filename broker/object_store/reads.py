@@ -44,7 +44,7 @@ MAX_AWAITED = 32
 MAX_COPIED_BYTES = 4 << 20
 """How much is copied from blocks in memory in one iteration of the event loop. That takes about 6 ms."""
 ROOM_POLL_S = 0.02
-WHAT = "be read"  # in reports, this follows "the object store can't"
+OPERATION = "be read"  # in reports, this follows "the object store can't"
 CACHING = "be cached on this node's disk"
 
 Place = tuple[str, int]
@@ -137,7 +137,7 @@ class StoredReads:
                     if found is not None:
                         return found
         except StoreError as error:
-            self._health.failed(WHAT, error)
+            self._health.failed(OPERATION, error)
             raise
         return None
 
@@ -221,9 +221,9 @@ class StoredReads:
             if (number := table.block_at(offset)) < len(table.blocks):
                 await self._await_block(segment, table, number)
         except StoreError as error:
-            self._health.failed(WHAT, error)
+            self._health.failed(OPERATION, error)
             raise
-        self._health.worked(WHAT)
+        self._health.worked(OPERATION)
 
     async def _await_block(self, segment: SealedSegment, table: Table, number: int) -> CachedBlock:
         """Return a block from the cache, after downloading it if necessary. Raises StoreError."""
@@ -297,13 +297,13 @@ class StoredReads:
         try:
             self._prefetch(segment, await self._downloads.table(segment), 0, left, ahead)
         except StoreError as error:
-            self._health.failed(WHAT, error)
+            self._health.failed(OPERATION, error)
 
     async def _download_ahead(self, segment: SealedSegment, block: Block, number: int) -> None:
         try:
             await self._work.outcome((segment.stored_key, number), partial(self._download, segment, block, number))
         except StoreError as error:
-            self._health.failed(WHAT, error)
+            self._health.failed(OPERATION, error)
 
 
 def _place_of(segment: SealedSegment, block: Block) -> LogPlace:

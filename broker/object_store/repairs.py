@@ -55,7 +55,7 @@ MIN_READ_BYTES = 1 << 20
 """Each scrubbed object adds this many bytes to the rate limit's count, because stores charge for each request."""
 SPREAD = 2_654_435_761
 """A large prime, so that scrubbing begins at a different object after each restart."""
-WHAT = "be repaired"  # in reports, this follows "the object store can't"
+OPERATION = "be repaired"  # in reports, this follows "the object store can't"
 
 
 class Repairs:
@@ -104,9 +104,9 @@ class Repairs:
         except (KafkaError, OSError) as error:
             self._queue.retry(key)
             if await self._object_at(key) is not None:
-                self._health.failed(WHAT, StoreError(f"{key}: {error}"))
+                self._health.failed(OPERATION, StoreError(f"{key}: {error}"))
         else:
-            self._health.worked(WHAT)
+            self._health.worked(OPERATION)
 
     async def _segment_at(self, key: str) -> LocalSegment | None:
         return await self._parts.slicer.run(segment_at(self._image, key))

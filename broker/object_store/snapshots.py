@@ -77,7 +77,7 @@ MAX_REPORTED = 100
 """How many stale partitions are named in metrics and reports."""
 STALE = "keep all partitions up to date"  # in reports, this follows "the object store can't"
 EXPIRY = "delete old snapshots"  # in reports, this follows "the object store can't"
-WHAT = "keep a recent snapshot of the metadata"  # in reports, this follows "the object store can't"
+OPERATION = "keep a recent snapshot of the metadata"  # in reports, this follows "the object store can't"
 
 
 @dataclass(slots=True)
@@ -195,14 +195,14 @@ class Snapshots:
             self._due_ms = self._parts.clock.now_ms() + min(RETRY_MS, self._interval_ms)
             if self.is_late:
                 age = in_words(now_ms - self._newest_ms)
-                self._health.failed(WHAT, StoreError(f"there has been none for {age}: {error}"))
+                self._health.failed(OPERATION, StoreError(f"there has been none for {age}: {error}"))
             else:
                 logger.info("the snapshot of the metadata is put off: %s", error)
         else:
             self._due_ms = newest.taken_ms + self._interval_ms
             if newest.log_index < self._wanted_index:
                 self.store_soon()
-            self._health.worked(WHAT)
+            self._health.worked(OPERATION)
 
     def _resign(self) -> None:
         self._newest_ms = None
@@ -211,7 +211,7 @@ class Snapshots:
         self._unsealed = {}
         self._described = None
         self._stale = ()
-        self._health.worked(WHAT)
+        self._health.worked(OPERATION)
         self._health.worked(STALE)
 
     def _watch_stale(self) -> None:

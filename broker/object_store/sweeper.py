@@ -36,7 +36,7 @@ DELETED_AT_ONCE = 20_000
 """How many keys are compared with the metadata and the snapshots together."""
 KINDS = SEGMENTS, TAILS
 """Each kind of object is swept by itself, so that a slow listing of one doesn't hold up the other."""
-WHAT = "be swept"  # in reports, this follows "the object store can't"
+OPERATION = "be swept"  # in reports, this follows "the object store can't"
 
 
 class Sweeper:
@@ -87,13 +87,13 @@ class Sweeper:
                 await self._sweep(await self._claim.folder(), kind)
             except StoreError as error:
                 self._failing.add(kind)
-                self._health.failed(WHAT, error, self.interval_s())
+                self._health.failed(OPERATION, error, self.interval_s())
             except KafkaError as error:
                 logger.info("the object store is swept later: %s", error)
             else:
                 self._failing.discard(kind)
                 if not self._failing:
-                    self._health.worked(WHAT)
+                    self._health.worked(OPERATION)
 
     async def _sweep(self, folder: str, kind: str) -> None:
         slicer = self._parts.slicer

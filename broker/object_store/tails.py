@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import MAX_BATCHED, NewTail, RecordTails
 from walrusmq.broker.metadata.store_claim import is_in_folder, tail_key
-from walrusmq.broker.metadata.tails import Tail, begin_of_next, command_tail, of_segment
+from walrusmq.broker.metadata.tails import Tail, command_tail, count_tails_to_keep, of_segment
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.objects import LogBlocks
 from walrusmq.broker.object_store.turns import random_name
@@ -51,7 +51,7 @@ LINGER_S = 1.0
 """How long an uploaded tail waits for those that are under way, so that they share a command."""
 MAX_LISTED = 20_000
 """How many transactions and aborts one command lists. An entry of the metadata log may have 1 MB."""
-WHAT = "take the newest records"  # in reports, this follows "the object store can't"
+OPERATION = "take the newest records"  # in reports, this follows "the object store can't"
 
 
 def usable_tails(image: ClusterImage, partition: Partition) -> list[Tail]:
@@ -131,7 +131,7 @@ class Tails:
 
         self._due.add(partition)
         tails = usable_tails(self._image, partition)
-        staying = tails[: begin_of_next(tails, partition.high_position)]
+        staying = tails[: count_tails_to_keep(tails, partition.high_position)]
         size_bytes = partition.high_position - (staying[-1].end_position if staying else 0)
         queue = self._large if size_bytes > LARGE_BYTES else self._small
         queue.add(partition)
@@ -157,7 +157,7 @@ class Tails:
                 for command in _commands([tail for _, tail in uploaded]):
                     await self._parts.proposer.propose(command)
                 if not self._has_failed:
-                    self._health.worked(WHAT)
+                    self._health.worked(OPERATION)
 
             for partition, _tail in uploaded:
                 del self._uploaded[partition]
@@ -170,7 +170,7 @@ class Tails:
             yield
         except StoreError as error:
             self._has_failed = True
-            self._health.failed(WHAT, error)
+            self._health.failed(OPERATION, error)
         except KafkaError as error:
             logger.info("tails are stored later: %s", error)
 
@@ -200,7 +200,7 @@ class Tails:
         if tails and tails[-1].end_position >= place.size_bytes:
             return None
 
-        staying = tails[: begin_of_next(tails, place.size_bytes)]
+        staying = tails[: count_tails_to_keep(tails, place.size_bytes)]
         tail = await self._thread.run(partial(describe_tail, self._files, log, place, staying[-1] if staying else None))
         index = self._image.applied_index
         name = (partition.topic_id, partition.index, tail.segment_id)

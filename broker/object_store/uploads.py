@@ -63,7 +63,7 @@ RECORD_AGAIN_S = 5.0
 """How often a node with a full disk tries to record the uploads for which the metadata log had no room."""
 NEW = 0
 FAILED = 1
-WHAT = "take segments"  # in reports, this follows "the object store can't"
+OPERATION = "take segments"  # in reports, this follows "the object store can't"
 
 
 class Uploads:
@@ -144,7 +144,7 @@ class Uploads:
             await self._claim.check()
         except StoreError as error:
             # Restart the waits. Otherwise every holder would upload everything once the store is back.
-            self._health.failed(WHAT, error)
+            self._health.failed(OPERATION, error)
             async for name in slicer.each(overdue):
                 upload_takeover.wait_again(name, clock.monotonic())
         else:
@@ -215,14 +215,14 @@ class Uploads:
             self._unrecorded[name] = current, key
         except (KafkaError, OSError, CorruptLog) as error:
             if isinstance(error, StoreError):
-                self._health.failed(WHAT, error)
+                self._health.failed(OPERATION, error)
                 self.upload_takeover.taken.clear()  # this node can't upload either, so it stops standing in
             elif not isinstance(error, KafkaError) and find_sealed(self._image, name) == current:
                 await self._report_corruption(current, error)
             self._queue_of(current).retry(name, FAILED)
         else:
             self.upload_takeover.taken.discard(name)
-            self._health.worked(WHAT)
+            self._health.worked(OPERATION)
 
     def _share_of(self, current: LocalSegment) -> Share:
         """How much of a full disk's reserve the segment's upload may use."""
@@ -239,7 +239,7 @@ class Uploads:
             error = unreadable
 
         what = f"segment {current.segment.id} of {current.topic}-{current.index}"
-        self._health.failed(WHAT, StoreError(f"this node's copy of {what} can't be read: {error}"))
+        self._health.failed(OPERATION, StoreError(f"this node's copy of {what} can't be read: {error}"))
 
     async def _upload(self, current: LocalSegment) -> str:
         """Returns the key of a verified object. Raises StoreError, OSError, CorruptLog."""

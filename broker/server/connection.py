@@ -123,6 +123,7 @@ class Connection(ClientSocket):
         "client_id_bytes",
         "context",
         "dispatcher",
+        "fast_path",
         "last_request_at",
         "last_waited_at",
         "login",
@@ -131,7 +132,6 @@ class Connection(ClientSocket):
         "min_frame_bytes",
         "opened_at",
         "outgoing",
-        "repeated",
         "when_lost",
     )
 
@@ -155,7 +155,7 @@ class Connection(ClientSocket):
         self.client_id_bytes = b""
         #: The fast path, which gets each request before it is decoded. It skips the checks of ACLs and quotas, so it
         #: must be dropped when those or the principal change.
-        self.repeated: FastPath | None = None
+        self.fast_path: FastPath | None = None
 
         #: When the last whole request came, or the connection was made, in monotonic seconds.
         self.last_request_at = 0.0
@@ -227,7 +227,7 @@ class Connection(ClientSocket):
         """Serve all further requests as this principal, without the limits that apply before a login."""
         self.principal = principal
         self.context = None
-        self.repeated = None
+        self.fast_path = None
         self.min_frame_bytes = MIN_FRAME_BYTES
         self.max_frame_bytes = self._listener.max_frame_bytes
         if self.login is not None:
@@ -247,7 +247,7 @@ class Connection(ClientSocket):
             self.when_lost()
         if self._on_closed is not None:
             self._on_closed()
-        self.context = self.repeated = self._on_closed = self._on_next_request = None  # break reference cycles
+        self.context = self.fast_path = self._on_closed = self._on_next_request = None  # break reference cycles
 
     def when_closed(self, callback: Callable[[], None]) -> None:
         """Call back when the connection is gone, or now if it is. This replaces an earlier callback."""
@@ -423,7 +423,7 @@ class Connection(ClientSocket):
             return
 
         if len(frame) > LARGEST_POOLED_BYTES:
-            self.repeated = None  # skip the fast path: the handler serves a large batch in slices
+            self.fast_path = None  # skip the fast path: the handler serves a large batch in slices
         have = self._frame_have
         self._frame = None
         self._frame_have = self._frame_need = 0

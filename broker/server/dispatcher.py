@@ -107,20 +107,20 @@ class Dispatcher:
         connection.last_request_at = self._monotonic()
         connection.activity.requests += 1
 
-        repeated = connection.repeated
-        if repeated is not None:
+        fast_path = connection.fast_path
+        if fast_path is not None:
             try:
-                outcome = repeated.outcome(view, start, end)
+                outcome = fast_path.outcome(view, start, end)
             except Exception:
-                self._failed(connection, repeated.route, None)
+                self._failed(connection, fast_path.route, None)
                 return
 
             if outcome is not None:
-                self._request_counts[repeated.route.api_key] += 1
+                self._request_counts[fast_path.route.api_key] += 1
                 if type(outcome) is bytes:  # nearly every Produce request, so it is worth saving a call
                     connection.outgoing.add([outcome])
                 elif outcome is not NO_RESPONSE:
-                    self._respond(connection, None, repeated.route, repeated.correlation_id, end - start, outcome)
+                    self._respond(connection, None, fast_path.route, fast_path.correlation_id, end - start, outcome)
                 return
 
         self._serve(connection, view[start:end])
@@ -164,7 +164,7 @@ class Dispatcher:
         try:
             outcome = route.function(request, context)
             if route.new_fast_path is not None:
-                connection.repeated = route.new_fast_path(request, frame, context, route)
+                connection.fast_path = route.new_fast_path(request, frame, context, route)
         except Exception:
             self._failed(connection, route, None)
             return

@@ -63,7 +63,7 @@ class Client(Protocol):
     min_frame_bytes: int
     max_frame_bytes: int
     context: RequestContext | None
-    repeated: FastPath | None
+    fast_path: FastPath | None
     is_closing: bool
 
     def admit(self, principal: str) -> None: ...
@@ -242,7 +242,7 @@ class Login:
         connection = self._connection
         if self.has_logged_in:
             self.is_valid = False
-            connection.context = connection.repeated = None
+            connection.context = connection.fast_path = None
         elif self._is_delayed_by_node():
             self._has_advanced = False
             self._set_timer(self._logins.rules.timeout_ms)

@@ -150,11 +150,11 @@ class Partition(ReadablePartition):
         "recovery",
         "sealed",
         "share_groups",
-        "stamps",
         "state",
         "takes_directly",
         "thresholds",
         "unloaded",
+        "uses_log_append_time",
     )
 
     def __init__(
@@ -258,7 +258,7 @@ class Partition(ReadablePartition):
         # `validate` reads these for each batch. Fields are faster than this property.
         self.max_message_bytes = config.max_message_bytes
         self.is_reserved = config.is_reserved
-        self.stamps = config.timestamp_type is TimestampType.LOG_APPEND_TIME
+        self.uses_log_append_time = config.timestamp_type is TimestampType.LOG_APPEND_TIME
         self.before_max_ms = config.timestamp_before_max_ms
         self.after_max_ms = config.timestamp_after_max_ms
 

@@ -108,7 +108,7 @@ def validate(
     )
 
     append_time_ms = -1
-    if partition.stamps:
+    if partition.uses_log_append_time:
         set_log_append_time(batch, now_ms)
         append_time_ms = max_timestamp = now_ms
     elif (
@@ -194,10 +194,10 @@ def _validate_marker(partition: Destination, batch: memoryview, now_ms: int) -> 
         end_offset = min(partition.producers.marker_end_offset(marker.producer_id), partition.log.end_offset)
         return Appended(-1, end_offset, -1, acknowledged=False)
 
-    if partition.stamps:
+    if partition.uses_log_append_time:
         set_log_append_time(batch, now_ms)
     pack_place(batch, 0, partition.log.end_offset, header.batch_length, partition.leader_epoch)
-    timestamp = now_ms if partition.stamps else header.max_timestamp
+    timestamp = now_ms if partition.uses_log_append_time else header.max_timestamp
     return len(batch), 1, timestamp, -1, marker.producer_id, marker.epoch, -1
 
 

@@ -1,4 +1,4 @@
-"""The admin client's calls for ACLs and quotas. Each public function becomes a method of `Admin`."""
+"""The requests about ACLs and quotas. `Admin` documents them."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from walrusmq.client.errors import check
+from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.acls import Acl as Acl
 from walrusmq.protocol.acls import AclFilter as AclFilter
 from walrusmq.protocol.messages import alter_client_quotas
@@ -36,15 +37,15 @@ class Quota(NamedTuple):
     limits: dict[str, float]
 
 
-async def list_acls(self: Any, matching: AclFilter = ALL_RULES) -> list[Acl]:
-    """Return the sorted access rules that match a filter, or all rules."""
-    response = await _ask(self, "listing ACLs", DescribeAclsRequest(**_filter_fields(matching)))
+async def list_acls(cluster: Cluster, matching: AclFilter = ALL_RULES) -> list[Acl]:
+    """See `Admin.list_acls`."""
+    response = await _ask(cluster, "listing ACLs", DescribeAclsRequest(**_filter_fields(matching)))
     check(response.error_code, "listing ACLs", response.error_message)
     return sorted(_rule(resource, rule) for resource in response.resources for rule in resource.acls)
 
 
-async def create_acls(self: Any, rules: Iterable[Acl]) -> None:
-    """Add access rules. If one is refused, the others are added all the same."""
+async def create_acls(cluster: Cluster, rules: Iterable[Acl]) -> None:
+    """See `Admin.create_acls`."""
     creations = [
         AclCreation(
             resource_type=rule.resource_type,
@@ -57,23 +58,23 @@ async def create_acls(self: Any, rules: Iterable[Acl]) -> None:
         )
         for rule in rules
     ]
-    for result in (await _ask(self, "adding ACLs", CreateAclsRequest(creations=creations))).results:
+    for result in (await _ask(cluster, "adding ACLs", CreateAclsRequest(creations=creations))).results:
         check(result.error_code, "adding ACLs", result.error_message)
 
 
-async def delete_acls(self: Any, rules: Iterable[Acl | AclFilter]) -> list[Acl]:
-    """Remove the given rules, and all rules that the given filters match. Returns the removed rules."""
+async def delete_acls(cluster: Cluster, rules: Iterable[Acl | AclFilter]) -> list[Acl]:
+    """See `Admin.delete_acls`."""
     request = DeleteAclsRequest(filters=[DeleteAclsFilter(**_filter_fields(AclFilter(*rule))) for rule in rules])
-    results = (await _ask(self, "removing ACLs", request)).filter_results
+    results = (await _ask(cluster, "removing ACLs", request)).filter_results
     removed = [match for result in results for match in result.matching_acls]
     for result in (*results, *removed):
         check(result.error_code, "removing ACLs", result.error_message)
     return sorted({_rule(matching, matching) for matching in removed})
 
 
-async def list_quotas(self: Any) -> list[Quota]:
-    """The quotas of all users and client ids."""
-    response = await _ask(self, "listing quotas", DescribeClientQuotasRequest())
+async def list_quotas(cluster: Cluster) -> list[Quota]:
+    """See `Admin.list_quotas`."""
+    response = await _ask(cluster, "listing quotas", DescribeClientQuotasRequest())
     check(response.error_code, "listing quotas", response.error_message)
 
     quotas = []
@@ -86,16 +87,9 @@ async def list_quotas(self: Any) -> list[Quota]:
 
 
 async def alter_quotas(
-    self: Any, limits: Mapping[str, float | None], *, user: str | None = None, client_id: str | None = None
+    cluster: Cluster, limits: Mapping[str, float | None], *, user: str | None = None, client_id: str | None = None
 ) -> None:
-    """Set limits for a user, a client id or both. None removes a limit. Either name may be ``"<default>"``.
-
-    >>> async with Admin("localhost:9092") as admin:
-    ...     await admin.alter_quotas({"producer_byte_rate": 1_000_000}, client_id="importer")
-    ...     print(await admin.list_quotas())
-    ...     await admin.alter_quotas({"producer_byte_rate": None}, client_id="importer")
-    [Quota(user=None, client_id='importer', limits={'producer_byte_rate': 1000000.0})]
-    """
+    """See `Admin.alter_quotas`."""
     entity = [
         EntityData(entity_type=kind, entity_name=None if name == DEFAULT else name)
         for kind, name in (("user", user), ("client-id", client_id))
@@ -106,14 +100,14 @@ async def alter_quotas(
         for key, value in limits.items()
     ]
     entry = alter_client_quotas.EntryData(entity=entity, ops=changes)
-    response = await _ask(self, "changing quotas", alter_client_quotas.AlterClientQuotasRequest(entries=[entry]))
+    response = await _ask(cluster, "changing quotas", alter_client_quotas.AlterClientQuotasRequest(entries=[entry]))
     for result in response.entries:
         check(result.error_code, "changing quotas", result.error_message)
 
 
-async def _ask(admin: Any, what: str, request: Any) -> Any:
+async def _ask(cluster: Cluster, what: str, request: Any) -> Any:
     """Ask any node, and another one if the connection is lost. All these requests can be repeated."""
-    return await admin._cluster.retry(what, lambda: admin._cluster.ask(request))
+    return await cluster.retry(what, lambda: cluster.ask(request))
 
 
 def _filter_fields(wanted: AclFilter) -> dict[str, Any]:

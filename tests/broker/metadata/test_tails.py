@@ -23,7 +23,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.store_claim import ClaimStore, segment_key, tail_key
-from walrusmq.broker.metadata.tails import Tail, begin_of_next, command_tail, held_from
+from walrusmq.broker.metadata.tails import Tail, command_tail, count_tails_to_keep, held_from
 from walrusmq.segments.segment import Abort, OpenTransaction
 
 FOLDER = "cluster-0123456789ab"
@@ -116,7 +116,7 @@ def test_a_segment_has_few_tails_and_a_byte_is_uploaded_few_times(counts):
     tails, end, uploaded = [], 0, 0
     for count in counts:
         end += count
-        del tails[begin_of_next(tails, end * 10) :]
+        del tails[count_tails_to_keep(tails, end * 10) :]
         tails.append(tail(tails[-1].end_offset if tails else 0, end))
         uploaded += tails[-1].end_offset - tails[-1].first_offset
         assert len(tails) <= log2(end / min(counts)) + 2

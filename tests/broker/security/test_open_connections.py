@@ -66,7 +66,7 @@ async def test_a_removed_right_ends_the_produce_fast_path(world: World) -> None:
     await cluster.grant(may("write", topic="t"))
     assert [errors(await wire.ask(request, 9)) for _ in range(4)] == [[]] * 4
     is_direct = wire.writer.get_extra_info("peername") == node.listen_address  # the gateway has no fast path
-    assert not is_direct or any(connection.repeated for connection in node.listener.connections)
+    assert not is_direct or any(connection.fast_path for connection in node.listener.connections)
     for name in ("doomed", "missing"):
         assert errors(await wire.ask(produce(name, batch_of(b"v")), 9)) == [TOPIC]
         assert [errors(await wire.ask(request, 9)) for _ in range(2)] == [[]] * 2

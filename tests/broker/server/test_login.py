@@ -243,7 +243,7 @@ async def test_a_session_expires_even_on_the_fast_path_and_can_be_renewed_by_the
                 for _ in range(2):
                     await wire.ask(produce("t", batch_of(b"x")), 9)
                 (connection,) = node.listener.connections
-                assert connection.repeated is not None
+                assert connection.fast_path is not None
                 connection.login._set_timer(1)
                 await until(lambda: not connection.login.is_valid)  # noqa: B023
                 if renewal:

@@ -1,4 +1,4 @@
-"""The admin client's calls for seeing who does what. The public functions are methods of `Admin`."""
+"""The admin client's requests for seeing who does what: a group's rebalances, and the nodes' clients."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Any
 
 from walrusmq.client.admin.descriptions import ClientDescription, Rebalance, Writing
 from walrusmq.client.errors import BrokerError, check, the_one
+from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.acls import full_principal
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.clients import NO_NODE, ClientConnection, ClientQuery, ClientReport
@@ -18,18 +19,9 @@ SERVING = ("live", "draining")
 MAX_FILTER_LENGTH = 1000
 
 
-async def list_rebalances(self: Any, group: str) -> list[Rebalance]:
-    """The causes of a group's last ten rebalances, the oldest first.
-
-    A coordinator knows only the rebalances since it took the group over. Empty with Apache Kafka, which keeps none.
-
-    >>> async with Admin("localhost:9092") as admin:
-    ...     await admin.create_topic("tallies", partitions=1)
-    ...     await admin.reset_group("counting", "earliest", "tallies", live=True)
-    ...     print([event.reason.partition(" (")[0] for event in await admin.list_rebalances("counting")])
-    ['its offsets were reset']
-    """
-    response = await self._cluster.ask_coordinator(
+async def list_rebalances(cluster: Cluster, group: str) -> list[Rebalance]:
+    """See `Admin.list_rebalances`."""
+    response = await cluster.ask_coordinator(
         group,
         DescribeGroupsRequest(groups=[group], only_rebalances=True),
         lambda answer: [result.error_code for result in answer.groups],
@@ -50,26 +42,10 @@ async def list_rebalances(self: Any, group: str) -> list[Rebalance]:
     ]
 
 
-async def list_clients(
-    self: Any, *, topic: str | None = None, group: str | None = None, user: str | None = None, node: int | None = None
-) -> list[ClientDescription]:
-    """The connections to all live nodes, or to one. It needs the permission to describe the cluster.
-
-    The filters keep the connections that have written or read ``topic``, act as members of ``group``, or belong to
-    ``user``. Apache Kafka has no equivalent, and raises BrokerError.
-
-    >>> async with Admin("localhost:9092", client_id="inspector") as admin:
-    ...     print("inspector" in [client.client_id for client in await admin.list_clients()])
-    True
-    """
-    found = await find_connections(self, topic=topic, group=group, user=user, node=node)
-    return [description for description, _ in found]
-
-
 async def find_connections(
     admin: Any, *, topic: str | None, group: str | None, user: str | None, node: int | None
 ) -> list[tuple[ClientDescription, ClientConnection]]:
-    """Like `list_clients`, but with each connection's report, which has its rates."""
+    """Like `Admin.list_clients`, but with each connection's report, which has its rates."""
     if any(text is not None and not 0 < len(text) <= MAX_FILTER_LENGTH for text in (topic, group, user)):
         raise ValueError(f"a filter must have 1 to {MAX_FILTER_LENGTH} characters")
 

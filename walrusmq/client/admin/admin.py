@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Any, Literal
 
 from walrusmq.client import access
+from walrusmq.client.access import ALL_RULES, Acl, AclFilter, Quota
 from walrusmq.client.admin import activity, share_groups, transactions, users
 from walrusmq.client.admin.descriptions import ClientDescription as ClientDescription
 from walrusmq.client.admin.descriptions import ClusterDescription as ClusterDescription
@@ -29,15 +30,18 @@ from walrusmq.client.admin.descriptions import (
     described_topic,
 )
 from walrusmq.client.admin.replication_factor import PASSING, ask_for_replicas, factor_of, factor_requests
-from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
+from walrusmq.client.configs import GROUP, TOPIC, alter_request, configs_in, describe_request
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
 from walrusmq.client.errors import AsyncioOnly, BrokerError, check, counted, the_one
 from walrusmq.client.metadata import TopicPartition, can_name_a_topic
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.login import TokenProvider
+from walrusmq.client.offsets import counting
 from walrusmq.client.offsets.committed import commit, delete_committed, fetch_committed, reset_live
+from walrusmq.client.offsets.counting import Spans
 from walrusmq.client.offsets.lookups import Moment, find_offsets, find_segments, timestamp_of
 from walrusmq.client.offsets.lookups import Segment as Segment
+from walrusmq.client.producer.transaction_requests import TransactionRequests
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
@@ -47,6 +51,7 @@ from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, Delete
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
 from walrusmq.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
 from walrusmq.protocol.messages.list_groups import ListGroupsRequest
+from walrusmq.protocol.messages.list_transactions import ListTransactionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.protocol.messages.share_group_describe import ShareGroupDescribeRequest
 
@@ -479,21 +484,175 @@ class Admin(AsyncioOnly):
         metadata = self._cluster.metadata
         return ClusterDescription(metadata.cluster_id, metadata.controller_id, tuple(metadata.nodes.values()))
 
-    share_group_offsets = bounded(share_groups.share_group_offsets)
-    reset_share_group = bounded(share_groups.reset_share_group)
-    delete_share_group_offsets = bounded(share_groups.delete_share_group_offsets)
-    describe_group_configs = bounded(share_groups.describe_group_configs)
-    alter_group_configs = bounded(share_groups.alter_group_configs)
-    list_transactions = bounded(transactions.list_transactions)
-    describe_transaction = bounded(transactions.describe_transaction)
-    abort_transaction = bounded(transactions.abort_transaction)
-    count_records = bounded(transactions.count_records)
-    find_last = bounded(transactions.find_last)
-    find_times = bounded(transactions.find_times)
-    list_rebalances = bounded(activity.list_rebalances)
-    list_clients = bounded(activity.list_clients)
-    list_acls = bounded(access.list_acls)
-    create_acls = bounded(access.create_acls)
-    delete_acls = bounded(access.delete_acls)
-    list_quotas = bounded(access.list_quotas)
-    alter_quotas = bounded(access.alter_quotas)
+    @bounded
+    async def share_group_offsets(self, group: str) -> dict[TopicPartition, SharePosition]:
+        """Where a share group is in each of its partitions, and how many records it has left."""
+        return await share_groups.find_positions(self._cluster, group)
+
+    @bounded
+    async def reset_share_group(self, group: str, offsets: Mapping[TopicPartition, int] | Moment, *topics: str) -> None:
+        """Reset an empty share group to these offsets, or to a point in time in these topics.
+
+        All records from there on are delivered again. The group is created if it doesn't exist.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("thumbnails", partitions=1)
+        ...     await admin.reset_share_group("resizers", "earliest", "thumbnails")
+        ...     print([position.start_offset for position in (await admin.share_group_offsets("resizers")).values()])
+        [0]
+        """
+        await share_groups.reset_share_group(self._cluster, group, await self._offsets_at(offsets, topics))
+
+    @bounded
+    async def delete_share_group_offsets(self, group: str, *topics: str) -> None:
+        """Delete an empty share group's offsets for these topics. The group then reads them as a new group would."""
+        await share_groups.delete_share_group_offsets(self._cluster, group, *topics)
+
+    @bounded
+    async def describe_group_configs(self, group: str) -> dict[str, Config]:
+        """A group's configs, by name. The group needn't exist."""
+        what = f"the configs of group {group}"
+        request = describe_request(GROUP, group)
+        response = await self._cluster.retry(f"asking for {what}", lambda: self._cluster.ask(request))
+        return configs_in(response, what)
+
+    @bounded
+    async def alter_group_configs(self, group: str, configs: Mapping[str, str | None]) -> None:
+        """Change configs of a group, which needn't exist yet. None resets one to its default.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.alter_group_configs("mailers", {"share.delivery.count.limit": "3"})
+        """
+        request = alter_request(GROUP, group, configs)
+        await self._change(f"changing group {group}", request, lambda response: response.responses)
+
+    @bounded
+    async def list_transactions(self) -> dict[str, str]:
+        """All transactional ids, with the state of the latest transaction of each."""
+        responses = await self._ask_all("listing transactions", ListTransactionsRequest())
+        return {
+            state.transactional_id: state.transaction_state
+            for response in responses
+            for state in response.transaction_states
+        }
+
+    @bounded
+    async def describe_transaction(self, transactional_id: str) -> TransactionDescription:
+        """A transactional id with its latest transaction. Raises BrokerError if there is no such id."""
+        return await transactions.describe_transaction(self._cluster, transactional_id)
+
+    @bounded
+    async def abort_transaction(self, transactional_id: str) -> bool:
+        """Abort the open transaction of a transactional id, and fence its producer. Returns False if none is open.
+
+        A transaction whose producer commits at the same moment may still commit.
+        """
+        found = await self.describe_transaction(transactional_id)
+        if found.state != "Ongoing":
+            return False
+        await TransactionRequests(self._cluster, transactional_id, found.timeout_ms).start()
+        return True
+
+    @bounded
+    async def count_records(
+        self, spans: Spans, *, isolation_level: IsolationLevel = "read_committed"
+    ) -> dict[TopicPartition, int]:
+        """How many records lie between two offsets of each partition, such as a group's offset and the end.
+
+        Transaction markers and aborted records don't count. Finding them requires reading the log. So they do count if
+        a span has over 1,000 offsets, or if it can't be read.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("letters", partitions=1)
+        ...     spans = {TopicPartition("letters", 0): (0, 0)}
+        ...     print(sum((await admin.count_records(spans)).values()), *(await admin.find_last(spans, 10)).values())
+        0 0
+        """
+        return await counting.count_records(self._cluster, spans, isolation_of(isolation_level))
+
+    @bounded
+    async def find_last(
+        self, spans: Spans, count: int, *, isolation_level: IsolationLevel = "read_committed"
+    ) -> dict[TopicPartition, int]:
+        """Where the last ``count`` records between two offsets of each partition begin. See `count_records`."""
+        return await counting.find_last(self._cluster, spans, count, isolation_of(isolation_level))
+
+    @bounded
+    async def find_times(
+        self, spans: Spans, *, isolation_level: IsolationLevel = "read_committed"
+    ) -> dict[TopicPartition, int]:
+        """The timestamp of the first record between two offsets of each partition, in ms since 1970.
+
+        From a group's offset to the end, that tells how long the group is behind. It requires reading the log. A
+        partition is left out if it has no such record, or can't be read within two seconds.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("parcels", partitions=1)
+        ...     print(await admin.find_times({TopicPartition("parcels", 0): (0, 0)}))
+        {}
+        """
+        return await counting.find_times(self._cluster, spans, isolation_of(isolation_level))
+
+    @bounded
+    async def list_rebalances(self, group: str) -> list[Rebalance]:
+        """The causes of a group's last ten rebalances, the oldest first.
+
+        A coordinator knows only the rebalances since it took the group over. Empty with Apache Kafka, which keeps none.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("tallies", partitions=1)
+        ...     await admin.reset_group("counting", "earliest", "tallies", live=True)
+        ...     print([event.reason.partition(" (")[0] for event in await admin.list_rebalances("counting")])
+        ['its offsets were reset']
+        """
+        return await activity.list_rebalances(self._cluster, group)
+
+    @bounded
+    async def list_clients(
+        self, *, topic: str | None = None, group: str | None = None, user: str | None = None, node: int | None = None
+    ) -> list[ClientDescription]:
+        """The connections to all live nodes, or to one. It needs the permission to describe the cluster.
+
+        The filters keep the connections that have written or read ``topic``, act as members of ``group``, or belong to
+        ``user``. Apache Kafka has no equivalent, and raises BrokerError.
+
+        >>> async with Admin("localhost:9092", client_id="inspector") as admin:
+        ...     print("inspector" in [client.client_id for client in await admin.list_clients()])
+        True
+        """
+        found = await activity.find_connections(self, topic=topic, group=group, user=user, node=node)
+        return [description for description, _ in found]
+
+    @bounded
+    async def list_acls(self, matching: AclFilter = ALL_RULES) -> list[Acl]:
+        """Return the sorted access rules that match a filter, or all rules."""
+        return await access.list_acls(self._cluster, matching)
+
+    @bounded
+    async def create_acls(self, rules: Iterable[Acl]) -> None:
+        """Add access rules. If one is refused, the others are added all the same."""
+        await access.create_acls(self._cluster, rules)
+
+    @bounded
+    async def delete_acls(self, rules: Iterable[Acl | AclFilter]) -> list[Acl]:
+        """Remove the given rules, and all rules that the given filters match. Returns the removed rules."""
+        return await access.delete_acls(self._cluster, rules)
+
+    @bounded
+    async def list_quotas(self) -> list[Quota]:
+        """The quotas of all users and client ids."""
+        return await access.list_quotas(self._cluster)
+
+    @bounded
+    async def alter_quotas(
+        self, limits: Mapping[str, float | None], *, user: str | None = None, client_id: str | None = None
+    ) -> None:
+        """Set limits for a user, a client id or both. None removes a limit. Either name may be ``"<default>"``.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.alter_quotas({"producer_byte_rate": 1_000_000}, client_id="importer")
+        ...     print(await admin.list_quotas())
+        ...     await admin.alter_quotas({"producer_byte_rate": None}, client_id="importer")
+        [Quota(user=None, client_id='importer', limits={'producer_byte_rate': 1000000.0})]
+        """
+        await access.alter_quotas(self._cluster, limits, user=user, client_id=client_id)

@@ -82,7 +82,7 @@ async def test_repeated_requests_can_have_batches_of_any_size(version: int, tmp_
             assert answer.responses[0].partition_responses[0].base_offset == offset
         assert node.led.by_name["t"][0].log_end_offset == len(sizes)
         (connection,) = node.listener.connections
-        assert connection.repeated is not None
+        assert connection.fast_path is not None
 
 
 @pytest.mark.parametrize("version", [7, 9, 13])
