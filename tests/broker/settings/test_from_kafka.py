@@ -161,6 +161,20 @@ def test_only_an_open_broker_with_its_id_in_its_name_looks_for_others(
     assert (settings.text("join"), settings.internal_listen.host) == (join, internal_host)
 
 
+def test_only_brokers_with_the_same_zookeeper_share_a_secret(monkeypatch):
+    def secret(broker_id, servers):
+        listener = f"PLAINTEXT://kafka{broker_id}:9092"
+        named = {"KAFKA_BROKER_ID": str(broker_id), "KAFKA_ADVERTISED_LISTENERS": listener}
+        return in_image(named, KAFKA_ZOOKEEPER_CONNECT=servers).cluster_secret.text
+
+    monkeypatch.setattr(zookeeper, "_exists", lambda _: False)
+    first = secret(1, "zk1:2181,zk2:2181")
+
+    assert secret(2, "zk2, zk1:2181/") == first
+    assert secret(2, "zk3:2181") != first
+    assert secret(2, "zk1:2181,zk2:2181/mirror") != first
+
+
 def test_no_cluster_forms_beside_a_broker_0_that_runs_alone(monkeypatch):
     monkeypatch.setattr(zookeeper, "_exists", lambda host: host == "kafka0")
     with pytest.raises(SettingError, match="WALRUS_JOIN=OTHER:9500"):

@@ -18,6 +18,7 @@ from walrusmq.kafka_images.settings.quorum import SERVERS, VOTERS, imply_secret,
 from walrusmq.runtime.address import Address, is_ip_address, is_loopback
 
 ZOOKEEPER = "zookeeper.connect"
+ZOOKEEPER_PORT = 2181
 #: The brokers reach each other on this port. Kafka's set-ups don't use it.
 INTERNAL_PORT = 9500
 #: The settings that may have taken that port.
@@ -78,8 +79,15 @@ def _join_first(setup: KafkaSetup, host_of: Callable[[int], str], broker_id: int
     setup.warnings.append(f"ZooKeeper isn't used, so this node goes by the brokers' names, and {plan}. {CHOOSE}")
 
     if not setup.has("cluster.secret"):
-        # The brokers may list ZooKeeper's servers differently, so only their names go into the secret.
-        imply_secret(setup, cause, [host_of(1)], is_protected=False)
+        # Brokers with different ZooKeepers are separate clusters, as in a demo of mirroring. They refuse each other.
+        imply_secret(setup, cause, [host_of(1), *_identify_zookeeper(setup)], is_protected=False)
+
+
+def _identify_zookeeper(setup: KafkaSetup) -> list[str]:
+    """Its root path and its servers, whatever their order and spelling."""
+    servers, _, root = setup.text(ZOOKEEPER).partition("/")
+    names = {server.strip().lower().removesuffix(f":{ZOOKEEPER_PORT}") for server in servers.split(",")}
+    return [root.strip("/ "), *sorted(names)]
 
 
 def _may_open_port(setup: KafkaSetup) -> bool:
