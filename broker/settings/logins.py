@@ -65,7 +65,7 @@ class LoginSettings:
     sasl_server_max_receive_size: int = kafkas(
         Integer(-MAX_INT32),
         65_536,
-        "The size limit for requests before a login, at least 1024 bytes. Only a token may exceed 16 KB.",
+        "The size limit for requests before a login. Less than 1024 counts as 1024. Only a token may exceed 16 KB.",
     )
     sasl_oauthbearer_jwks_endpoint_url: str | None = kafkas(
         AnyText(ConfigType.STRING),

@@ -60,6 +60,12 @@ def test_no_destructive_command_guesses_between_the_clusters_of_a_file_and_the_v
     assert run("topics delete precious --yes --command-config", file).out == "deleted precious\n"
 
 
+@pytest.mark.parametrize("flag", ["--group", "--share-group"])
+def test_a_group_id_that_is_not_utf_8_is_refused_in_one_line(run, flag):
+    (line,) = run("consume orders", flag, "caf\udce9", code=2).err.splitlines()
+    assert "must be valid UTF-8" in line
+
+
 def test_a_reset_warns_of_new_groups_other_topics_skipped_records_and_the_future(run):
     run("topics create sales -p 2")
     run("topics create other")

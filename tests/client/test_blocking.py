@@ -187,6 +187,7 @@ SITUATIONS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("situation", SITUATIONS)
+@pytest.mark.exits
 def test_a_call_works_or_gives_advice_and_no_record_is_lost(bootstrap: str, topic: str, situation: str) -> None:
     first, last, said, stored = SITUATIONS[situation]
     words = [sys.executable, "-c", PROGRAM.format(first, last), bootstrap, topic]

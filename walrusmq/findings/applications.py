@@ -114,8 +114,8 @@ def flapping_groups(reports: Sequence[ClientReport]) -> list[Finding]:
         warning(
             f"group {group.group_id} rebalances all the time: a member came and went {group.rounds:,} times in "
             f"{duration_text(group.during_ms / 1000)}. Last, {group.cause}",
-            f"a consumer may take too long between polls: {command('groups describe', group.group_id)} shows the "
-            f"causes. {_skip_advice(group.group_id)}",
+            "a consumer may crash and restart, or take too long between polls: read its log. "
+            f"{command('groups describe', group.group_id)} shows the causes. {_skip_advice(group.group_id)}",
         )
         for report in reports
         for group in report.flapping_groups

@@ -68,6 +68,14 @@ class Start(NamedTuple):
     last: int | None = None
 
 
+def _group(context: click.Context, option: click.Parameter, name: str | None) -> str | None:
+    try:
+        (name or "").encode()
+    except UnicodeEncodeError:
+        raise click.BadParameter("a group's id must be valid UTF-8") from None
+    return name
+
+
 def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> tuple[tuple[str, bytes | None], ...]:
     parts = [text.partition("=") for text in texts]
     if not all(name for name, _, _ in parts):
@@ -104,9 +112,14 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
 @click.argument("topics", metavar="TOPIC...", nargs=-1, required=True)
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new records until Ctrl-C.")
 @click.option("-n", "--max", "most", type=click.IntRange(1), metavar="N", help="Stop after N records.")
-@click.option("-g", "--group", help="Read as a member of this consumer group, and commit what was printed.")
 @click.option(
-    "--share-group", metavar="GROUP", help="Read as a member of this share group, and acknowledge the printed records."
+    "-g", "--group", callback=_group, help="Read as a member of this consumer group, and commit what was printed."
+)
+@click.option(
+    "--share-group",
+    metavar="GROUP",
+    callback=_group,
+    help="Read as a member of this share group, and acknowledge the printed records.",
 )
 @click.option(
     "--from-beginning",

@@ -179,14 +179,13 @@ def file_limit(maximum: int) -> Finding:
 
 
 def codecs() -> Finding:
-    """Check that this installation can unpack every batch."""
+    """Say what this installation can unpack. A missing codec is no warning, since most producers use none of those."""
     from walrusmq.protocol.records.compression import Codec, CodecMissing, compress
 
     try:
         compress(Codec.ZSTD, b"")
     except CodecMissing:
-        advice = f"if producers use them, this machine and the brokers need {the_extra('codecs')}"
-        return warning("this installation can't unpack snappy and zstd", advice)
+        return ok(f"this installation can unpack gzip and lz4. Snappy and zstd would need {the_extra('codecs')}")
     return ok("this installation can unpack gzip, lz4, snappy and zstd")
 
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from walrusmq.client import Consumer, Record, TopicPartition
 
 POLL_MS = 500
-MAX_BATCH_RECORDS = 5_000
+MAX_BATCH_RECORDS = 1000
 MAX_STALL_S = 30
 """How long to wait for a record that is behind an open transaction, or on a node that is down."""
 

@@ -7,13 +7,15 @@ is read again from the topic.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from collections import OrderedDict
 from typing import NamedTuple
 
 from walrusmq.cli.parsing.commands import tell
 from walrusmq.cli.redrive.latest_values import LatestValues
 from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
-from walrusmq.client import Admin, BrokerError, Consumer, Record, TopicPartition
+from walrusmq.client import Admin, BrokerError, Consumer, Record, TopicPartition, Unreadable
 from walrusmq.protocol.error_codes import ErrorCode
 
 
@@ -51,6 +53,7 @@ MAX_CLOCK_LEAD_MS = 60_000
 """A record that is later than its dead letter by more than this belongs to a new topic of the same name."""
 MAX_KEPT_BYTES = 64 << 20
 """Limits the records that are kept from earlier reads. Dead letters of many partitions come interleaved."""
+MAX_READ_BYTES = 8 << 20
 RECORD_OBJECT_BYTES = 400
 MAX_DIGITS = 19
 WAIT_MS = 500
@@ -173,10 +176,21 @@ class Origins:
             raise TemporarilyUndeliverable(f"an open transaction hides offset {offset} of {where}")
         await consumer.assign([where])
         consumer.seek(where, offset)
-        while (position := consumer.position(where)) is None or position == offset:
-            if found := await consumer.getmany(timeout_ms=WAIT_MS):
-                return found[where]
-        return []
+
+        records: list[Record] = []
+        while not records and consumer.position(where) in (None, offset):
+            found = await consumer.getmany(timeout_ms=WAIT_MS)
+            records += found.get(where, ())
+
+        # Keep the rest of the fetch too, or the next dead letters would fetch it again.
+        size_bytes = sum(map(_memory_bytes, records))
+        with contextlib.suppress(Unreadable):  # that is raised again if a dead letter needs the record
+            while size_bytes < MAX_READ_BYTES and (found := await consumer.getmany()):
+                records += found[where]
+                size_bytes += sum(map(_memory_bytes, found[where]))
+                await asyncio.sleep(0)
+
+        return records
 
 
 def _memory_bytes(record: Record) -> int:
