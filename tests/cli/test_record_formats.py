@@ -44,7 +44,7 @@ def parse(data: bytes, syntax: Syntax, size: int = 1 << 18) -> list[InputRecord]
         ("sep=|\n" + TABLE.replace(",", "|").replace("Ann|", "Ann,")).encode(),
         ("Orders of May\n\n" + TABLE + "\n,,\n").encode(),
         ("Orders of May,,\n,,\n" + TABLE).encode(),
-        gzip.compress(TABLE[:20].encode()) + gzip.compress(TABLE[20:].encode()),
+        gzip.compress(TABLE[:20].encode(), mtime=0) + gzip.compress(TABLE[20:].encode(), mtime=0),
     ],
     ids=["clean", "BOM", "Windows", "semicolons", "sep", "title", "padded title", "gzip"],
 )
@@ -73,8 +73,8 @@ def test_decimal_commas_are_no_delimiter() -> None:
         (CSV, b"id,a;b\n1,2;3\n", "--delimiter"),
         (CSV, b"timestamp,partitionID,offset,key,value,keySize\n", "Redpanda Console"),
         (CSV, b"PK\x03\x04", "spreadsheet"),
-        (CSV, gzip.compress(TABLE.encode())[:-3], "cut off"),
-        (CSV, gzip.compress(TABLE.encode()) + b"more", "damaged"),
+        (CSV, gzip.compress(TABLE.encode(), mtime=0)[:-3], "cut off"),
+        (CSV, gzip.compress(TABLE.encode(), mtime=0) + b"more", "damaged"),
         (JSON, b"[1,\n2", "cut off"),
         (JSON, b"[1,\n2,]", "line 2 isn't valid JSON"),
         (JSON, b"[1]\n[2]", "--format jsonl"),
@@ -111,7 +111,7 @@ def test_json_keeps_its_spelling() -> None:
 
 
 def test_memory_does_not_grow_with_an_array_on_one_line() -> None:
-    packed = gzip.compress(b"[" + b'"%s",' % (b"x" * 4000) * 5000 + b"1]", compresslevel=1)
+    packed = gzip.compress(b"[" + b'"%s",' % (b"x" * 4000) * 5000 + b"1]", compresslevel=1, mtime=0)
     reader = RecordReader(JSON)
 
     tracemalloc.start()
@@ -195,7 +195,7 @@ def test_a_bad_file_stores_nothing(run, walrus, monkeypatch) -> None:
     good = "id,name\n" + f"1,{'tea' * 100}\n" * 1000
     Path("short.csv").write_text(good + "2\n")
     Path("large.csv").write_text(f"id,name\n1,tea\n2,{random.Random(1).randbytes(3000).hex()}\n")
-    Path("cut.gz").write_bytes(gzip.compress(b"tea\nmilk\n")[:-1])
+    Path("cut.gz").write_bytes(gzip.compress(b"tea\nmilk\n", mtime=0)[:-1])
 
     assert "line 1002 has 1 cells" in run("produce orders -i short.csv", code=1).err
     assert shown[0].startswith("checking")
