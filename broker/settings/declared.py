@@ -64,7 +64,7 @@ class IdentitySettings:
     replica_selector_class: str | None = kafkas(
         AnyText(ConfigType.STRING),
         None,
-        "`org.apache.kafka.common.replica.LeaderSelector` keeps all consumers at the leader. Unset, or any other "
+        "Kafka's `LeaderSelector` keeps all consumers at the leader. Unset, or any other "
         "class: a consumer that names its rack reads there.",
     )
     ready_file: str | None = ours(
