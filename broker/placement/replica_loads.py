@@ -84,7 +84,8 @@ def size_classes(partitions: Sequence[Assignment]) -> Steps[list[list[Assignment
 
 
 def _cost(partition: Assignment) -> int:
-    return max(SMALL_BYTES, partition.size_bytes + partition.leader_bytes)
+    """The minimum puts all small partitions, and only those, into one class with the empty ones."""
+    return max(SMALL_BYTES // SIZE_RATIO, partition.size_bytes + partition.leader_bytes)
 
 
 class ReplicaLoads:
