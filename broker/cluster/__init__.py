@@ -11,5 +11,6 @@
 - Requests between nodes: ``peer_calls`` sends them, ``peer_handlers`` answers them, and ``relays`` routes them around
   failed links. ``cluster_secret`` authenticates peers, and ``peer_names`` resolves their addresses.
 - ``node_status`` collects the nodes' status, and ``applied_everywhere`` waits until they have applied a change.
+  ``disk_reports`` tell the balancer what the disks hold.
 - ``multi_node`` assembles the parts that a one-node cluster doesn't need.
 """

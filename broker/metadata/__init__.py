@@ -15,4 +15,5 @@ nodes that keep a sealed segment are its *holders*. Each registration of a node 
   (after a restore).
 - ``members`` and ``holders`` count replicas. Subscribers get ``changes``. ``features`` wait for a feature level.
 - ``chain_summary`` has the totals of a chain. ``offset_gaps`` finds the offsets that lie in no segment.
+- ``pending_balance`` is what the balancer still has to do.
 """

@@ -2,7 +2,7 @@
 
 A fetched record is locked, so no other consumer can work on it, and Kafka counts it as delivered even if it is never
 used. So nothing is prefetched. We fetch only while a caller waits, only as many records as that caller wants, and from
-one leader at a time. ``share_records`` defines *holds* and *answers*.
+one leader at a time. ``records`` defines *holds* and *answers*.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A session lives as long as its connection. When that ends, the leader releases the records that the session holds.
 
-``share_records`` defines *holds* (locked records) and *answers* (final acknowledgements).
+``records`` defines *holds* (locked records) and *answers* (final acknowledgements).
 """
 
 from __future__ import annotations

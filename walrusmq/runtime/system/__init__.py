@@ -1,7 +1,8 @@
 """All that differs between operating systems. No other module asks which one it runs on.
 
 ``interface`` says what a system provides, and `system` is the one that this process runs on: ``linux`` or ``macos``,
-which share ``posix``, or ``windows``, whose C functions are in ``win32``.
+which share ``posix``, or ``windows``, whose C functions are in ``win32``. ``linux_network`` reads routes and
+sockets.
 The test kit runs its brokers in a ``piped_process``, which avoids `os` because a test may have mocked it.
 Its crash test runs a service in a ``process_tree``.
 

@@ -1,4 +1,4 @@
-"""The `Fault` that a test gets from ``fail``, ``delay`` or ``drop_connection``. The module ``faults`` injects it."""
+"""The `Fault` that a test gets from ``fail``, ``delay`` or ``drop_connection``. ``injection`` injects it."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """A consumer's group membership: joining, revoking partitions, and sending heartbeats, in either protocol.
 
-The *classic* protocol uses JoinGroup and SyncGroup (see ``member``). In the *new* protocol of KIP-848, heartbeats do
-everything (see ``reconciliation``). A *listener* is one of the user's rebalance callbacks.
+The *classic* protocol uses JoinGroup and SyncGroup (see ``classic_protocol``). In the *new* protocol of KIP-848,
+heartbeats do everything (see ``consumer_protocol``). A *listener* is one of the user's rebalance callbacks.
 """
 
 from __future__ import annotations
