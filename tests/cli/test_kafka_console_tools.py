@@ -70,6 +70,17 @@ def test_kafka_topics_still_takes_our_own_flags_and_units(monkeypatch: pytest.Mo
         assert "retention.ms=604800000" in run_ours(["kafka-topics", "--describe"]).output
 
 
+def test_a_short_flag_may_be_joined_to_its_value(broker: Broker) -> None:
+    create = ["kafka-topics", "--create", "--topic", "joined", "-cretention.ms=7", f"-b{broker.bootstrap_servers}"]
+    assert run_ours(create) == (0, "Created topic joined.\n")
+    assert "retention.ms=7" in run("kafka-topics -describe -topic=joined", broker.bootstrap_servers).output
+
+
+def test_an_empty_value_doesnt_swallow_the_address(broker: Broker) -> None:
+    assert run("kafka-topics --create --topic aimed --user ''", broker.bootstrap_servers).status == 0
+    assert run("kafka-topics --list --topic aimed", broker.bootstrap_servers) == (0, "aimed\n")
+
+
 @pytest.mark.parametrize(
     ("line", "named"),
     [

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from walrusmq.cli.connecting.bootstrap import GIVEN_PROPERTIES, bootstrap_option
+from walrusmq.cli.connecting.bootstrap import GIVEN_PROPERTIES, SECURITY_OPTIONS, bootstrap_option
 from walrusmq.cli.kafka_tools.flags import MAX_INT, Flags, Refused, parse_number, read_entries, warn
 from walrusmq.cli.output.explanations import explained
 from walrusmq.client.errors import BrokerError, ConnectError, check
@@ -78,7 +78,10 @@ def find_servers(flags: Flags, own_flags: Iterable[str] = ()) -> str:
     from walrusmq.cli.connecting.client_properties import connection_properties
 
     context = click.get_current_context()
-    words = [f"{flag}={value}" if value else flag for flag, value in flags.in_order(*own_flags)]
+    words = [
+        flag if SECURITY_OPTIONS[flag].get("is_flag") else f"{flag}={value}"
+        for flag, value in flags.in_order(*own_flags)
+    ]
     if (servers := flags.text("--bootstrap-server")) is not None:
         words.append(f"--bootstrap={servers}")
     if servers is not None and not servers.strip():  # an unset variable must not select some other cluster

@@ -171,6 +171,10 @@ class Tool(Command):
                 click.echo(ctx.get_help(), color=ctx.color)
                 ctx.exit()
 
+            is_known = spelling in self._aliases or spelling in self._values
+            if not is_known and word[:2] in self._aliases and re.match(r"-[^=]*[.:]", word):  # -blocalhost:9092
+                spelling, equals, value = word[:2], "=", word[2:]
+
             kind = self._values.get(self._aliases.get(spelling, spelling))
             if kind is None:
                 raise Refused(self._describe_unknown(word.partition("=")[0]), ctx)
