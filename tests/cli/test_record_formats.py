@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import bz2
 import gzip
 import json
 import random
+import tarfile
 import tracemalloc
 from pathlib import Path
 
@@ -21,6 +23,7 @@ from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax
 CSV = Syntax("t", format="csv", key_field="id")
 JSON = Syntax("t", format="json")
 DUMP = Syntax("t", as_json=True)
+TAR = tarfile.TarInfo("orders.txt").tobuf()
 TABLE = 'id,name,price\n007,"Ann, ""A""\nLee",1.10\n8,Zoë,\n'
 ROWS = [
     InputRecord(b"007", rb'{"id": "007", "name": "Ann, \"A\"\nLee", "price": "1.10"}'),
@@ -62,6 +65,7 @@ def test_decimal_commas_are_no_delimiter() -> None:
     [
         (CSV, b"id,a\n1,2\n3\n4,5\n", "line 3 has 1 cells"),
         (CSV, b"Orders, May\nid,a,b\n1,2,3\n", "--header-line"),
+        (CSV._replace(key_field=None), b"tags\na|b\nc|d\ne|f\n", "line 1 could be a title, or the header"),
         (CSV, b"1,tea\n2,milk\n", "looks like data"),
         (CSV, b"id,a\n1,2\nTotal,2\n\n", "line 3 looks like a row of totals"),
         (CSV, b"id,a,a\n1,2,3\n", "'a' twice"),
@@ -75,6 +79,10 @@ def test_decimal_commas_are_no_delimiter() -> None:
         (CSV, b"PK\x03\x04", "spreadsheet"),
         (CSV, gzip.compress(TABLE.encode(), mtime=0)[:-3], "cut off"),
         (CSV, gzip.compress(TABLE.encode(), mtime=0) + b"more", "damaged"),
+        (Syntax("t"), gzip.compress(gzip.compress(b"tea\n", mtime=0), mtime=0), "gzip twice"),
+        (Syntax("t"), gzip.compress(TAR, mtime=0), "tar archive"),
+        (Syntax("t"), TAR, "tar archive"),
+        (Syntax("t"), bz2.compress(b"tea\n", 1), "bzip2"),
         (JSON, b"[1,\n2", "cut off"),
         (JSON, b"[1,\n2,]", "line 2 isn't valid JSON"),
         (JSON, b"[1]\n[2]", "--format jsonl"),
@@ -152,6 +160,28 @@ def test_the_export_of_redpanda_console_is_a_dump(syntax: Syntax) -> None:
     assert values_of(*wrappers) == [b'{"a":1}', None, b"\0\1"]
     with pytest.raises(BadInput, match=r"Redpanda Console.*Include raw data"):
         values_of(avro)
+
+
+def saved_by_console(value: dict[str, object], *headers: dict[str, object]) -> bytes:
+    named = [{"key": "h", "value": {"encoding": "text", **each}} for each in headers]
+    return json.dumps([{"partitionID": 0, "offset": 0, "headers": named, "value": value}]).encode()
+
+
+def test_headers_lose_the_quotes_that_redpanda_console_adds() -> None:
+    empty = {"payload": "", "encoding": "text", "size": 0}
+    headers = [{"payload": json.dumps(text), "size": len(text)} for text in ("abc", '"a"', "")]
+    (sent,) = parse(saved_by_console(empty, *headers, {"payload": '"b"', "size": 3}), DUMP)
+    assert sent.value == b""
+    assert [value for _, value in sent.headers] == [b"abc", b'"a"', b"", b'"b"']
+
+    with pytest.raises(BadInput, match="binary data in a header"):
+        parse(saved_by_console(empty, {"payload": '"\ufffd"', "size": 1}), DUMP)
+
+
+@pytest.mark.parametrize("encoding", ["text", "json"])
+def test_a_value_that_redpanda_console_has_left_out_is_refused(encoding: str) -> None:
+    with pytest.raises(BadInput, match="left out its value"):
+        parse(saved_by_console({"payload": "", "encoding": encoding, "size": 2_000_000}), DUMP)
 
 
 @pytest.fixture

@@ -51,6 +51,7 @@ class CsvReader:
         self._is_table = False
         """Whether the rows have several columns, so that a line with one cell is a title."""
         self._title_line = 0
+        self._may_title_be_name = False
         self._has_spaces = False
         self._names: list[str] = []
         self._last_row: list[str] = []
@@ -160,7 +161,14 @@ class CsvReader:
 
         if self._header_line is None and self._is_table and sum(map(bool, names)) == 1:
             self._title_line = self._title_line or self.line
+            self._may_title_be_name = len(cells) == 1 and " " not in names[0]
             return
+
+        if self._may_title_be_name and self.line == self._title_line + 1:
+            raise UnreadableText(
+                f"line {self._title_line} could be a title, or the header of one column whose cells contain "
+                f"{self._delimiter!r}: add --header-line {self.line}, or a --delimiter that the cells don't contain"
+            )
 
         self._has_spaces = len(names) > 1 and all(cell.startswith(" ") for cell in cells[1 : len(names)])
         if self._has_spaces:

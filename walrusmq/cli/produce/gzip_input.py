@@ -16,11 +16,14 @@ OTHER_PACKINGS = {
     b"\xd0\xcf\x11\xe0": "a spreadsheet: save it as CSV",
     b"\x28\xb5\x2f\xfd": "packed with zstd: unpack it",
     b"\xfd7zXZ\x00": "packed with xz: unpack it",
-    b"BZh91AY&SY": "packed with bzip2: unpack it",
+    **{b"BZh%d1AY&SY" % level: "packed with bzip2: unpack it" for level in range(1, 10)},
+    GZIP: "packed with gzip twice: unpack it",
     b"PAR1\x15": "a Parquet file: convert it to JSON lines or CSV",
     b"Obj\x01": "an Avro file: convert it to JSON lines",
 }
 """How files begin that would be cut into meaningless lines."""
+TAR_MARKS = (b"ustar\x00", b"ustar  \x00")
+TAR_MARK_AT = 257
 
 
 class Unpacker:
@@ -29,9 +32,17 @@ class Unpacker:
     def __init__(self) -> None:
         self._start: bytes | None = b""  # held back until the packing is known
         self._member: zlib._Decompress | None = None
+        self._has_content = False
 
     def feed(self, chunk: bytes) -> Iterator[bytes]:
         """Yield pieces that aren't empty. An empty chunk is the end. Raises UnreadableText."""
+        for piece in self._pieces(chunk):
+            if not self._has_content and (packing := _packing_of(piece)):
+                raise UnreadableText(f"the input is {packing}. --file sends it as one record")
+            self._has_content = True
+            yield piece
+
+    def _pieces(self, chunk: bytes) -> Iterator[bytes]:
         is_last = not chunk
         if self._start is not None:
             chunk = self._start + chunk
@@ -41,8 +52,6 @@ class Unpacker:
 
             self._start = None
             self._member = zlib.decompressobj(GZIP_WINDOW) if chunk.startswith(GZIP) else None
-            if packing := next((name for start, name in OTHER_PACKINGS.items() if chunk.startswith(start)), None):
-                raise UnreadableText(f"the input is {packing}. --file sends it as one record")
 
         if self._member is None:
             yield from filter(None, [chunk])
@@ -66,3 +75,9 @@ class Unpacker:
             piece = self._member.decompress(packed, MAX_PIECE_BYTES)
             packed = self._member.unused_data if self._member.eof else self._member.unconsumed_tail
             yield piece
+
+
+def _packing_of(content: bytes) -> str | None:
+    if content.startswith(TAR_MARKS, TAR_MARK_AT):
+        return "a tar archive: unpack it"
+    return next((name for start, name in OTHER_PACKINGS.items() if content.startswith(start)), None)

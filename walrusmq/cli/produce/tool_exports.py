@@ -68,10 +68,21 @@ def _from_console(saved: Fields) -> Fields:
         "timestamp": saved.get("timestamp"),
         **_payload("key", saved.get("key")),
         **_payload("value", saved["value"]),
-        "headers": [
-            {"name": each["key"], **_payload("value", each.get("value"))} for each in saved.get("headers") or ()
-        ],
+        "headers": [{"name": each["key"], **_header_value(each.get("value"))} for each in saved.get("headers") or ()],
     }
+
+
+def _header_value(wrapper: Fields | None) -> Fields:
+    """Console writes a header's text as JSON, so in a second pair of quotes. ``size`` is that of the real value."""
+    value = _payload("value", wrapper)
+    written = value.get("value")
+    if wrapper is None or not written or not written.startswith('"') or wrapper.get("size") == len(written.encode()):
+        return value
+
+    text = json.loads(written)
+    if "\ufffd" in text:
+        raise _Lossy("which has replaced binary data in a header with \\ufffd: dump with `walrusmq consume --json`")
+    return {"value": text}
 
 
 def _payload(name: str, wrapper: Fields | None) -> Fields:
@@ -82,6 +93,8 @@ def _payload(name: str, wrapper: Fields | None) -> Fields:
 
     encoding = wrapper["encoding"]
     payload = wrapper.get("payload")
+    if payload == "" and wrapper.get("size", 0) > len('""'):  # it was too large to be displayed
+        raise _Lossy(f"which has left out its {name}: dump with `walrusmq consume --json`")
     if encoding in ("null", "none"):
         return {name: "" if wrapper.get("isPayloadNull") is False else None}
     if encoding == "text" and isinstance(payload, str):
