@@ -32,6 +32,8 @@ WITH_VARIABLE_PATTERNS = (
     "principal_rules.py",
     "subscription.py",
     "corruption.py",
+    "store_options.py",
+    "java.py",
 )
 
 

@@ -14,8 +14,8 @@ LIBRARIES = {
         "avro>=1.12",
         "jsonschema>=4.18",
         "regex>=2024.4",
-        "protobuf>=5.26",
-        "googleapis-common-protos>=1.63",
+        "protobuf>=5.26.1",
+        "googleapis-common-protos>=1.63.1",
     ],
     "store": ["obstore>=0.12"],
 }

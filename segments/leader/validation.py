@@ -74,7 +74,7 @@ class Destination(Protocol):
     leader_epoch: int
     max_message_bytes: int
     is_reserved: bool
-    stamps: bool
+    uses_log_append_time: bool
     before_max_ms: int
     after_max_ms: int
 

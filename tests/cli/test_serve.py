@@ -35,6 +35,7 @@ class Node:
     addresses, encryption, registry = dict(), types.SimpleNamespace(http=None), types.SimpleNamespace(port=None)
     listener = types.SimpleNamespace(ports=[Port("CLIENT", "listen", listen_address)])
     disk, disconnect_without_lease = types.SimpleNamespace(check_count=0, is_watching=False), None
+    image = types.SimpleNamespace(nodes=dict())
     def __init__(self, settings):
         self.has_failed = asyncio.Event()
         self.settings = settings

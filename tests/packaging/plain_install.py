@@ -121,4 +121,4 @@ def test_whatever_cannot_unpack_a_batch_names_the_extra(local_walrus, codec, cap
 
 
 def test_the_doctor_names_the_extra(walrus):
-    assert any(EXTRA in each["advice"] for each in json.loads(command(walrus, "doctor", "--json").stdout))
+    assert any(EXTRA in each["what"] for each in json.loads(command(walrus, "doctor", "--json").stdout))

@@ -30,7 +30,7 @@ MAY_IMPORT = {
 }
 """What the table in CONTRIBUTING.md says."""
 MODULES = {
-    "cli": "config",
+    "cli": "bench",
     "client": "errors",
     "broker": "data_folder",
     "consensus": "errors",

@@ -76,7 +76,7 @@ IP_QUOTAS = ("connection_creation_rate",)
 #: The ways to match a name in DescribeClientQuotas.
 EXACT_NAME, DEFAULT_NAME, ANY_NAME = range(3)
 
-_OUTSIDE_BRACKETS = r"(?=[^\]]*(?:\[|$))"
+_OUTSIDE_BRACKETS = r"(?=[^\]]*(?:\[|\Z))"
 _CREDENTIAL = re.compile(r"(?:iterations=(-?[0-9]+),)?password=(.+)")
 
 

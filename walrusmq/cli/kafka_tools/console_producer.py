@@ -123,7 +123,8 @@ def _read_number(flags: Flags, flag: str, properties: Properties, name: str, def
 
 def _read_settings(flags: Flags, properties: Properties) -> dict[str, Any]:
     """The arguments for `Producer`."""
-    from walrusmq.client.producer.producer import MAX_BATCH_BYTES
+    from walrusmq.client.producer.producer import MAX_BATCH_BYTES, codec_named
+    from walrusmq.protocol.records.compression import CodecMissing
 
     properties.refuse("transactional.id", "interceptor.classes")
     properties.take("key.serializer")  # Kafka's tool replaces both
@@ -137,6 +138,10 @@ def _read_settings(flags: Flags, properties: Properties) -> dict[str, Any]:
     codec = properties.take("compression.type") or "none"
     if flags.has("--compression-codec"):
         codec = flags.text("--compression-codec") or "gzip"
+    try:
+        codec_named(codec)
+    except (CodecMissing, ValueError) as error:
+        raise Failed(str(error)) from None
 
     batch_bytes = _read_number(flags, "--batch-size", properties, "batch.size", BATCH_BYTES)
     return {

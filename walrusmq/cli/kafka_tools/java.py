@@ -45,7 +45,7 @@ EXCEPTIONS = {
         "This server does not host this topic-partition.",
     ),
 }
-_DURATION = re.compile(r"(?i)P(?=.)(?:(\d{1,9})D)?(?:T(?=.)(?:(\d{1,9})H)?(?:(\d{1,9})M)?(?:(\d{1,12}(?:\.\d+)?)S)?)?")
+_DURATION = re.compile(r"(?ai)P(?=.)(?:(\d{1,9})D)?(?:T(?=.)(?:(\d{1,9})H)?(?:(\d{1,9})M)?(?:(\d{1,12}(?:\.\d+)?)S)?)?")
 
 
 class ToolError(Exception):

@@ -35,7 +35,7 @@ SCENARIOS = {
     "--from-file FILE": "Reset to the offsets in a CSV file.",
 }
 
-_DATETIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{3})?(?:Z|[+-]\d\d(?::?\d\d)?)?")
+_DATETIME = re.compile(r"(?a)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{3})?(?:Z|[+-]\d\d(?::?\d\d)?)?")
 
 
 def print_error(message: str) -> None:
@@ -217,7 +217,7 @@ def _read_plan(flags: Flags, group: str) -> Offsets:
         cells = [cell.strip() for cell in row]
         if len(cells) == 3 and len(flags.texts("--group")) == 1:
             cells.insert(0, group)
-        if cells and (len(cells) != 4 or not re.fullmatch(r"\d{1,9},-?\d{1,18}", ",".join(cells[2:]))):
+        if cells and (len(cells) != 4 or not re.fullmatch(r"[0-9]{1,9},-?[0-9]{1,18}", ",".join(cells[2:]))):
             raise ToolError(f"line {number} of {path} isn't group,topic,partition,offset")
         if cells and cells[0] == group:
             plan[TopicPartition(cells[1], int(cells[2]))] = int(cells[3])

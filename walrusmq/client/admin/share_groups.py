@@ -63,7 +63,9 @@ async def reset_share_group(cluster: Cluster, group: str, requested: Mapping[Top
     request = AlterShareGroupOffsetsRequest(group_id=group)
     for name, numbers in by_topic(requested).items():
         partitions = [
-            AlterShareGroupOffsetsRequestPartition(partition_index=number, start_offset=requested[name, number])
+            AlterShareGroupOffsetsRequestPartition(
+                partition_index=number, start_offset=requested[TopicPartition(name, number)]
+            )
             for number in numbers
         ]
         request.topics.append(AlterShareGroupOffsetsRequestTopic(topic_name=name, partitions=partitions))

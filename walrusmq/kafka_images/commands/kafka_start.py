@@ -41,7 +41,7 @@ _IGNORED_SECURITY = {
     (re.compile(r"\bkafka-acls\b(?!.*--bootstrap-server)"),): (
         "calls kafka-acls without --bootstrap-server, which this image needs. See docs/from-kafka.md"
     ),
-    (re.compile(r"\brpk\s+(?:acl|security)\b|\bconfig\s+set\s.*(?:sasl|_tls|authorization|authentication)"),): (
+    (re.compile(r"\brpk\s+(?:acl|security)\b|\bconfig\s+set\s.{0,200}(?:sasl|_tls|authorization|authentication)"),): (
         "sets up Redpanda's security with rpk, which this image can't: use WALRUS_* variables, `walrusmq users` and "
         "`walrusmq acls`. See docs/logins.md"
     ),

@@ -33,7 +33,7 @@ from walrusmq.testing.results import Group
 from walrusmq.testing.state.readers import Readers
 
 if TYPE_CHECKING:
-    from walrusmq.testing.nodes.local_controls import LocalControls
+    from walrusmq.testing.state.watchable import Watchable
 
 __tracebackhide__ = True
 
@@ -53,7 +53,7 @@ class CommitCheck:
     """One check. The test's process calls `begin`, `finish` unless its block has raised, and always `cancel`."""
 
     def __init__(
-        self, controls: LocalControls, group: str, topics: list[str] | None, hold_s: float, timeout_s: float
+        self, controls: Watchable, group: str, topics: list[str] | None, hold_s: float, timeout_s: float
     ) -> None:
         check_seconds("hold_for", hold_s)
         check_seconds("timeout", timeout_s)

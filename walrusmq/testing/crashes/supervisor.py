@@ -27,7 +27,7 @@ from walrusmq.testing.state.contents import OWN_CLIENT_ID
 
 if TYPE_CHECKING:
     from walrusmq.client import Producer
-    from walrusmq.testing.nodes.local_controls import LocalControls
+    from walrusmq.testing.state.watchable import Watchable
 
 __tracebackhide__ = True
 
@@ -44,7 +44,7 @@ DISCONNECT_S = 1.0
 class Supervisor:
     """The test's process calls `open` first, and always `close`. After Ctrl-C, that may overlap with another call."""
 
-    def __init__(self, controls: LocalControls, command: Command, *, group: str | None, topic: str) -> None:
+    def __init__(self, controls: Watchable, command: Command, *, group: str | None, topic: str) -> None:
         self._controls = controls
         self._command = command
         self._group = group

@@ -20,7 +20,7 @@ from walrusmq.testing.results import Group, Member
 from walrusmq.testing.state.contents import no_group
 
 if TYPE_CHECKING:
-    from walrusmq.testing.nodes.local_controls import LocalControls
+    from walrusmq.testing.state.watchable import Watchable
 
 __tracebackhide__ = True
 
@@ -48,7 +48,7 @@ class Reader(NamedTuple):
 class Readers:
     """A `Watcher` that remembers each connection's last fetch. The nodes' threads write, and the test's call reads."""
 
-    def __init__(self, controls: LocalControls, group: str) -> None:
+    def __init__(self, controls: Watchable, group: str) -> None:
         if not isinstance(group, str):
             raise TypeError(f"a group's name is text, not {group!r}")
         self._controls = controls

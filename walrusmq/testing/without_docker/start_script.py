@@ -67,7 +67,7 @@ def _variables_of_redpanda(arguments: str) -> dict[str, str]:
     from walrusmq.kafka_images.settings.given import KafkaSetup
 
     # The broker advertises its local ports, so it doesn't matter if these flags need a shell's variables.
-    words = re.sub(r"--advertise-[\w-]++[= ]++\S+", "", arguments).split()
+    words = re.sub(r"--advertise-[\w-]{1,40}+[= ]++\S+", "", arguments).split()
     setup = KafkaSetup({}, is_known=lambda _: True)
     try:
         unknown = redpanda.read_command(setup, words, {}).unknown_properties
