@@ -9,16 +9,18 @@ import asyncio
 import contextvars
 import logging
 import threading
+from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from walrusmq.client.errors import FORKED, ClientError, Closed
-from walrusmq.runtime.daemon_threads import start_or_run
+from walrusmq.runtime.daemon_threads import is_exiting, start_or_run
 from walrusmq.runtime.loop_thread import LoopThread
 
 WIND_DOWN_S = 5.0
 """How long a stopping loop waits for its remaining tasks. Those were cancelled earlier, and usually end at once."""
+LENDING_POLL_S = 0.01
 
 log = logging.getLogger("walrusmq.client")
 
@@ -30,7 +32,38 @@ class ThreadPerJob(ThreadPoolExecutor):
     """An executor for requests to a registry and for rebalance callbacks, which starts a thread for each job.
 
     A real pool refuses work once the program is exiting, but clients still need to flush and close then.
+    Where Python starts no more threads either, a caller that waits for the client runs the job: see `lend_thread`.
     """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._lenders: list[deque[Callable[[], None]]] = []
+        """The jobs for each caller that lends its thread."""
+        self._lenders_lock = threading.Lock()
+
+    def lend_thread(self, until: threading.Lock) -> None:
+        """Run jobs in this thread until the lock is free. A job in the loop's own thread couldn't call its client."""
+        jobs: deque[Callable[[], None]] = deque()
+        with self._lenders_lock:
+            self._lenders.append(jobs)
+
+        try:
+            while not until.acquire(timeout=LENDING_POLL_S):
+                if jobs:
+                    jobs.popleft()()
+        finally:
+            with self._lenders_lock:
+                self._lenders = [other for other in self._lenders if other is not jobs]
+
+        while jobs:
+            jobs.popleft()()
+
+    def _run_without_new_thread(self, job: Callable[[], None]) -> None:
+        with self._lenders_lock:
+            if self._lenders:
+                self._lenders[-1].append(job)
+                return
+        job()
 
     def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
         future: Future[R] = Future()
@@ -42,7 +75,7 @@ class ThreadPerJob(ThreadPoolExecutor):
             except BaseException as error:
                 future.set_exception(error)
 
-        start_or_run(run, "walrusmq job")
+        start_or_run(run, "walrusmq job", self._run_without_new_thread)
         return future
 
 
@@ -88,6 +121,7 @@ class ClientThread(LoopThread):
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self._users = 1
+        self._jobs = ThreadPerJob()
         self._calls: set[Call[Any]] = set()
         self._is_stopped = False
 
@@ -114,7 +148,7 @@ class ClientThread(LoopThread):
 
     def _serve(self) -> None:
         self._by_loop[self.loop] = self
-        self.loop.set_default_executor(ThreadPerJob())
+        self.loop.set_default_executor(self._jobs)
         try:
             self._run_until_stopped()
         finally:
@@ -157,7 +191,7 @@ class ClientThread(LoopThread):
             self.check_caller()
             self._calls.add(call)
             if not self._is_stopped and self._send(call.begin, context):
-                call.ended.acquire()
+                self._wait_until_ended(call)
             if call.task is None or not call.task.done() or call.task.cancelled():
                 raise Closed("the client is closed")
             self._calls.discard(call)
@@ -167,6 +201,12 @@ class ClientThread(LoopThread):
             if self.is_forked or not self._send(abandon, context):
                 call.work.close()
             raise
+
+    def _wait_until_ended(self, call: Call[Any]) -> None:
+        if is_exiting():
+            self._jobs.lend_thread(until=call.ended)
+        else:
+            call.ended.acquire()
 
     def _send(self, callback: Callable[[], None], context: contextvars.Context | None = None) -> bool:
         """Schedule a callback. False if the loop is closed."""
