@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import compileall
 import gc
+import logging
 import math
 import os
 import random
@@ -115,6 +116,19 @@ def nothing_slow_by_chance() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(autouse=True)
+def no_stale_log_handlers() -> Iterator[None]:
+    """Undo the logging setup of a command that ran in this process, or later tests would log to its closed stream."""
+    handlers = set(logging.root.handlers)
+    level = logging.root.level
+    yield
+
+    for handler in set(logging.root.handlers) - handlers:
+        if type(handler) is logging.StreamHandler:
+            logging.root.removeHandler(handler)
+            logging.root.setLevel(level)
+
+
 @pytest.fixture
 def unsliced(monkeypatch: pytest.MonkeyPatch) -> None:
     """Turn time slicing off, so that the machine's speed doesn't decide how much work one loop iteration does."""
@@ -124,8 +138,9 @@ def unsliced(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def no_late_reports(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make the overview and the metrics wait for each node's report, instead of leaving out a slow node."""
+    """Make the overview, the metrics and doctor wait for each node's report, instead of leaving out a slow node."""
     monkeypatch.setattr("walrusmq.broker.overview.cluster_activity.TIMEOUT_MS", PATIENCE_S * 1000)
+    monkeypatch.setattr("walrusmq.broker.cluster.node_status.TIMEOUT_MS", PATIENCE_S * 1000)
 
 
 @pytest.fixture

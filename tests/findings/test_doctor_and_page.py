@@ -15,11 +15,10 @@ from support.nodes.sealed_replicas import sealed
 from support.nodes.tls import issue
 from support.timing.clocks import pausable
 from support.timing.long_leases import LONG_LEASES
-from support.waiting import PATIENCE_S, until
+from support.waiting import until
 from support.wire.group_members import commit, make_coordinator, stable_member, subscription
 
 from walrusmq import Acl, Admin, Consumer, Producer
-from walrusmq.broker.cluster import node_status
 from walrusmq.broker.metadata.commands import MarkAutomatic
 from walrusmq.broker.monitoring import clients
 from walrusmq.broker.overview import health, live_findings, live_picture, own_activity
@@ -51,8 +50,7 @@ def joining(node):
     return {"join": "{}:{}".format(*node.internal_address)}
 
 
-async def test_a_healthy_cluster_has_no_warning_and_each_loss_has_its_finding(tmp_path, monkeypatch):
-    monkeypatch.setattr(node_status, "TIMEOUT_MS", PATIENCE_S * 1000)  # a late status is a warning
+async def test_a_healthy_cluster_has_no_warning_and_each_loss_has_its_finding(tmp_path):
     async with three_nodes(tmp_path, offsets_topic_num_partitions=1, **LONG_LEASES) as (one, two, three):
         address = one.bootstrap_servers
         async with Admin(address) as admin, Producer(address) as producer:

@@ -33,7 +33,7 @@ def may_trace() -> bool:
     return subprocess.run([STRACE, "-c", "true"], capture_output=True, check=False).returncode == 0
 
 
-def produce_on_all_connections(bootstrap: str, topic: str) -> None:
+def produce_on_all_connections(bootstrap: str, topic: str, connections: int = CONNECTIONS) -> None:
     """One request after the other on each connection, each waiting for its acknowledgement."""
     failures: list[str] = []
 
@@ -44,7 +44,7 @@ def produce_on_all_connections(bootstrap: str, topic: str) -> None:
                 if result.error_code:
                     failures.append(result.error_message)
 
-    threads: Sequence[threading.Thread] = [threading.Thread(target=run) for _ in range(CONNECTIONS)]
+    threads: Sequence[threading.Thread] = [threading.Thread(target=run) for _ in range(connections)]
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -52,14 +52,14 @@ def produce_on_all_connections(bootstrap: str, topic: str) -> None:
     assert failures == []
 
 
-def traced_syncs(broker: BrokerProcess, topic: str, out: Path) -> int:
+def traced_syncs(broker: BrokerProcess, topic: str, connections: int, out: Path) -> int:
     """The calls of fdatasync in all threads of the broker while the requests ran."""
     assert STRACE is not None
     command = [STRACE, "-f", "-c", "-e", "trace=fdatasync,fsync", "-o", str(out), "-p", str(broker.pid)]
     tracer = subprocess.Popen(command, stderr=subprocess.PIPE)
     assert tracer.stderr is not None
     assert b"attached" in tracer.stderr.readline()
-    produce_on_all_connections(broker.bootstrap, topic)
+    produce_on_all_connections(broker.bootstrap, topic, connections)
     tracer.terminate()
     tracer.wait(PROCESS_PATIENCE_S)
     rows = [line.split() for line in out.read_text().splitlines()]
@@ -70,15 +70,21 @@ def traced_syncs(broker: BrokerProcess, topic: str, out: Path) -> int:
 @pytest.mark.parametrize(
     ("settings", "configs"), [({"fsync": "batch"}, {}), ({"fsync": "never"}, {"flush_messages": "1"})], ids=str
 )
-def test_the_kernel_sees_at_least_one_sync_per_round_of_requests(
+def test_the_kernel_sees_a_sync_for_each_lone_request_and_fewer_for_concurrent_ones(
     start_broker: StartBroker, settings: dict[str, str], configs: dict[str, str], tmp_path: Path
 ) -> None:
     broker = start_broker(settings)
     topic = make_topic(broker, walrus_segment_entries="1000000", **configs)
-    syncs = traced_syncs(broker, topic, tmp_path / "syncs")
-    requests = CONNECTIONS * REQUESTS_EACH
-    assert requests / CONNECTIONS <= syncs <= 2 * requests
-    assert broker.metric("walrus_fsyncs_total") >= requests / CONNECTIONS
+    produce_on_all_connections(broker.bootstrap, topic, 1)  # the first request also creates files
+
+    before = broker.metric("walrus_fsyncs_total")
+    assert traced_syncs(broker, topic, 1, tmp_path / "lone") == REQUESTS_EACH
+    assert broker.metric("walrus_fsyncs_total") - before == REQUESTS_EACH
+
+    before = broker.metric("walrus_fsyncs_total")
+    syncs = traced_syncs(broker, topic, CONNECTIONS, tmp_path / "concurrent")
+    assert syncs == broker.metric("walrus_fsyncs_total") - before
+    assert REQUESTS_EACH <= syncs < CONNECTIONS * REQUESTS_EACH
 
 
 def test_appends_are_not_synced_with_fsync_never(start_broker: StartBroker) -> None:

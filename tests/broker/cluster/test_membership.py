@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from support.timing.rounds import Rounds
 from support.waiting import PATIENCE_S
 
 from walrusmq.broker.cluster import membership
@@ -17,6 +19,8 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse, Member
 from walrusmq.runtime.address import Address
 
+NODE_ID = 3
+ENOUGH_CHECKS = 2 * membership.MAX_CHECKS_BETWEEN
 ONE, TWO, HERE = Address("one", 1), Address("two", 2), Address("three", 3)
 GONE = JoinClusterResponse(error_code=ErrorCode.BROKER_ID_NOT_REGISTERED)
 NO_CONTROLLER = JoinClusterResponse(error_code=ErrorCode.NOT_CONTROLLER)
@@ -25,30 +29,36 @@ ASK_TWO = JoinClusterResponse(
 )
 
 
-class FakeNode:
-    """The parts of a node that Membership uses."""
+class FakeLog:
+    """What Membership reads from the metadata log: its leader, and this node's address in Raft's configuration."""
 
-    def __init__(self, *seeds: Address) -> None:
-        self.node_id = 3
-        self.me = self.settings = self.image = self.proposer = self.log = self.core = self.configuration = self
-        self.lifecycle = self
-        self.join = seeds
-        self.removed_nodes: set[int] = set()
+    def __init__(self) -> None:
         self.leader = NOBODY
         self.is_alone = False
-        self.in_log = HERE
+        self.addresses = {NODE_ID: HERE}
+        self.core = SimpleNamespace(configuration=SimpleNamespace(member=self.addresses.get))
+
+
+class FakeNode:
+    """The parts of a node that Membership uses, and what Membership has told it."""
+
+    def __init__(self, *seeds: Address) -> None:
+        self.log = FakeLog()
+        self.image = SimpleNamespace(removed_nodes=set(), nodes={})
+        self.parts = SimpleNamespace(
+            me=SimpleNamespace(node_id=NODE_ID),
+            settings=SimpleNamespace(join=seeds),
+            image=self.image,
+            proposer=SimpleNamespace(log=self.log),
+            lifecycle=None,
+        )
+
         self.withdrawn = 0
         self.introduced: list[dict[int, Address]] = []
         self.is_expelled = asyncio.Event()
 
-    def member(self, node_id: int) -> Address | None:
-        return self.in_log if node_id == self.node_id else None
-
     def withdraw(self) -> None:
         self.withdrawn += 1
-
-    def expelled(self) -> None:
-        self.is_expelled.set()
 
 
 class FakeTransport:
@@ -58,8 +68,7 @@ class FakeTransport:
         self.answers = answers
         self.asked: list[Address] = []
         self.addresses: tuple[Address, ...] = ()
-        self.identity = self
-        self.reached_at = HERE
+        self.identity = SimpleNamespace(reached_at=HERE)
 
     async def ask(self, address: Address, request: Any, timeout_ms: float) -> JoinClusterResponse:
         self.asked.append(address)
@@ -69,8 +78,9 @@ class FakeTransport:
 
 
 @pytest.fixture(autouse=True)
-def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def checks(monkeypatch: pytest.MonkeyPatch) -> Rounds:
     monkeypatch.setattr(membership, "CHECK_EVERY_S", 0.001)
+    return Rounds(membership, monkeypatch)
 
 
 def watching(
@@ -84,14 +94,17 @@ def watching(
         return here
 
     def request() -> JoinClusterRequest:
-        return JoinClusterRequest(node_id=node.me.node_id, host=HERE.host, port=HERE.port)
+        return JoinClusterRequest(node_id=NODE_ID, host=HERE.host, port=HERE.port)
 
-    fake: Any = node
     watch = Membership(
-        fake, transport,  # type: ignore[arg-type]
-        request=request, admit=admit, introduce=node.introduced.append,
-        withdraw=node.withdraw, removal_confirmed=node.expelled,
-    )  # fmt: skip
+        node.parts,
+        transport,
+        request=request,
+        admit=admit,
+        introduce=node.introduced.append,
+        withdraw=node.withdraw,
+        removal_confirmed=node.is_expelled.set,
+    )
     return watch, asked_here
 
 
@@ -145,14 +158,13 @@ async def test_a_node_keeps_asking_until_a_controller_confirms_its_removal(
     assert not node.is_expelled.is_set()
 
 
-async def test_a_node_with_a_controller_only_asks_if_the_log_shows_its_removal() -> None:
+async def test_a_node_with_a_controller_only_asks_if_the_log_shows_its_removal(checks: Rounds) -> None:
     node, transport = FakeNode(), FakeTransport({ONE: GONE})
-    node.leader = 1
-    loop = asyncio.get_running_loop()
-    until_s = loop.time() + 0.1
-    await watched(node, transport, (ONE,), lambda: loop.time() >= until_s)
+    node.log.leader = 1
+    await watched(node, transport, (ONE,), lambda: checks.count > ENOUGH_CHECKS)
     assert transport.asked == []
-    node.removed_nodes.add(3)
+
+    node.image.removed_nodes.add(NODE_ID)
     await watched(node, transport, (ONE,), lambda: False)
     assert node.is_expelled.is_set()
 
@@ -162,7 +174,7 @@ async def test_a_node_withdraws_when_the_image_shows_its_removal() -> None:
     watch, _ = watching(node, FakeTransport({}))
     watch.withdraw_if_removed()
     assert node.withdrawn == 0
-    node.removed_nodes.add(3)
+    node.image.removed_nodes.add(NODE_ID)
     watch.withdraw_if_removed()
     assert node.withdrawn == 1
 
@@ -173,15 +185,16 @@ async def test_a_node_without_a_controller_also_tries_the_join_addresses() -> No
     assert transport.asked == [ONE, TWO]
 
 
-async def test_a_moved_node_announces_its_address_until_the_log_has_it() -> None:
+async def test_a_moved_node_announces_its_address_until_the_log_has_it(checks: Rounds) -> None:
     node, transport = FakeNode(), FakeTransport({ONE: NO_CONTROLLER, TWO: JoinClusterResponse()})
-    node.leader, node.in_log = 2, Address("three", 33)
+    node.log.leader = 2
+    node.log.addresses[NODE_ID] = Address("three", 33)
     await watched(node, transport, (ONE, TWO), lambda: transport.asked.count(TWO) >= 2)
-    node.in_log = HERE
+
+    node.log.addresses[NODE_ID] = HERE
     transport.asked.clear()
-    loop = asyncio.get_running_loop()
-    until_s = loop.time() + 0.1
-    await watched(node, transport, (ONE, TWO), lambda: loop.time() >= until_s)
+    checks.count = 0
+    await watched(node, transport, (ONE, TWO), lambda: checks.count > ENOUGH_CHECKS)
     assert transport.asked == []
 
 
@@ -194,7 +207,8 @@ async def test_a_node_without_a_controller_discovers_members_missing_from_its_lo
 
 async def test_a_moved_controller_updates_its_own_address() -> None:
     node, transport = FakeNode(), FakeTransport({})
-    node.leader, node.in_log = node.me.node_id, Address("three", 33)
+    node.log.leader = NODE_ID
+    node.log.addresses[NODE_ID] = Address("three", 33)
     watch, asked_here = watching(node, transport, here=JoinClusterResponse())
     await watched(node, transport, (ONE,), lambda: len(asked_here) > 0, watch)
     assert transport.asked == []

@@ -14,6 +14,7 @@ import pytest
 from support.disks.crash_disk import CrashDisk
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.timing.clocks import StoppedClock
+from support.timing.rounds import Rounds
 from support.waiting import PATIENCE_S, until
 from support.wire.reading import found_in, only_partition
 
@@ -152,6 +153,7 @@ async def test_a_disconnect_during_a_long_poll_is_noticed(
         pytest.skip("only TCP_INFO shows a close that lies behind unread requests")
     monkeypatch.setattr(listener, "HANG_UP_AFTER_S", 0.1)
     monkeypatch.setattr(listener, "IDLE_CHECK_S", 0.05)
+    idle_checks = Rounds(listener, monkeypatch)
 
     async with running_node(tmp_path) as node, await Wire.to(node) as waiting:
         await create_topic(waiting, "t")
@@ -165,7 +167,8 @@ async def test_a_disconnect_during_a_long_poll_is_noticed(
         leaving.close()
         await until(lambda: len(node.listener.connections) == 1)
         assert len(node.services.waiting_fetches) == 1
-        await asyncio.sleep(listener.HANG_UP_AFTER_S + 1.5 * listener.IDLE_CHECK_S)
+
+        await idle_checks.wait_for(2)  # it has been quiet for longer than the other client
         assert len(node.listener.connections) == 1, "a client that is only waiting stays connected"
 
 
@@ -174,6 +177,7 @@ async def test_the_records_of_a_client_that_has_left_are_stored_however_long_the
 ) -> None:
     monkeypatch.setattr(listener, "HANG_UP_AFTER_S", 0.05)
     monkeypatch.setattr(listener, "IDLE_CHECK_S", 0.02)
+    idle_checks = Rounds(listener, monkeypatch)
     disk = CrashDisk(tmp_path)
     async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", walrus_segment_entries="1")
@@ -182,7 +186,7 @@ async def test_the_records_of_a_client_that_has_left_are_stored_however_long_the
             with socket.create_connection(node.listen_address) as leaving:
                 leaving.sendall(wire.frame(produce("t", batch_of(b"x"), acks=0), 9) * 10)
             await until(lambda: node.led.get("t", 0).log.end_offset)
-            await asyncio.sleep(0.3)
+            await idle_checks.wait_for(10)  # several times as long as it takes to hang up
         await until(lambda: node.led.get("t", 0).high_watermark == 10)
 
 

@@ -44,6 +44,10 @@ def indexes(node: Node, sender: int) -> list[int]:
     return [message.index for node_id, message in node.messages if node_id == sender]  # type: ignore[union-attr]
 
 
+def has_failed_to_dial(node: Node, peer_id: int) -> bool:
+    return bool(node.transport._links[peer_id][Purpose.CONTROL]._logged)
+
+
 async def test_a_peer_that_restarts_is_reached_again() -> None:
     nodes = one, other, third = await cluster(3)
     await other.restart(start_id=b"another life 222")
@@ -59,7 +63,7 @@ async def test_a_peer_that_restarts_is_reached_again() -> None:
 async def test_a_node_that_starts_later_is_found() -> None:
     one, other = await Node(1).start(), Node(2)
     one.transport.set_peers({2: other.address})
-    await until(lambda: one.transport._links[2][Purpose.CONTROL]._logged)
+    await until(lambda: has_failed_to_dial(one, 2))
     await other.start()
     await until(lambda: one.transport.is_up(2))
     await stop_all([one, other])
@@ -71,7 +75,7 @@ async def test_an_incoming_connection_skips_the_reconnect_backoff() -> None:
     one, other = await Node(1, times=patient).start(), await Node(2).start()
     await other.stop()
     one.meet({2: other.address})
-    await until(lambda: one.transport._links[2][Purpose.CONTROL]._logged)
+    await until(lambda: has_failed_to_dial(one, 2))
     other.transport = other._make(other.address)
     await other.start()
     other.meet({1: one.address})
@@ -313,7 +317,7 @@ async def test_two_moved_nodes_reconnect_when_one_asks_the_other_to_join() -> No
     elsewhere = await moved(other, one)
     one.meet({2: nowhere})
     other.meet({1: elsewhere})
-    await asyncio.sleep(0.1)
+    await until(lambda: has_failed_to_dial(one, 2) and has_failed_to_dial(other, 1))
     assert not one.transport.is_up(2)
     assert not other.transport.is_up(1)
     assert other.transport.addresses == [elsewhere]

@@ -223,7 +223,10 @@ class StoreWorld(BrokerWorld):
         for machine in cluster.machines:
             machine.kill()
             self.events.after(US_PER_S // 2, machine.start)
+        self._await_restarts()
 
+    def _await_restarts(self) -> None:
+        """Run until all nodes serve. Those that are down must start within a second."""
         self._pause(1)
         self.run_until(self._not_serving, STARTS)
 
@@ -309,8 +312,7 @@ class StoreWorld(BrokerWorld):
         for machine in cluster.machines:
             machine.lose_power()
             self.events.after(self._chance.randint(1, US_PER_S), machine.start)
-        self._pause(1)
-        self.run_until(self._not_serving, STARTS)
+        self._await_restarts()
         self.write(cluster)
 
     def lose_log(self, cluster: Cluster) -> None:
@@ -328,8 +330,7 @@ class StoreWorld(BrokerWorld):
             if path == log_path:
                 del file.cached[self._chance.randrange(len(file.cached)) :]
                 file.sync(file.cached)
-        self._pause(1)
-        self.run_until(self._not_serving, STARTS)
+        self._await_restarts()
         self.write(cluster)
 
     def damage_log(self, cluster: Cluster) -> None:
@@ -390,8 +391,7 @@ class StoreWorld(BrokerWorld):
         self._pause(3)
         if len(cluster.machines) > 1 and self._chance.random() < 0.5:
             self.damage_object(cluster)
-        self._pause(1)
-        self.run_until(self._not_serving, STARTS)
+        self._await_restarts()
 
     def _victim(self, cluster: Cluster) -> str | None:
         self.write(cluster)
