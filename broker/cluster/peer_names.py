@@ -16,7 +16,7 @@ import socket
 from collections.abc import Callable, Iterable, Mapping
 
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.settings.sources import IMAGE_VARIABLE
+from walrusmq.broker.settings.sources import IMAGE_VARIABLE, is_switched_on
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.consensus.transport.transport import Transport
@@ -55,7 +55,7 @@ class PeerNames:
         self.dialing = dialing
         self._parts = parts
         self._transport = transport
-        self._is_in_image = IMAGE_VARIABLE in os.environ
+        self._is_in_image = is_switched_on(os.environ, IMAGE_VARIABLE)
         self._seeds = [seed.host for seed in parts.settings.join or () if is_name(seed.host)]
         self._path = os.path.join(parts.settings.data_dir, FILE_NAME)
 

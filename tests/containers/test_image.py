@@ -17,6 +17,7 @@ from support.clients.confluent import consume, produce
 from support.clients.samples import Sample
 from support.external import isolation
 from support.external.containers import get, run
+from support.processes.broker_process import free_port
 from support.processes.pages import commands, snippets
 from testcontainers.core.network import Network
 
@@ -85,6 +86,17 @@ def test_clients_on_the_host_and_in_two_networks_each_get_a_reachable_address(
         for network in (first, second):
             command = "consume greetings --bootstrap kafka:9092"
             assert engine.containers.run(image, command, network=network.name, remove=True) == b"hello\n"
+
+
+def test_the_users_port_and_advertised_listeners_win(image: str) -> None:
+    port = free_port()
+    container = WalrusMQContainer(image).with_bind_ports(9092, port)
+    container.with_env("KAFKA_LISTENERS", "PLAINTEXT://:9092")
+    container.with_env("KAFKA_ADVERTISED_LISTENERS", f"PLAINTEXT://127.0.0.1:{port}")
+
+    with container as kafka:
+        cluster = AdminClient({"bootstrap.servers": kafka.get_bootstrap_server()}).list_topics(timeout=60)
+    assert [(broker.host, broker.port) for broker in cluster.brokers.values()] == [("127.0.0.1", port)]
 
 
 def test_a_client_is_served_the_moment_that_the_node_says_it_is_ready(image: str, engine: docker.DockerClient) -> None:

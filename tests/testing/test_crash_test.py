@@ -162,6 +162,7 @@ def test_a_stall_that_blocks_nothing_gets_a_warning():
         {"command": "python billing.py"},
         {"record": lambda n: n},
         {"kills": 0},
+        {"kills": 10**9},
         {"seed": "7"},
         {"stop_timeout": 0},
         {"results": []},

@@ -13,6 +13,7 @@ from testcontainers.core.wait_strategies import LogMessageWaitStrategy
 PORT = 9092
 READY = re.compile(r"walrusmq \S+ ready on")
 POLL_S = 0.05
+LISTENERS_VARIABLES = ("WALRUS_ADVERTISED_LISTENERS", "KAFKA_ADVERTISED_LISTENERS")
 COPIES_LABEL = "walrusmq.copies"
 """The label of images that support replication. Older images refuse to start with ``allow.fewer.replicas``."""
 
@@ -31,8 +32,7 @@ class WalrusMQContainer(DockerContainer):
     def __init__(self, image: str = "walrusmq", **kwargs: Any) -> None:
         super().__init__(image, **kwargs)
         # Clients are told this port, so it must be known before startup, and stay the same after a restart.
-        self._host_port = _free_port()
-        self.with_bind_ports(PORT, self._host_port)
+        self.with_bind_ports(PORT, _free_port())
 
     def with_kraft(self) -> Self:
         """Do nothing. Code for ``KafkaContainer`` may call this."""
@@ -48,12 +48,22 @@ class WalrusMQContainer(DockerContainer):
 
     def start(self, timeout: int = 30) -> Self:
         """Start the broker, and return when it serves clients. Raises TimeoutError after ``timeout`` seconds."""
-        self.env.setdefault("WALRUS_ADVERTISED_LISTENER", f"{self.get_docker_client().host()}:{self._host_port}")
+        self._advertise_host_port()
         if COPIES_LABEL in self._image_labels():
             self.env.setdefault("WALRUS_ALLOW_FEWER_REPLICAS", "true")
+
         ready = LogMessageWaitStrategy(READY).with_poll_interval(POLL_S).with_startup_timeout(timeout)
         self.waiting_for(ready)
         return super().start()
+
+    def _advertise_host_port(self) -> None:
+        """Tell clients the port on this machine, which the user may have chosen, unless the user's settings do."""
+        host_port = self.ports.get(str(PORT)) or _free_port()
+        self.with_bind_ports(PORT, host_port)
+
+        listeners = ",".join(str(self.env.get(variable, "")) for variable in LISTENERS_VARIABLES).split(",")
+        if not any(listener.strip().endswith(f":{host_port}") for listener in listeners):
+            self.env.setdefault("WALRUS_ADVERTISED_LISTENER", f"{self.get_docker_client().host()}:{host_port}")
 
     def _image_labels(self) -> dict[str, str]:
         images = self.get_docker_client().client.images

@@ -20,6 +20,8 @@ from walrusmq.testing.errors import shown
 __tracebackhide__ = True
 
 REGISTRY_VARIABLE = "SCHEMA_REGISTRY_URL"
+MAX_KILLS = 10_000
+"""That takes hours, and the inputs of all kills stay in memory."""
 
 PathLike = str | os.PathLike[str]
 
@@ -65,8 +67,8 @@ class Options:
         check_seconds("timeout", self.timeout_s)
         check_seconds("stop_timeout", self.stop_timeout_s)
 
-        if type(self.random_kills) is not int or self.random_kills < 1:
-            raise ValueError(f"kills must be a whole number from 1, not {shown(self.random_kills)}")
+        if type(self.random_kills) is not int or not 1 <= self.random_kills <= MAX_KILLS:
+            raise ValueError(f"kills must be a whole number from 1 to {MAX_KILLS}, not {shown(self.random_kills)}")
         if type(self.seed) is not int:
             raise TypeError(f"seed must be a whole number, not {shown(self.seed)}")
 
