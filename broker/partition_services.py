@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.compaction.cleaner import Cleaner
 from walrusmq.broker.data_folder import DataFolder
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.partitions.batch_forwarder import BatchForwarder, IsFailingOver
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
@@ -29,6 +28,7 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.placement.holders import nearest_first
 from walrusmq.broker.repair.read_errors import ReadErrors
 from walrusmq.broker.repair.scrubber import Scrubber
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.restarts.verdict import Action, FolderVerdict

@@ -14,11 +14,11 @@ import asyncio
 import logging
 
 from walrusmq.broker.cluster.controller import Controller
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.consensus.transport.transport import Transport
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest, ProbeNodeResponse
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks

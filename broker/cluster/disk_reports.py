@@ -7,11 +7,11 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.placement.disks import Disk, Disks
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.segments.segment import PartitionKey

@@ -12,11 +12,11 @@ from typing import NamedTuple
 from walrusmq.broker.cluster.disk_reports import DiskReports
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.metadata.commands import MarkLeaving
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import KafkaError, UnknownTopicId
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.tasks import Tasks, all_of
 from walrusmq.runtime.time_slicer import Steps, batches
 

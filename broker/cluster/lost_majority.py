@@ -28,7 +28,6 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     UnregisterNode,
 )
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.metadata.stored_image import stored_image
@@ -37,6 +36,7 @@ from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain, Metadata
 from walrusmq.consensus.group_storage import GroupStorage
 from walrusmq.consensus.raft.configuration import Configuration, decode_configuration, encode_configuration
 from walrusmq.consensus.raft.types import HardState
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.files import Files, OsFiles
 from walrusmq.segments.rollover_reason import RolloverReason
 

@@ -27,7 +27,6 @@ from walrusmq.broker.cluster.stepping_aside import SteppingAside
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand
 from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.forwarded_commands import check_forwarded
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
@@ -37,6 +36,7 @@ from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.errors import ResponseTimedOut, TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal import LAST_VERSION, Purpose
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest
 from walrusmq.protocol.messages.internal.describe_members import DescribeMembersRequest

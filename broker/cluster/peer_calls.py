@@ -17,7 +17,6 @@ from walrusmq.broker.cluster.peer_names import PeerNames, is_name
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
 from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.metadata.feature_levels import highest_level
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.configuration import Configuration
@@ -30,6 +29,7 @@ from walrusmq.consensus.transport.hello import Peer
 from walrusmq.consensus.transport.secret import Secret
 from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, STREAM_KEY
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse

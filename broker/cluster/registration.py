@@ -28,7 +28,6 @@ from walrusmq.broker.metadata.commands import (
     SetConfigs,
 )
 from walrusmq.broker.metadata.feature_levels import highest_level
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, FeatureLevelRefused, NodeRemoved
 from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.members import DRAINING
@@ -38,6 +37,7 @@ from walrusmq.broker.settings.listeners import CLIENT_LISTENER, complete_address
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain, TooManyProposals
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.address import Address, HostPort, is_loopback
 from walrusmq.runtime.waits import wake
 

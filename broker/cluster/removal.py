@@ -22,7 +22,6 @@ from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.feature_levels import raise_level_past_dead_nodes
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, NodeNotRegistered, StaleIncarnation
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import NoController
@@ -32,6 +31,7 @@ from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown, TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, KafkaError, UnsupportedVersion
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
 from walrusmq.runtime.tasks import Tasks

@@ -17,7 +17,6 @@ from typing import NamedTuple, TypeVar
 
 from walrusmq.broker.compaction.store_limit import NO_LIMIT, StoreLimit
 from walrusmq.broker.metadata.commands import Confirmation, MarkCleaned
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import StaleCompaction, StaleMove
 from walrusmq.broker.metadata.image_parts import Cleaned
 from walrusmq.broker.metadata.members import min_insync
@@ -27,6 +26,7 @@ from walrusmq.broker.placement.holders import wanted_holders
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, UnknownTopicId
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.clock import is_ahead, is_dated

@@ -25,9 +25,9 @@ from walrusmq.broker.metadata.commands import (
     RegisterNode,
     RolloverSegment,
 )
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAvailable, KafkaError, NotCoordinator
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.backoff import Backoff

@@ -29,7 +29,6 @@ from walrusmq.broker.groups.share_groups import ShareGroups, TellLeaders
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
@@ -45,6 +44,7 @@ from walrusmq.protocol.errors import (
     NotCoordinator,
     RebalanceInProgress,
 )
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.join_group import JoinGroupRequest
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.tasks import Tasks

@@ -14,7 +14,6 @@ from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.handlers.steps.partition_changes import Change, Outcome, carry_out, refuse, topic_with
 from walrusmq.broker.metadata.commands import AUTO_REPLICAS, AssignPartition, MarkAutomatic
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.placement.members import with_replicas
 from walrusmq.broker.placement.new_partitions import checked_nodes, checked_replicas
@@ -27,6 +26,7 @@ from walrusmq.protocol.errors import (
     KafkaError,
     PolicyViolation,
 )
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.alter_partition_reassignments import (
     SAME_REPLICAS,
     AlterPartitionReassignmentsRequest,

@@ -8,9 +8,9 @@ from walrusmq.broker.groups.share.share_state import NO_OFFSET
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, each_topic, on_group
 from walrusmq.broker.handlers.steps.audit import audit
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidGroupId, InvalidRequest, KafkaError, UnknownTopicOrPartition
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.alter_share_group_offsets import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsResponse,

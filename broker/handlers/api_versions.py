@@ -7,11 +7,11 @@ import re
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import NO_PERMISSIONS
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.security.gateway_tokens import TOKEN_BYTES, Client
 from walrusmq.broker.server.handling import EncodedResponse, Outcome, handles
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import (
     ApiVersion,

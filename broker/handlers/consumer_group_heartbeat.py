@@ -10,9 +10,9 @@ from walrusmq.broker.groups.consumer.consumer_requests import Client, check_hear
 from walrusmq.broker.groups.rebalances import CAME_BACK
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, READ, TOPIC, on_group
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import FencedMemberEpoch, KafkaError, NotCoordinator, UnsupportedVersion
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,

@@ -14,7 +14,6 @@ from walrusmq.broker.handlers.cluster_view.listed_nodes import ListedNodes
 from walrusmq.broker.handlers.records.fetch_sessions import FetchPlan, FetchSessions, KeptSubscriptions
 from walrusmq.broker.handlers.records.subscription import PartitionKey
 from walrusmq.broker.metadata.commands import AllocateProducerIds
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.producer_ids import ProducerIds
 from walrusmq.broker.metadata.proposer import Proposer
@@ -27,6 +26,7 @@ from walrusmq.broker.server.client_activity import ClientActivity
 from walrusmq.broker.settings import Settings
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, KafkaError, UnsupportedVersion
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.awake_clock import AwakeClock
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.log_budget import LogBudget

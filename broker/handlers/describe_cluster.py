@@ -13,7 +13,6 @@ from walrusmq.broker.handlers.guards.needs import (
     cluster_operations,
     in_handler,
 )
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.broker.server.handling import Outcome, handles
 from walrusmq.protocol.errors import (
@@ -22,6 +21,7 @@ from walrusmq.protocol.errors import (
     MismatchedEndpointType,
     UnsupportedEndpointType,
 )
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.clients import NO_NODE, ClientQuery
 from walrusmq.protocol.messages.describe_cluster import (
     DescribeClusterBroker,

@@ -6,7 +6,6 @@ from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.handlers.cluster_view.addresses import addresses_of
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, in_handler
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.acls import ResourceType
@@ -17,6 +16,7 @@ from walrusmq.protocol.errors import (
     TransactionalIdAuthorizationFailed,
     UnsupportedVersion,
 )
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 
 FIRST_VERSION_WITH_SEVERAL = 4

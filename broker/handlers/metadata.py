@@ -26,7 +26,6 @@ from walrusmq.broker.handlers.guards.needs import (
 from walrusmq.broker.handlers.records.stale_clients import OWN_SOFTWARE
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import CreateTopic
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topic_ids import new_topic_id
@@ -43,6 +42,7 @@ from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.broker.server.handling import EncodedResponse, handles
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError, TopicAlreadyExists
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.create_topics import CreatableTopic
 from walrusmq.protocol.messages.metadata import (
     MetadataRequest,

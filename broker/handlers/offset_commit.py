@@ -20,7 +20,6 @@ from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import GROUP, READ, RequestPermission, each_topic, on_group, topic_refusal
 from walrusmq.broker.handlers.steps.audit import audit, who
 from walrusmq.broker.handlers.steps.removed_members import code_for_commit
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import handles
@@ -35,6 +34,7 @@ from walrusmq.protocol.errors import (
     UnsupportedVersion,
     error_for,
 )
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,

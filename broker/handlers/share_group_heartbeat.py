@@ -8,9 +8,9 @@ from walrusmq.broker.groups.share import share_requests
 from walrusmq.broker.groups.share.share_requests import check_heartbeat, refused_heartbeat
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, READ, TOPIC, on_group
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError, NotCoordinator
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 
 

@@ -8,10 +8,10 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, WRITE, each_topic, on_group, on_transactional_id
 from walrusmq.broker.handlers.offset_commit import AcceptedOffset, check_offsets, fail, names_member, store
 from walrusmq.broker.handlers.steps.transaction_requests import recoverable_code
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered, handles
 from walrusmq.protocol.errors import ErrorCode, GroupIdNotFound, InvalidGroupId, KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitResponse,

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, CLUSTER_ACTION, on_cluster
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerPartitionResult,

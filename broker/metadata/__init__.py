@@ -13,7 +13,7 @@ nodes that keep a sealed segment are its *holders*. Each registration of a node 
   open segments.
 - Planning commands: ``topics``, ``topic_ids``, ``config_changes``, ``producer_ids``, ``feature_levels``, and ``floors``
   (after a restore).
-- ``members`` and ``holders`` count replicas. Subscribers get ``changes``. ``features`` wait for a feature level.
+- ``members`` and ``holders`` count replicas. Subscribers get ``changes``.
 - ``chain_summary`` has the totals of a chain. ``offset_gaps`` finds the offsets that lie in no segment.
 - ``pending_balance`` is what the balancer still has to do.
 """

@@ -39,7 +39,6 @@ from walrusmq.broker.metadata.commands import (
     SetFeatureLevel,
     UnregisterNode,
 )
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image_parts import DISTRUSTED, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.node_removal import check_registration, forget_node, remove_node
@@ -62,6 +61,7 @@ from walrusmq.protocol.errors import (
     TopicAlreadyExists,
     UnknownTopicOrPartition,
 )
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.segment import OpenSegment

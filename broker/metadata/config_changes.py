@@ -12,7 +12,6 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.commands import ALL_NODES, NamedValue, ResourceType, SetConfigs
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import (
     MAX_RECORDS_PER_REQUEST,
@@ -27,6 +26,7 @@ from walrusmq.broker.settings.node_settings import Settings, find_setting
 from walrusmq.broker.settings.topic_configs import check_together, find_topic_config, inherited_text, validate
 from walrusmq.broker.settings.value_types import HIDDEN, ConfigType, invalid_value, missing_codec
 from walrusmq.protocol.errors import InvalidConfig, InvalidRequest, PolicyViolation
+from walrusmq.protocol.features import Feature
 
 #: Kafka's other config resources.
 KINDS_ELSEWHERE = {8: "loggers"}

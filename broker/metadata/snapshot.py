@@ -16,7 +16,6 @@ from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.acls import Acls, SavedAcl, loaded_acls, saved_acls
 from walrusmq.broker.metadata.commands import CommandAbort, CommandListener, CommandTail, CommandTransaction, NamedValue
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NO_LOSSES, NOT_CLEANED, Cleaned, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
@@ -28,6 +27,7 @@ from walrusmq.broker.metadata.transaction_facts import image_aborts, image_trans
 from walrusmq.broker.metadata.users import SavedUser, Users, loaded_users, saved_users
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.primitives import ZERO_UUID, Array, Bool, Bytes, Int16, Int32, Int64, Records, String, Uuid
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata import appliers
 from walrusmq.broker.metadata.commands import AUTO_REPLICAS, CreateTopic
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import possible_replicas, usual_min_insync
 from walrusmq.broker.settings.config_rows import ConfigRow, with_defaults
 from walrusmq.broker.settings.topic_configs import COMPACT, describe
@@ -20,6 +19,7 @@ from walrusmq.protocol.errors import (
     PolicyViolation,
     UnknownTopicOrPartition,
 )
+from walrusmq.protocol.features import Feature
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage, TopicImage

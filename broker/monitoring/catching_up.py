@@ -13,12 +13,12 @@ from dataclasses import dataclass
 
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.placement.holders import placement_key, wanted_holders
 from walrusmq.broker.placement.layout import draw_of, layout_of
 from walrusmq.broker.placement.members import members_without_move
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.log_config import LogConfig

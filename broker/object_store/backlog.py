@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING
 from zlib import crc32
 
 from walrusmq.broker.metadata.commands import ForgetTails, RolloverSegment, SetHolders
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.tails import of_segment
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError
@@ -25,6 +24,7 @@ from walrusmq.broker.object_store.tails import usable_tails
 from walrusmq.broker.object_store.waiting import UploadLag
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.rollover_reason import RolloverReason

@@ -12,12 +12,12 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.store_claim import SEGMENTS, ClaimStore, MissFolder, is_in_folder
 from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Refused, StoreError
 from walrusmq.broker.object_store.scans import sealed_segments, segment_at
 from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.shell_commands import backticked, quote
 from walrusmq.runtime.tasks import SharedWork, all_of
 

@@ -23,8 +23,8 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.compaction.store_limit import NO_LIMIT, STORE_IS_BEHIND, StoreLimit
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.repair.transfers import SegmentName
+from walrusmq.protocol.features import Feature
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:

@@ -14,9 +14,9 @@ import logging
 import uuid
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.store_claim import MAX_INDEX_DIGITS, BeginTurn, ClaimStore
 from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
+from walrusmq.protocol.features import Feature
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts

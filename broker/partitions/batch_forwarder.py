@@ -27,7 +27,6 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.consensus.transport.errors import NotSent, RequestTooLarge, TransportError
 from walrusmq.protocol.errors import (
     ErrorCode,
@@ -39,6 +38,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicOrPartition,
     error_for,
 )
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.hand_over_batches import (
     BatchOrigin,
     BatchOutcome,

@@ -16,7 +16,6 @@ from dataclasses import replace
 from functools import partial
 
 from walrusmq.broker.metadata.commands import AllocateProducerIds, Command
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.proposer import propose_with_retries
@@ -27,6 +26,7 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import RETRY_S, Rollovers, rollover_command
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.tasks import all_of
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.log.partition_folder import LOG

@@ -9,13 +9,13 @@ import math
 
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import MoveLogStart, SetConfigs, SetFeatureLevel
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import USUAL_REPLICAS
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.retention import Retention
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.store import SegmentStore
 

@@ -8,7 +8,6 @@ import math
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import MarkBalanced
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.node_parts import BalanceProgress
 from walrusmq.broker.placement.disks import Disks
@@ -19,6 +18,7 @@ from walrusmq.protocol.errors import (
     ReplicaNotAvailable,
     RequestTimedOut,
 )
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.rollover_reason import RolloverReason

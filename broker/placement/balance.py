@@ -22,7 +22,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.placement.disks import Disks
 from walrusmq.broker.placement.layout import layout_of
@@ -31,6 +30,7 @@ from walrusmq.broker.placement.pools import ROTATING, Pools, collect_pools, pool
 from walrusmq.broker.placement.relief import ReplicaMove, plan_inheritance, plan_relief
 from walrusmq.broker.placement.replica_loads import SMALL_BYTES, Assignment, ReplicaLoads, size_classes
 from walrusmq.broker.settings import Settings
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.segment import PartitionKey
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Container, Hashable, Iterable, Sequence
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import is_gathered, is_left_to_store, live_holders
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.metadata.members import is_draining, min_insync, possible_replicas
 from walrusmq.broker.placement.layout import Layout, layout_of, ring_after
 from walrusmq.broker.placement.members import members_without_move
 from walrusmq.broker.placement.safety import Safety
+from walrusmq.protocol.features import Feature
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import SealedSegment
 

@@ -6,11 +6,11 @@ from collections.abc import Container, Iterable, Sequence, Set
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.commands import AssignPartition
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.metadata.members import is_draining, min_insync, possible_replicas
 from walrusmq.broker.placement.layout import layout_of, ring_after
 from walrusmq.broker.placement.leaders import willing_nodes
+from walrusmq.protocol.features import Feature
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.rollover_reason import Effect, RolloverReason
 

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 
 from walrusmq.broker.metadata.appliers import FIRST_SEGMENT_ID
 from walrusmq.broker.metadata.commands import NewPartition
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, TopicImage
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.placement.layout import layout_of
@@ -15,6 +14,7 @@ from walrusmq.broker.placement.leaders import willing_nodes
 from walrusmq.broker.placement.members import assignment
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.time_slicer import Steps
 
 

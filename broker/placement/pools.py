@@ -8,7 +8,6 @@ from itertools import chain
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.chain_summary import Tally
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.metadata.topics import is_compacted, is_internal
@@ -17,6 +16,7 @@ from walrusmq.broker.placement.layout import Layout, layout_of
 from walrusmq.broker.placement.leaders import willing_nodes
 from walrusmq.broker.placement.replica_loads import Assignment
 from walrusmq.broker.settings import Settings
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.segment import PartitionKey
 

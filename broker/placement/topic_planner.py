@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.topics import (
     COORDINATORS_FACTORS,
@@ -30,6 +29,7 @@ from walrusmq.protocol.errors import (
     InvalidTopic,
     TopicAlreadyExists,
 )
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.time_slicer import Steps, run_to_end
 
 if TYPE_CHECKING:

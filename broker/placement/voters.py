@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Set
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.placement.layout import Layout, layout_of
 from walrusmq.consensus.raft.configuration import Change, Configuration, DemoteVoter, PromoteLearners
+from walrusmq.protocol.features import Feature
 
 MAX_VOTERS = 7
 """Seven voters tolerate three failures. More would be slower and hardly safer: each command waits for a majority."""

@@ -11,7 +11,6 @@ from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.coordination.state_log import StateLog, StateTopic, UnknownOutcome
 from walrusmq.broker.metadata.changes import MetadataChange
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import EPOCH_STEP
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
 from walrusmq.broker.registry.call import Call, Text
@@ -22,6 +21,7 @@ from walrusmq.broker.registry.routes import Route, route_of
 from walrusmq.broker.registry.shard import RegistryShard
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
 from walrusmq.protocol.errors import ErrorCode, KafkaError, NotCoordinator
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.ask_registry import AskRegistryRequest, AskRegistryResponse
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.throttle import Throttle

@@ -10,11 +10,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import Confirmation, MoveSegment
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.transaction_facts import compaction_command
 from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, SegmentName, Transfers, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import InvalidRequest, KafkaError, KafkaStorageError, RequestTimedOut
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest, CopySegmentResponse
 from walrusmq.segments.log.partition_folder import LOG
 

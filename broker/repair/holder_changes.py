@@ -13,13 +13,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import Confirmation, MergedPiece, SetHolders
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import StaleMove, TopicImage
 from walrusmq.broker.metadata.transaction_facts import command_aborts
 from walrusmq.broker.placement.safety import Safety
 from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, ReplicaNotAvailable, RequestTimedOut
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 
 if TYPE_CHECKING:

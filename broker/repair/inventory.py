@@ -25,12 +25,12 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     SetHolders,
 )
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import shortage
 from walrusmq.broker.metadata.image_parts import HoldersChanged, RolledOver
 from walrusmq.broker.repair.replica_repair import ReplicaRepair
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder

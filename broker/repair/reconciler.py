@@ -22,7 +22,6 @@ from walrusmq.broker.metadata.commands import (
     SetConfigs,
     SetHolders,
 )
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import PartitionImage, StaleMove, TopicImage
 from walrusmq.broker.metadata.members import min_insync
@@ -39,6 +38,7 @@ from walrusmq.protocol.errors import (
     ReplicaNotAvailable,
     RequestTimedOut,
 )
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.bursts import Bursts
 from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.sealed.replica_files import PART_BYTES

@@ -16,7 +16,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.tails import with_aborts_of
 from walrusmq.broker.metadata.topics import is_compacted
@@ -24,6 +23,7 @@ from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.whole_files import opened
 from walrusmq.segments.log.partition_folder import LOG

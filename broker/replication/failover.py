@@ -27,7 +27,6 @@ from dataclasses import replace
 from functools import partial
 
 from walrusmq.broker.metadata.commands import MoveLogStart
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import offset_beyond
 from walrusmq.broker.metadata.image import PartitionImage, StaleIncarnation
 from walrusmq.broker.metadata.members import confirmations, min_insync
@@ -51,6 +50,7 @@ from walrusmq.broker.replication.failover_end import (
 from walrusmq.broker.replication.seals import Seal, Seals
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode, KafkaError, KafkaStorageError, NotEnoughReplicas, ReplicaNotAvailable
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.clock import perf_counter

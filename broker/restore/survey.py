@@ -12,7 +12,6 @@ from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS, begun_at
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError, Throttled
@@ -23,6 +22,7 @@ from walrusmq.broker.restore import later_segments, new_image, staleness
 from walrusmq.broker.restore.first_batches import StoredGroups
 from walrusmq.broker.restore.from_tails import use_tails
 from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, utc
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.clock import is_ahead, is_dated
 from walrusmq.segments.segment import place_of
 

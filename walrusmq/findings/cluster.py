@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from walrusmq.findings.finding import Finding, ok, problem, warning
 from walrusmq.findings.placement import misplaced_topics, moves, racks, uneven_data, uneven_shares
 from walrusmq.findings.wording import command, count, some_of
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse, NodeDetails, ReplicaDetails
 from walrusmq.runtime.address import address_text
 
@@ -15,8 +16,6 @@ UP = ("live", "draining")
 LONG_DEAD_MS = 300_000
 """A node that has been dead this long is probably not just restarting. This is the default of ``repair.delay.ms``."""
 USUAL_REPLICAS = 3
-REPLICATION_LEVEL = 3
-"""The feature level from which a segment can have several replicas."""
 
 Rule = Callable[[DescribeClusterResponse], list[Finding]]
 
@@ -181,7 +180,7 @@ def replicas(cluster: DescribeClusterResponse) -> list[Finding]:
 def single_copies(cluster: DescribeClusterResponse) -> list[Finding]:
     """Report the topics that have one replica, although the cluster could give them more."""
     names = cluster.copies.single_copy_topics
-    if not names or len(cluster.details) < USUAL_REPLICAS or cluster.copies.feature_level < REPLICATION_LEVEL:
+    if not names or len(cluster.details) < USUAL_REPLICAS or cluster.copies.feature_level < Feature.REPLICATION.level:
         return []
 
     total = cluster.copies.single_copy_topic_count
@@ -213,7 +212,7 @@ def feature_level(cluster: DescribeClusterResponse) -> list[Finding]:
     if level == UNKNOWN or level >= highest:
         return []
 
-    effect = ", so every segment has one copy" if level < REPLICATION_LEVEL else ""
+    effect = ", so every segment has one copy" if level < Feature.REPLICATION.level else ""
     old = [node for node in nodes if node.highest_feature_level < highest]
     if not old:
         what = f"the feature level is held back at {level}, although all nodes support {highest}"

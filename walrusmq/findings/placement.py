@@ -7,10 +7,10 @@ from collections.abc import Iterable
 
 from walrusmq.findings.finding import Finding, ok, warning
 from walrusmq.findings.wording import command, count, printable, some_of
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse, NodeDetails, UnevenShare
 
-BALANCING_LEVEL = 7
-"""The feature level from which the cluster spreads followers and voters by itself."""
+BALANCING_LEVEL = Feature.BALANCED_PLACEMENT.level
 SAFE_RACKS = 3
 """With fewer racks, one of them has at least half of the voters."""
 PATIENT_CHECKS = 2

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.protocol.errors import BrokerNotAvailable
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest, DescribeClientsResponse
 

@@ -13,8 +13,8 @@ from walrusmq.broker.handlers.cluster_view.addresses import address_of
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.referrals import Referrals
 from walrusmq.broker.handlers.records.subscription import WantedPartition
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
+from walrusmq.protocol.features import Feature
 from walrusmq.segments.follower.followed_partition import FollowedPartition
 
 LEADER_SELECTOR = "LeaderSelector"

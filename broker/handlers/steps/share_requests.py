@@ -10,11 +10,11 @@ from typing import Any, TypeVar
 from walrusmq.broker.handlers.cluster_view.addresses import addresses_of, leader_hint
 from walrusmq.broker.handlers.context import Context, note_read
 from walrusmq.broker.handlers.guards.needs import GROUP, READ, RequestPermission, in_handler, topic_refusal
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.shares.deliveries import FetchingMember
 from walrusmq.broker.shares.sessions import CLOSING_EPOCH, OPENING_EPOCH, MemberSession, PartitionKey, Sessions
 from walrusmq.broker.shares.share_partition import acknowledgements_of
 from walrusmq.protocol.errors import ErrorCode, InvalidRecordState, InvalidRequest, KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
 from walrusmq.runtime.time_slicer import Steps

@@ -6,10 +6,10 @@ import re
 
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.transactions.coordinator import Client, TransactionCoordinator
 from walrusmq.protocol.errors import ErrorCode, KafkaError
+from walrusmq.protocol.features import Feature
 
 #: Kafka Streams gives the producer of each thread a client id with this ending.
 _STREAMS_PRODUCER = re.compile(r"-StreamThread-[0-9]{1,10}-producer\Z")

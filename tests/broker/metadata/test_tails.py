@@ -20,10 +20,10 @@ from walrusmq.broker.metadata.commands import (
     SetFeatureLevel,
     SetHolders,
 )
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.store_claim import ClaimStore, segment_key, tail_key
 from walrusmq.broker.metadata.tails import Tail, command_tail, count_tails_to_keep, held_from
+from walrusmq.protocol.features import Feature
 from walrusmq.segments.segment import Abort, OpenTransaction
 
 FOLDER = "cluster-0123456789ab"

@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 from support.metadata.handler_fakes import FakeNode
 
 from walrusmq.broker.metadata.commands import CreateTopic, EndSession, SetFeatureLevel
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import (
     MAX_PARTITIONS_PER_REQUEST,
     check_partition_total,
@@ -21,6 +20,7 @@ from walrusmq.broker.metadata.topics import (
 from walrusmq.broker.placement.members import assigned_with
 from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.protocol.errors import ErrorCode, InvalidTopic, KafkaError, PolicyViolation
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.create_topics import (
     CreatableReplicaAssignment,
     CreatableTopic,

@@ -14,10 +14,10 @@ from support.segments.segment_stores import TOPIC_ID
 from support.timing.clocks import pausable
 from support.waiting import until
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.partitions import batch_forwarder
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode, KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.hand_over_batches import (
     BatchOutcome,
     HandOverBatchesResponse,

@@ -29,6 +29,7 @@ from walrusmq.findings.cluster import about_cluster, states
 from walrusmq.findings.finding import Finding, Verdict, from_wire, ok, problem, warning, worst_first
 from walrusmq.findings.nodes import NodeFacts, about_nodes, clock_ahead_ms
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_acls import DescribeAclsRequest
 from walrusmq.protocol.messages.describe_cluster import (
     UNKNOWN,
@@ -47,7 +48,6 @@ if TYPE_CHECKING:
 ENOUGH_FILES = 4096
 """Each connection and each segment needs at least one open file."""
 EXPIRES_SOON_S = 14 * 86_400
-TRANSACTIONS_LEVEL = 4
 ANY = 1
 """Kafka's code for "match anything" in an ACL filter."""
 COLORS = {Verdict.GOOD: "green", Verdict.WARNING: "yellow", Verdict.BAD: "red"}
@@ -148,7 +148,7 @@ async def _check_cluster(admin: Admin, bootstrap: str) -> AsyncIterator[list[Fin
 
     # Listing transactions and clients from here needs an answer from every node.
     level = cluster.copies.feature_level
-    is_whole = level >= TRANSACTIONS_LEVEL and not states(cluster) and not _has_problem(findings)
+    is_whole = level >= Feature.TRANSACTIONS.level and not states(cluster) and not _has_problem(findings)
     if is_whole:
         yield await _transactions(admin)
 
@@ -199,7 +199,7 @@ async def _check_nodes(
     for node in (await admin.describe_cluster()).nodes:
         try:
             facts = await _examine(admin, node)
-            if cluster.copies.feature_level >= TRANSACTIONS_LEVEL:
+            if cluster.copies.feature_level >= Feature.SECURITY.level:
                 facts.enforces_acls = await _enforces_acls(admin, node)
         except ClientError as error:
             findings.append(problem(f"node {node.node_id} can't be reached", explained(error)))

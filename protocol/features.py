@@ -1,6 +1,6 @@
 """The features that wait for a *feature level*, because a node of an older release wouldn't understand them.
 
-Ask ``image.supports(Feature.MERGES)`` before using one. ``feature_levels`` raises the cluster's level.
+Ask ``image.supports(Feature.MERGES)`` before using one. ``broker/metadata/feature_levels.py`` raises the level.
 """
 
 from __future__ import annotations
