@@ -117,7 +117,7 @@ class MultiNode:
             balance_progress=callbacks.balance_progress,
             heard_ms_ago=self.controller.heard_ms_ago,
             is_copy=lambda: abstention.is_behind,
-            disk_problem=lambda: self._aside.problem,
+            fault=lambda: self._aside.reported_fault,
             internal_address=lambda: self.peers.bound_address,
             unreachable=lambda: self.peers.transport.peers_impaired,
         )

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 import walrusmq
 from walrusmq.broker.cluster.peer_handlers import SendRequest
+from walrusmq.broker.cluster.stepping_aside import Fault
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.node_parts import BalanceProgress, NodeParts
 from walrusmq.consensus.raft.configuration import QuorumMember
@@ -17,7 +18,7 @@ from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.messages.describe_cluster import NodeDetails
+from walrusmq.protocol.messages.describe_cluster import FaultyPart, NodeDetails
 from walrusmq.protocol.messages.internal.describe_members import (
     NEVER,
     DescribeMembersRequest,
@@ -74,7 +75,7 @@ class NodeStatus:
         balance_progress: Callable[[], BalanceProgress],
         heard_ms_ago: Callable[[], dict[int, int]],
         is_copy: Callable[[], bool],
-        disk_problem: Callable[[], str],
+        fault: Callable[[], Fault | None],
         internal_address: Callable[[], HostPort],
         unreachable: Callable[[], list[int]],
     ) -> None:
@@ -95,7 +96,7 @@ class NodeStatus:
         self._is_copy = is_copy
         self._disk = parts.disk
         self._metrics = parts.metrics
-        self._disk_problem = disk_problem
+        self._fault = fault
         self._internal_address = internal_address
         self._unreachable = unreachable
         self._shared_work = SharedWork()
@@ -111,6 +112,7 @@ class NodeStatus:
         entries, size_bytes = await self._total_replica_size()
         space = self._disk.space()
         sync_s = self._disk.usual_sync_s
+        fault = self._fault() or Fault(FaultyPart.NONE, "")
 
         return DescribeNodeResponse(
             version=walrusmq.__version__,
@@ -118,7 +120,8 @@ class NodeStatus:
             entries=entries,
             size_bytes=size_bytes,
             heard=[HeardNode(node_id=node_id, heard_ms_ago=ms) for node_id, ms in self._heard_ms_ago().items()],
-            disk_problem=self._disk_problem(),
+            disk_problem=fault.text,
+            faulty_part=fault.part,
             is_abstaining=self._is_copy(),
             disk_free_bytes=space.free_bytes,
             disk_total_bytes=space.total_bytes,
@@ -256,6 +259,7 @@ class NodeStatus:
             details.idle_checks = info.idle_checks
             details.version = info.version
             details.disk_problem = info.disk_problem
+            details.faulty_part = info.faulty_part
             details.entries = info.entries
             details.size_bytes = info.size_bytes
             details.slow_sync_ms = info.slow_sync_ms

@@ -13,12 +13,14 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from math import inf
+from typing import NamedTuple
 
 from walrusmq.broker.cluster.disk_failures import DiskFailures
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.metadata.commands import EndSession
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.messages.describe_cluster import FaultyPart
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatResponse
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
@@ -38,6 +40,13 @@ NO_REPLICATION_S = 3.0
 NO_REPLICATION = "its heartbeats arrive, but its batches reach no other node: check its network, above all the MTU"
 
 
+class Fault(NamedTuple):
+    """Why a node steps aside."""
+
+    part: FaultyPart
+    text: str
+
+
 class SteppingAside:
     """Takes this node out of service while its disk hangs or fails, and brings it back.
 
@@ -54,8 +63,8 @@ class SteppingAside:
     ) -> None:
         self._cannot_replicate = cannot_replicate
         self._no_replication_since_s = inf
-        self._network_fault = ""
-        self._past_fault = ""
+        self._is_network_failing = False
+        self._past_fault = Fault(FaultyPart.NONE, "")
         self._parts = parts
         self._disk = parts.disk
         self._lifecycle = parts.lifecycle
@@ -73,15 +82,24 @@ class SteppingAside:
         await self._tasks.end()
 
     @property
-    def problem(self) -> str:
-        """The problem to report in heartbeats. It is reported until the node is about to return."""
+    def reported_fault(self) -> Fault | None:
+        """The fault to tell other nodes. It is reported until the node is about to return."""
         if not self._fault and self._registration.is_paused:
-            return f"{self._past_fault}, and must work for {max(self._rest_s, 1):g} s first"
+            part, text = self._past_fault
+            return Fault(part, f"{text}, and must work for {max(self._rest_s, 1):g} s first")
         return self._fault
 
     @property
-    def _fault(self) -> str:
-        return self._disk.problem or self._network_fault
+    def problem(self) -> str:
+        """The text of `reported_fault`, or empty."""
+        fault = self.reported_fault
+        return fault.text if fault else ""
+
+    @property
+    def _fault(self) -> Fault | None:
+        if self._disk.fault:
+            return Fault(FaultyPart.DISK, self._disk.problem)
+        return Fault(FaultyPart.NETWORK, NO_REPLICATION) if self._is_network_failing else None
 
     def _check_network(self) -> None:
         now_s = self._parts.awake.monotonic()
@@ -90,16 +108,16 @@ class SteppingAside:
         else:
             self._no_replication_since_s = inf
 
-        self._network_fault = NO_REPLICATION if now_s - self._no_replication_since_s >= NO_REPLICATION_S else ""
+        self._is_network_failing = now_s - self._no_replication_since_s >= NO_REPLICATION_S
 
     def check(self) -> None:
         """Transfer the controller's role, or return to service, as the faults require. Called before each heartbeat."""
         self._check_network()
 
         now_s = self._parts.clock.monotonic()
-        if self._fault:
+        if fault := self._fault:
             self._last_failure_s = now_s
-            self._transfer_leadership()
+            self._transfer_leadership(fault)
 
         if not self._lifecycle.is_aside:
             return
@@ -124,7 +142,8 @@ class SteppingAside:
     def _step_aside(self) -> None:
         """Stop serving, now that the controller has found a healthy majority without this node."""
         lifecycle = self._lifecycle
-        if not self._fault or lifecycle.is_aside or lifecycle.is_stopping or not lifecycle.is_serving:
+        fault = self._fault
+        if not fault or lifecycle.is_aside or lifecycle.is_stopping or not lifecycle.is_serving:
             return
 
         is_relapse = self._parts.clock.monotonic() < self._returned_s + RELAPSE_S
@@ -135,19 +154,20 @@ class SteppingAside:
         logger.error(
             "this node steps aside, and other nodes take over its partitions and clients. It comes back by itself "
             "once the %s works. For now, %s",
-            "disk" if self._disk.fault else "network",
-            self._fault,
+            fault.part.name.lower(),
+            fault.text,
         )
 
-        self._past_fault = f"the disk of {self._disk.folder} failed" if self._disk.fault else "its network failed"
+        past = f"the disk of {self._disk.folder} failed" if fault.part is FaultyPart.DISK else "its network failed"
+        self._past_fault = Fault(fault.part, past)
         lifecycle.is_aside = True
         self._registration.pause()
         self._reject_clients(True)
 
-    def _transfer_leadership(self) -> None:
+    def _transfer_leadership(self, fault: Fault) -> None:
         log = self._parts.proposer.log
         if log.core.leadership is not None:
-            self._disk_failures.heard(self._parts.me.node_id, self._fault)
+            self._disk_failures.heard(self._parts.me.node_id, fault.text)
             log.give_way(self._disk_failures.healthy_majority())
 
     async def _propose_end(self, incarnation: int) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from walrusmq.broker.groups.causes import Cause, Change
 from walrusmq.protocol.messages.describe_groups import Rebalance
@@ -39,6 +40,15 @@ _TIMEOUTS = (Cause.SESSION_EXPIRED, Cause.MISSED_REBALANCE)
 _ENDS_A_ROUND = (Cause.LEFT, Cause.NEW_SUBSCRIPTION, *_TIMEOUTS)
 
 
+class Note(NamedTuple):
+    """What only a request shows about a member's next change. It applies if that change has one of the ``causes``."""
+
+    causes: tuple[Cause, ...] = ()
+    text: str = ""
+    is_return: bool = False
+    """Whether the member had left on the same connection."""
+
+
 @dataclass(slots=True)
 class History:
     """What has happened to one group lately."""
@@ -64,10 +74,11 @@ class History:
         usual_ms = (self.last_round.time_ms - self.first_round_ms) // (self.rounds - 1)
         return now_ms - self.last_round.time_ms <= max(ROUND_MS, 3 * usual_ms)
 
-    def count(self, cause: Cause, event: Rebalance, note: str) -> None:
+    def count(self, cause: Cause, event: Rebalance, note: Note) -> None:
         """Count the round that this change ends, if any."""
         if cause in _ENDS_A_ROUND:
-            has_timed_out = cause in _TIMEOUTS or "poll" in note or self.newcomers.get(event.member_id, False)
+            blames_poll = "poll" in note.text  # the client's own words, for which the protocol has no code
+            has_timed_out = cause in _TIMEOUTS or blames_poll or self.newcomers.get(event.member_id, False)
             longest_ms = TIMED_OUT_ROUND_MS if has_timed_out else ROUND_MS
             if self.last_round is None or event.time_ms - self.last_round.time_ms > longest_ms:
                 self.rounds = 0
@@ -79,7 +90,7 @@ class History:
                 self.newcomers.clear()
 
         if cause in (Cause.JOINED, Cause.NEW_SUBSCRIPTION) and self.rounds and len(self.newcomers) < MAX_NEWCOMERS:
-            self.newcomers[event.member_id] = note == CAME_BACK
+            self.newcomers[event.member_id] = note.is_return
 
 
 def describe_cause(event: Rebalance) -> str:
@@ -98,7 +109,7 @@ class Rebalances:
         self._living: dict[str, History] = {}
         self._empty: dict[str, History] = {}
         """Both have the group with the oldest change first."""
-        self._notes: dict[tuple[str, str], tuple[tuple[Cause, ...], str]] = {}
+        self._notes: dict[tuple[str, str], Note] = {}
 
     def of(self, group_id: str) -> History | None:
         """A group's history, unless nothing has happened or it was forgotten."""
@@ -117,10 +128,17 @@ class Rebalances:
 
     def explain(self, group_id: str, member_id: str, note: str | None, *causes: Cause) -> None:
         """Add to a member's next change what only its request shows, such as the reason that it gives (KIP-800)."""
+        self._keep_note(group_id, member_id, Note(causes, shortened(note or "")))
+
+    def explain_return(self, group_id: str, member_id: str) -> None:
+        """Add to a member's join that it had left on the same connection."""
+        self._keep_note(group_id, member_id, Note((Cause.JOINED,), CAME_BACK, is_return=True))
+
+    def _keep_note(self, group_id: str, member_id: str, note: Note) -> None:
         key = shortened(group_id), shortened(member_id)
         self._notes.pop(key, None)
-        if note:
-            self._notes[key] = causes, shortened(note)
+        if note.text:
+            self._notes[key] = note
             if len(self._notes) > MAX_NOTES:
                 del self._notes[next(iter(self._notes))]
 
@@ -134,11 +152,11 @@ class Rebalances:
             event.client_host = member.client_host.removeprefix("/")
 
         name = shortened(group_id)
-        causes, note = self._notes.pop((name, event.member_id), ((), ""))
-        if cause not in causes:
-            note = ""
-        if note:
-            event.reason += f" ({note})"
+        note = self._notes.pop((name, event.member_id), Note())
+        if cause not in note.causes:
+            note = Note()
+        if note.text:
+            event.reason += f" ({note.text})"
 
         history = self._history_for(change, event.time_ms)
         history.last = [*history.last[1 - KEPT_PER_GROUP :], event]

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from walrusmq.broker.groups.assigned.consumer_members import JOIN_EPOCH
 from walrusmq.broker.groups.assigned.subscriptions import Viewer
-from walrusmq.broker.groups.causes import Cause
 from walrusmq.broker.groups.consumer import consumer_requests
 from walrusmq.broker.groups.consumer.consumer_requests import Client, check_heartbeat, refused_heartbeat
-from walrusmq.broker.groups.rebalances import CAME_BACK
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, READ, TOPIC, on_group
 from walrusmq.broker.server.handling import handles
@@ -59,7 +57,7 @@ async def consumer_group_heartbeat(
     else:
         activity.note_group(group.group_id)
     if is_joining and activity.comes_back_to(group.group_id):
-        coordinator.history.explain(group.group_id, request.member_id, CAME_BACK, Cause.JOINED)
+        coordinator.history.explain_return(group.group_id, request.member_id)
 
     dropped = refused_heartbeat(NotCoordinator("this node no longer coordinates the group"))
     to = coordinator.waiting(group.group_id, dropped)

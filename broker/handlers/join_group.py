@@ -7,7 +7,6 @@ from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.classic.group_messages import refused_join
 from walrusmq.broker.groups.consumer import classic_requests
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
-from walrusmq.broker.groups.rebalances import CAME_BACK
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, on_group
 from walrusmq.broker.handlers.steps.removed_members import join_alone
@@ -69,7 +68,7 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
     if member_id in group.members:
         coordinator.history.explain(group.group_id, member_id, request.reason, Cause.ASKED, Cause.NEW_SUBSCRIPTION)
     elif activity.comes_back_to(group.group_id):
-        coordinator.history.explain(group.group_id, member_id, CAME_BACK, Cause.JOINED)
+        coordinator.history.explain_return(group.group_id, member_id)
 
     if isinstance(group, ConsumerGroup):
         classic_requests.join(

@@ -12,9 +12,9 @@ from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.monitoring.catching_up import CatchingUp
 from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.partitions.leases import Leases
-from walrusmq.runtime.disk_health import LOG_FAILS, DiskHealth
+from walrusmq.runtime.disk_health import LOG_FAULT, DiskHealth
 from walrusmq.runtime.disk_space import DiskSpace
-from walrusmq.runtime.lifecycle import Lifecycle
+from walrusmq.runtime.lifecycle import STARTING, STOPPING, Lifecycle
 from walrusmq.segments.segment import PartitionKey
 from walrusmq.segments.store import SegmentStore
 
@@ -27,7 +27,7 @@ STUCK_S = 3.0
 def without_names(lines: Callable[[], list[str]], summary: str) -> list[str]:
     """Replace the lines of /readyz with a summary. They may name topics, and /readyz needs no authentication."""
     found = lines()
-    return found if found in ([], ["starting"], ["stopping"]) else [f"{summary}: the overview page and the log say why"]
+    return found if found in ([], [STARTING], [STOPPING]) else [f"{summary}: the overview page and the log say why"]
 
 
 class Readiness:
@@ -108,8 +108,8 @@ class Readiness:
                 "it has stepped aside because of its disk or its network, and comes back once that works",
             ]
         problems += write_failures
-        if self._proposer.log.is_disk_failing and LOG_FAILS not in self._disk.problem:
-            problems.append(LOG_FAILS)
+        if self._proposer.log.is_disk_failing and self._disk.fault is not LOG_FAULT:
+            problems.append(LOG_FAULT.text)
         if not self._leases.is_valid:
             problems.append(
                 "no controller answers: a majority of the voters must be up and reachable, and not "
@@ -145,4 +145,4 @@ class Readiness:
             return f"the metadata log can't be applied: {lifecycle.failure}"
         if lifecycle.is_withdrawn:
             return str(RemovedFromCluster(self._me.node_id))
-        return "stopping" if lifecycle.is_stopping else "starting"
+        return STOPPING if lifecycle.is_stopping else STARTING

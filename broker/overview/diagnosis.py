@@ -18,9 +18,7 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse
 from walrusmq.runtime.disk_space import DiskSpace
-
-ROUTINE = ("starting", "stopping")
-"""The reasons for not serving that are a normal part of any restart."""
+from walrusmq.runtime.lifecycle import ROUTINE
 
 
 class Diagnosis:

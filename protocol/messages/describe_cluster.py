@@ -17,6 +17,14 @@ FIRST_OWN_TAG = 10_000
 UNKNOWN = -1
 
 
+class FaultyPart(IntEnum):
+    """What has failed in a node that steps aside. Nodes up to 0.7.0 send none."""
+
+    NONE = 0
+    DISK = 1
+    NETWORK = 2
+
+
 @message(api_key=60, kind="request", versions="0-2", flexible="0+")
 class DescribeClusterRequest:
     """Ask for brokers (endpoint type 1) or controllers (2, KIP-919). Version 2 can list fenced brokers (KIP-1073)."""
@@ -72,7 +80,12 @@ class NodeDetails:
     rack: str = field(String, "0+", tag=1)
     highest_feature_level: int = field(Int32, "0+", tag=2, default=UNKNOWN)
     disk_problem: str = field(ErrorText, "0+", tag=3)
-    """A description of the node's disk failure, or empty if the disk is healthy."""
+    """Why the node steps aside, or empty. Despite the released name, that may be its network: see ``faulty_part``.
+
+    A disk's problem must begin with "the disk", because ``doctor`` up to 0.7.0 knows no other sign.
+    """
+    faulty_part: int = field(Int8, "0+", tag=6)
+    """A `FaultyPart`."""
     slow_sync_ms: int = field(Int32, "0+", tag=4)
     """How long a sync usually takes, if the disk is slow. Otherwise 0."""
     is_abstaining: bool = field(Bool, "0+", tag=5)

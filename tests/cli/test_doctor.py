@@ -13,7 +13,7 @@ from walrusmq.cli.doctor.command import file_limit
 from walrusmq.findings.cluster import feature_level, majority, racks, replicas, single_copies, states, versions
 from walrusmq.findings.finding import Verdict
 from walrusmq.findings.nodes import GIB, clock, clock_ahead_ms, disk
-from walrusmq.protocol.messages.describe_cluster import DescribeClusterResponse, NodeDetails, ReplicaDetails
+from walrusmq.protocol.messages.describe_cluster import DescribeClusterResponse, FaultyPart, NodeDetails, ReplicaDetails
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.testing import Broker
 
@@ -155,6 +155,24 @@ def test_a_node_that_has_long_been_dead_should_be_removed():
 def three_voters(*states: str, controller_id: int = 1) -> DescribeClusterResponse:
     details = [NodeDetails(node_id=number, state=state, is_voter=True) for number, state in enumerate(states, 1)]
     return DescribeClusterResponse(controller_id=controller_id, details=details, copies=ReplicaDetails(feature_level=4))
+
+
+@pytest.mark.parametrize(
+    ("part", "text", "advice"),
+    [
+        (FaultyPart.DISK, "any words", "check the disk"),
+        (FaultyPart.NETWORK, "the disk is fine", "check the network"),
+        (FaultyPart.NONE, "the disk of /data failed", "check the disk"),
+        (FaultyPart.NONE, "its network failed", "check the network"),
+    ],
+)
+def test_the_advice_names_the_faulty_part_even_if_an_older_node_sends_only_text(part, text, advice) -> None:
+    cluster = three_voters("live", "live", "dead")
+    cluster.details[2].faulty_part = part
+    cluster.details[2].disk_problem = text
+
+    (finding,) = states(cluster)
+    assert finding.advice.startswith(advice)
 
 
 def test_what_keeps_records_out_is_a_problem() -> None:

@@ -8,7 +8,13 @@ from walrusmq.findings.finding import Finding, ok, problem, warning
 from walrusmq.findings.placement import misplaced_topics, moves, racks, uneven_data, uneven_shares
 from walrusmq.findings.wording import command, count, some_of
 from walrusmq.protocol.features import Feature
-from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse, NodeDetails, ReplicaDetails
+from walrusmq.protocol.messages.describe_cluster import (
+    UNKNOWN,
+    DescribeClusterResponse,
+    FaultyPart,
+    NodeDetails,
+    ReplicaDetails,
+)
 from walrusmq.runtime.address import address_text
 
 UP = ("live", "draining")
@@ -100,7 +106,7 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
         what = f"node {node.node_id} has stepped aside: {node.disk_problem}"
         if is_awaited:
             what += ". Clients wait for it"
-        part = "disk" if node.disk_problem.startswith("the disk") else "network"
+        part = "disk" if _faulty_part(node) == FaultyPart.DISK else "network"
         return problem(what, f"check the {part}. The node comes back by itself once that works")
 
     if node.is_abstaining:
@@ -124,6 +130,14 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
     if node.state == "dead" and cluster.copies.feature_level != UNKNOWN and not outage(cluster.copies):
         advice += ". Other nodes have copies of all its records"
     return problem(what, advice)
+
+
+def _faulty_part(node: NodeDetails) -> int:
+    if node.faulty_part != FaultyPart.NONE:
+        return node.faulty_part
+
+    # The answer has come from or through a node of 0.7.0 or older, which passes on only the text.
+    return FaultyPart.DISK if node.disk_problem.startswith("the disk") else FaultyPart.NETWORK
 
 
 def broken_links(cluster: DescribeClusterResponse) -> list[Finding]:

@@ -42,7 +42,6 @@ SYNCS_IN_A_ROW = 8
 """The most syncs that a node makes before it answers another: those that are under way, and then the answer's."""
 PROBE_FILE = "probe" + UNFINISHED
 PROBE_BYTES = 512
-LOG_FAILS = "the metadata log can't be written"
 
 
 class DiskFault(NamedTuple):
@@ -50,6 +49,9 @@ class DiskFault(NamedTuple):
 
     call: str
     text: str
+
+
+LOG_FAULT = DiskFault("pwrite", "the metadata log can't be written")
 
 
 class DiskHealth:
@@ -169,7 +171,7 @@ class DiskHealth:
         probed = self._pop_probe_result()
         fault = hung or failed or probed
         if fault is None and self.is_log_failing():
-            fault = DiskFault("pwrite", LOG_FAILS)
+            fault = LOG_FAULT
 
         if fault is not None:
             self._last_fault_check = self.check_count

@@ -8,6 +8,11 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
+STARTING = "starting"
+STOPPING = "stopping"
+ROUTINE = (STARTING, STOPPING)
+"""The states in which a healthy node doesn't serve. /readyz and other nodes get these words, so they can't change."""
+
 
 class Lifecycle:
     """The state of one run of a node. The node's owner waits for ``has_failed``, and then stops it."""

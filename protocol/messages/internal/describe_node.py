@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
+from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -47,7 +47,8 @@ class DescribeNodeResponse:
     size_bytes: int = field(Int64, "0+")
     heard: list[HeardNode] = field(Array(HeardNode), "0+")
     disk_problem: str = field(ErrorText, "0+", tag=0)
-    """A description of the node's disk failure, or empty if the disk is healthy."""
+    faulty_part: int = field(Int8, "0+", tag=3)
+    """See `NodeDetails` for these two."""
     slow_sync_ms: int = field(Int32, "0+", tag=1)
     """How long a sync usually takes, if the disk is slow. Otherwise 0."""
     is_abstaining: bool = field(Bool, "0+", tag=2)

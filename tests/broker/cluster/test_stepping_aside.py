@@ -19,6 +19,7 @@ from support.waiting import PATIENCE_S, until
 from walrusmq.broker.node import Node
 from walrusmq.cli.doctor.command import diagnose
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, FaultyPart
 
 pytestmark = pytest.mark.slow
 
@@ -81,6 +82,9 @@ async def test_a_sick_node_steps_aside_says_so_and_comes_back(
                 assert f'call="{call}' in metric
                 (found,) = await doctors_problems(healthy)
                 assert f"node {node_id} has stepped aside: {named}" in found.what
+                async with await Wire.to(healthy) as asker:
+                    cluster = await asker.ask(DescribeClusterRequest(include_details=True), 1)
+                assert [node.node_id for node in cluster.details if node.faulty_part == FaultyPart.DISK] == [node_id]
                 await http_get(healthy, "/live", json.dumps(f"has stepped aside: {named}")[1:-1].encode())
         await until(lambda: not patient.monitoring.readiness.reasons())
         await nodes.has_members(1, 2, 3)
