@@ -70,6 +70,39 @@ def test_kafka_topics_still_takes_our_own_flags_and_units(monkeypatch: pytest.Mo
         assert "retention.ms=604800000" in run_ours(["kafka-topics", "--describe"]).output
 
 
+@pytest.mark.parametrize(
+    ("line", "named"),
+    [
+        ("--list --topic other --topic kept", "--topic is given more than once"),
+        ("--list --topic kept -b 127.0.0.1:1", "--bootstrap-server is given more than once"),
+        ("--list --topic kept --partitions 3 --replication-factor 1", "effect: --partitions, --replication-factor"),
+        ("--list --topic kept -cpreallocate=true --config retention.ms=1", "no effect: -c, --config"),
+        ("--describe --topic kept --if-not-exists --command-config ''", "no effect: --if-not-exists"),
+        ("--create --topic kept-too --partitions 1 --partitions '2 ' --exclude-internal", "effect: --exclude-internal"),
+    ],
+)
+def test_kafka_topics_warns_of_flags_that_it_has_always_passed_over(
+    line: str, named: str, broker: Broker, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run("kafka-topics --create --topic kept --if-not-exists", broker.bootstrap_servers)
+    done = run(f"kafka-topics {line}", broker.bootstrap_servers)
+
+    assert done.status == 0
+    assert "kept" in done.output
+    assert named in capsys.readouterr().err
+
+
+def test_kafka_topics_describes_a_topic_whose_settings_are_hidden(capsys: pytest.CaptureFixture[str]) -> None:
+    with Broker(authorizer="standard", allow_everyone_if_no_acl_found=True) as broker:
+        address = broker.bootstrap_servers
+        run("kafka-topics --create --topic a", address)
+        run("kafka-acls --add --allow-principal User:ANONYMOUS --operation Describe --topic a", address)
+
+        assert "\tPartition: 0" in run("kafka-topics --describe --topic a", address).output
+        assert "DescribeConfigs" in capsys.readouterr().err
+        assert run("kafka-topics --describe --topics-with-overrides", address).status == 1
+
+
 def test_a_short_flag_may_be_joined_to_its_value(broker: Broker) -> None:
     create = ["kafka-topics", "--create", "--topic", "joined", "-cretention.ms=7", f"-b{broker.bootstrap_servers}"]
     assert run_ours(create) == (0, "Created topic joined.\n")
@@ -87,6 +120,8 @@ def test_an_empty_value_doesnt_swallow_the_address(broker: Broker) -> None:
         ("kafka-topics --list --colour", "--colour isn't supported"),
         ("kafka-topics --list \N{EN DASH}topic a", "typographic dash"),
         ("kafka-topics --delete --topic a --topic b", "--topic may be given only once"),
+        ("kafka-topics --delete --topic a -b 127.0.0.1:1", "--bootstrap-server may be given only once"),
+        ("kafka-console-consumer --topic a --property a=b --formatter-property c=d", "can't be used with --property"),
         ("kafka-topics --delete --topic '[a-z&&[^b]]'", "invalid regex"),
         ("kafka-console-producer --topic a --line-reader Mine", "--line-reader isn't supported"),
         ("kafka-console-producer --topic a --command-property transactional.id=t", "transactional.id isn't"),

@@ -29,6 +29,14 @@ def test_what_health_checks_and_scripts_call_works(broker: Broker, capsys: pytes
     assert main(["nc", "-z", "127.0.0.1", str(free_port())]) == 1
 
 
+def test_a_flag_without_effect_is_named(broker: Broker, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["kafka-storage", "format", "-c", "server.properties", "-t", "id", "--standalone"]) == 0
+    assert "no effect: --cluster-id, --standalone" in capsys.readouterr().err
+
+    assert main(["kafka-broker-api-versions", "-b", "127.0.0.1:1", "-b", broker.bootstrap_servers]) == 0
+    assert "--bootstrap-server is given more than once" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize(
     ("line", "advice"),
     [("kafka-run-class.sh kafka.tools.DumpLogSegments", "lacks this tool"), ("nc a 1", "-z")],

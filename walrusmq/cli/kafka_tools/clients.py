@@ -88,7 +88,7 @@ def find_servers(flags: Flags, own_flags: Iterable[str] = ()) -> str:
         raise Refused("--bootstrap-server is empty")
 
     given = []
-    if (path := flags.text("--command-config")) is not None:
+    if (path := flags.path("--command-config")) is not None:
         words.append(f"--command-config={path}")
         given += read_entries(path)
     for pair in flags.texts("--command-property"):

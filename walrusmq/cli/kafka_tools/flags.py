@@ -14,7 +14,7 @@ import click
 from walrusmq import __version__
 from walrusmq.cli.parsing.commands import Command, tell
 from walrusmq.runtime.properties import entries, unescaped
-from walrusmq.runtime.saved_text import UnreadableText, expand_path, read_text
+from walrusmq.runtime.saved_text import UnreadableText, expand_path, read_text, unquoted
 
 KAFKA_VERSION = "4.4.0"
 MAX_INT = 2**31 - 1
@@ -29,6 +29,9 @@ NOT_THROUGH_BROKERS = ("--zookeeper", "--authorizer", "--authorizer-properties",
 #: Web pages often turn the start of a flag into a typographic dash.
 DASHES = ("-", "\N{EN DASH}", "\N{EM DASH}")
 
+#: A short flag with its value, as in ``-blocalhost:9092``, rather than a misspelled long flag with one dash.
+_JOINED_VALUE = re.compile(r"-[^=]*[.:]|-b\w+\Z|-c\w+=")
+
 
 class Refused(click.UsageError):
     """Wrong usage, with Kafka's exit code."""
@@ -39,7 +42,7 @@ class Refused(click.UsageError):
 class Flags:
     """The flags of a line, in their order. It notes which ones the tool has used, so that none is silently ignored."""
 
-    def __init__(self, given: Sequence[tuple[str, str]], spellings: Mapping[str, str]) -> None:
+    def __init__(self, given: Sequence[tuple[str, str]], spellings: Mapping[str, list[str]]) -> None:
         self.has_failed = False
         """Set by a tool that exits with 0 after a failure. It may not have got to all its flags."""
         self._given = given
@@ -53,11 +56,25 @@ class Flags:
     @property
     def unused(self) -> list[str]:
         """The flags that haven't been used."""
-        return [self._spellings[flag] for flag in self._unused]
+        return [spelling for flag in self._unused for spelling in self._spellings[flag]]
 
     def spelling(self, flag: str) -> str | None:
-        """The name under which a flag was given."""
-        return self._spellings.get(flag)
+        """The name under which a flag was given. Raises Refused if a line mixes its names."""
+        if flag not in self:
+            return None
+
+        first, *others = self._spellings[flag]
+        if others:
+            raise Refused(f"{others[0]} can't be used with {first}")
+        return first
+
+    def keep_last(self, *flags: str) -> None:
+        """Let the last value of each of these flags count, with a warning if that drops another."""
+        for flag in flags:
+            pairs = [pair for pair in self._given if pair[0] == flag]
+            if len(set(pairs)) > 1:
+                warn(f"{flag} is given more than once, and only the last one has an effect")
+            self._given = [pair for pair in self._given if pair[0] != flag] + pairs[-1:]
 
     def in_order(self, *flags: str) -> list[tuple[str, str]]:
         """Each occurrence of these flags, with its value."""
@@ -77,7 +94,7 @@ class Flags:
         """The value of a flag that may be given once."""
         values = self.texts(flag)
         if len(values) > 1:
-            raise Refused(f"{self._spellings[flag]} may be given only once")
+            raise Refused(f"{flag} may be given only once")
         return values[0] if values else None
 
     def number(self, flag: str, least: int = -MAX_INT, most: int = MAX_INT) -> int | None:
@@ -85,9 +102,14 @@ class Flags:
         text = self.text(flag)
         return None if text is None else parse_number(flag, text, least, most)
 
+    def path(self, flag: str) -> str | None:
+        """The value of a flag that names a file. An unset variable in a script leaves it empty."""
+        text = self.text(flag)
+        return None if text is None else unquoted(text) or None
+
     def properties(self, file_flag: str, pair_flag: str) -> dict[str, str]:
         """The properties from a file, overridden by ``name=value`` flags."""
-        path = self.text(file_flag)
+        path = self.path(file_flag)
         from_file = {} if path is None else {name: unescaped(text) for _, name, text in read_entries(path)}
         return from_file | dict(text.partition("=")[::2] for text in self.texts(pair_flag))
 
@@ -139,11 +161,11 @@ class Tool(Command):
             return []
 
         given = []
-        spellings: dict[str, str] = {}
+        spellings: dict[str, list[str]] = {}
         for spelling, value in self._split(ctx, args):
             flag = self._aliases.get(spelling, spelling)
-            if spellings.setdefault(flag, spelling) != spelling:
-                raise Refused(f"{spelling} can't be used with {spellings[flag]}", ctx)
+            if spelling not in spellings.setdefault(flag, []):
+                spellings[flag].append(spelling)
             given.append((flag, value))
 
         if "--version" in spellings:
@@ -159,6 +181,8 @@ class Tool(Command):
         words = args[::-1]
         while words:
             word = words.pop()
+            if word == "--" and not words:
+                continue
             if not word.startswith(DASHES):  # Kafka skips such words, and scripts have them: `--from-beginning true`
                 if word.strip():
                     tell(f"{ctx.command_path}: {word!r} belongs to no flag, and has no effect", err=True)
@@ -172,7 +196,7 @@ class Tool(Command):
                 ctx.exit()
 
             is_known = spelling in self._aliases or spelling in self._values
-            if not is_known and word[:2] in self._aliases and re.match(r"-[^=]*[.:]", word):  # -blocalhost:9092
+            if not is_known and word[:2] in self._aliases and _JOINED_VALUE.match(word):
                 spelling, equals, value = word[:2], "=", word[2:]
 
             kind = self._values.get(self._aliases.get(spelling, spelling))
@@ -222,7 +246,7 @@ def warn(message: str) -> None:
 
 def parse_number(name: str, text: str, least: int = -MAX_INT, most: int = MAX_INT) -> int:
     """Read the whole number of a flag or a property. Raises Refused."""
-    if not re.fullmatch(r"[+-]?[0-9]{1,19}", text) or not least <= int(text) <= most:
+    if not re.fullmatch(r"[+-]?[0-9]{1,19}", text.strip()) or not least <= int(text) <= most:
         limits = "" if least <= -MAX_INT else f" from {least} to {most}"
         raise Refused(f"{name} takes a whole number{limits}, not {text!r}")
     return int(text)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.connecting.bootstrap import SECURITY_OPTIONS
 from walrusmq.cli.kafka_tools.clients import ask, connect_admin, list_all_topics
-from walrusmq.cli.kafka_tools.flags import Flags, Refused, parse_number, tool
+from walrusmq.cli.kafka_tools.flags import Flags, Refused, parse_number, tool, warn
 from walrusmq.cli.kafka_tools.java import (
     ToolError,
     compile_topic_filter,
@@ -66,6 +66,10 @@ ACTIONS_OF = {
     "--exclude-internal": ("--list", "--describe"),
     **dict.fromkeys((*REPORTS, "--topics-with-overrides"), ("--describe",)),
 }
+#: WalrusMQ 0.7.0 took these flags with each of these actions, and the last of several values. Kafka's tool is stricter.
+LENIENT_ACTIONS = ("--list", "--create", "--describe")
+LENIENT_FLAGS = ("--partitions", "--replication-factor", "--config", "--if-not-exists", "--exclude-internal")
+SINGLE_FLAGS = ("--bootstrap-server", "--topic", "--partitions", "--replication-factor", *SECURITY_OPTIONS)
 COLLISION_WARNING = (
     "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could collide. "
     "To avoid issues it is best to use either, but not both."
@@ -83,6 +87,8 @@ async def kafka_topics(flags: Flags) -> None:
     actions = {"--list": _list, "--create": _create, "--describe": _describe, "--alter": _alter, "--delete": _delete}
     action = flags.choose(*actions)
     _check_usage(flags, action)
+    if action in LENIENT_ACTIONS:
+        flags.keep_last(*SINGLE_FLAGS)
 
     try:
         async with connect_admin(flags, LOGIN_FLAGS) as admin:
@@ -96,7 +102,8 @@ def _check_usage(flags: Flags, action: str) -> None:
     if action == "--alter" and "--config" in flags:
         raise Refused("--config can't be used with --alter: change settings with kafka-configs")
     for flag, actions in ACTIONS_OF.items():
-        flags.allow_only_with(flag, *actions)
+        if action not in LENIENT_ACTIONS or flag not in LENIENT_FLAGS:
+            flags.allow_only_with(flag, *actions)
 
     flags.forbid_with("--topics-with-overrides", *REPORTS)
     flags.allow_only_with("--if-exists", "--topic", "--topic-id")
@@ -179,7 +186,7 @@ async def _create_assigned(admin: Admin, name: str, assignment: list[list[int]],
 
 
 def _parse_configs(texts: list[str]) -> dict[str, str]:
-    pairs = [[part.strip() for part in text.split("=")] for text in texts]
+    pairs = [[part.strip() for part in text.split("=", 1)] for text in texts]
     if any(len(pair) != 2 for pair in pairs):
         raise ToolError(
             'requirement failed: Invalid topic config: all configs to be added must be in the format "key=val".'
@@ -265,7 +272,7 @@ async def _describe(admin: Admin, flags: Flags) -> None:
 
     for start in range(0, len(names), TOPICS_PER_REQUEST):
         some = {name: topics[name] for name in names[start : start + TOPICS_PER_REQUEST]}
-        configs = await _describe_configs(admin, some)
+        configs = await _describe_configs(admin, some, are_needed=bool(reports) or only_overrides)
         partitions = await _describe_partitions(admin, some)
 
         for name, topic in some.items():
@@ -340,14 +347,21 @@ async def _find_described(admin: Admin, flags: Flags) -> dict[str, Any]:
     return found
 
 
-async def _describe_configs(admin: Admin, names: Iterable[str]) -> dict[str, dict[str, Any]]:
+async def _describe_configs(admin: Admin, names: Iterable[str], *, are_needed: bool) -> dict[str, dict[str, Any]]:
+    """The settings of each topic. Unless they are needed, a user who may not see them gets only a warning."""
     from walrusmq.client.configs import TOPIC
     from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 
     resources = [
         DescribeConfigsResource(resource_type=TOPIC, resource_name=name, configuration_keys=None) for name in names
     ]
-    response = await ask(admin, "describing settings", DescribeConfigsRequest(resources=resources), "results")
+    response = await ask(admin, "describing settings", DescribeConfigsRequest(resources=resources))
+
+    for result in response.results:
+        if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not are_needed:
+            warn(f"the settings of {result.resource_name} are left out: that needs the right DescribeConfigs")
+        else:
+            check(result.error_code, "describing settings", result.error_message)
     return {result.resource_name: {config.name: config for config in result.configs} for result in response.results}
 
 

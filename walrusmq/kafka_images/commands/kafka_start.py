@@ -20,12 +20,14 @@ import shutil
 import uuid
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from walrusmq.cli.parsing.commands import Failed, Group, command, tell
+from walrusmq.cli.parsing.commands import Failed, command, tell
+from walrusmq.kafka_images.commands.stand_in import IdleOption, StandInGroup
 from walrusmq.kafka_images.service_command import BITNAMI_FILE, BITNAMI_VARIABLES, COMMAND_VARIABLE, STAND_IN
 
 if TYPE_CHECKING:
@@ -256,7 +258,10 @@ def _callers() -> Iterator[tuple[str, str]]:
                     texts.append((path, script))
 
 
-@click.group("kafka-storage", cls=Group)
+_idle_option = partial(click.option, cls=IdleOption, expose_value=False, help="Has no effect.")
+
+
+@click.group("kafka-storage", cls=StandInGroup)
 def kafka_storage() -> None:
     """WalrusMQ's stand-in for start scripts. A node formats its folder by itself."""
 
@@ -270,20 +275,13 @@ def random_uuid() -> None:
 @kafka_storage.command("format")
 @click.option("-c", "--config", required=True, metavar="FILE")
 @click.option("-S", "--add-scram", multiple=True, metavar="MECHANISM=[name=NAME,password=PASSWORD]")
-@click.option("-t", "--cluster-id", expose_value=False, help="Has no effect: set CLUSTER_ID.")
-@click.option("-r", "--release-version", "-I", "--initial-controllers", expose_value=False, help="Have no effect.")
-@click.option("-f", "--feature", multiple=True, expose_value=False, help="Has no effect.")
-@click.option(
-    "-g",
-    "--ignore-formatted",
-    "-s",
-    "--standalone",
-    "-N",
-    "--no-initial-controllers",
-    is_flag=True,
-    expose_value=False,
-    help="Have no effect.",
-)
+@_idle_option("-t", "--cluster-id", help="Has no effect: set CLUSTER_ID.")
+@_idle_option("-r", "--release-version")
+@_idle_option("-I", "--initial-controllers")
+@_idle_option("-f", "--feature")
+@_idle_option("-g", "--ignore-formatted", is_flag=True)
+@_idle_option("-s", "--standalone", is_flag=True)
+@_idle_option("-N", "--no-initial-controllers", is_flag=True)
 def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
     """Save the users of --add-scram for the first start. A folder that a node has used stays as it is."""
     if not add_scram:

@@ -18,9 +18,10 @@ from click.exceptions import Exit
 from walrusmq import cli
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.kafka_tools import find_tool
-from walrusmq.cli.parsing.commands import Failed, Group, command, report, tell
+from walrusmq.cli.parsing.commands import Failed, report, tell
 from walrusmq.kafka_images.commands.kafka_start import kafka_server_start, kafka_storage
 from walrusmq.kafka_images.commands.rpk import redpanda, rpk
+from walrusmq.kafka_images.commands.stand_in import StandIn, StandInGroup
 from walrusmq.kafka_images.commands.zookeeper import zookeeper_server_start
 from walrusmq.runtime.dialing import dial_blocking
 
@@ -34,7 +35,7 @@ def _server_option(function: Callable[..., Any]) -> Callable[..., Any]:
     return bootstrap_option(function, "--bootstrap-server")
 
 
-@command("kafka-broker-api-versions")
+@click.command("kafka-broker-api-versions", cls=StandIn)
 @_server_option
 async def kafka_broker_api_versions(bootstrap: str) -> None:
     """Print the brokers. This is WalrusMQ's stand-in for health checks: it leaves the versions out."""
@@ -45,7 +46,7 @@ async def kafka_broker_api_versions(bootstrap: str) -> None:
             tell(f"{node.host}:{node.port} (id: {node.node_id} rack: {node.rack or 'null'})")
 
 
-@click.group("kafka-cluster", cls=Group)
+@click.group("kafka-cluster", cls=StandInGroup)
 def kafka_cluster() -> None:
     """WalrusMQ's stand-in for health checks."""
 
@@ -60,7 +61,7 @@ async def cluster_id(bootstrap: str) -> None:
         tell(f"Cluster ID: {(await admin.describe_cluster()).cluster_id}")
 
 
-@command("kafka-metadata-quorum")
+@click.command("kafka-metadata-quorum", cls=StandIn)
 @click.argument("action", type=click.Choice(["describe"]))
 @click.option("--status", is_flag=True, required=True)
 @_server_option
@@ -91,7 +92,7 @@ async def kafka_metadata_quorum(action: str, status: bool, bootstrap: str) -> No
         tell(f"{name + ':':<24}{value}")
 
 
-@click.group("cub", cls=Group)
+@click.group("cub", cls=StandInGroup)
 def cub() -> None:
     """WalrusMQ's stand-in for scripts that wait for a cluster."""
 
@@ -121,13 +122,13 @@ async def kafka_ready(brokers: int, timeout_s: int, bootstrap: str) -> None:
         raise Failed(f"the cluster isn't ready after {timeout_s} s: {why}") from None
 
 
-@command("nc")
+@click.command("nc", cls=StandIn)
 @click.option("-z", "only_connects", is_flag=True, help="Only connect.")
-@click.option("-v", is_flag=True, expose_value=False, help="Has no effect.")
+@click.option("-v", "is_verbose", is_flag=True, help="Also report success.")
 @click.option("-w", "timeout_s", type=click.FloatRange(0.001, 86_400), default=CONNECT_TIMEOUT_S, metavar="SECONDS")
 @click.argument("host")
 @click.argument("port", type=click.IntRange(1, 65_535))
-def nc(only_connects: bool, timeout_s: float, host: str, port: int) -> None:
+def nc(only_connects: bool, is_verbose: bool, timeout_s: float, host: str, port: int) -> None:
     """Check that a port is open. This is WalrusMQ's stand-in for health checks."""
     if not only_connects:
         raise click.UsageError("this stand-in only checks ports: add -z")
@@ -135,6 +136,9 @@ def nc(only_connects: bool, timeout_s: float, host: str, port: int) -> None:
         dial_blocking(host, port, timeout_s).close()
     except (OSError, UnicodeError) as error:
         raise Failed(f"can't connect to {host}:{port}: {error}") from None
+
+    if is_verbose:
+        tell(f"Connection to {host} {port} port [tcp/*] succeeded!", err=True)
 
 
 _CHECKS = (kafka_broker_api_versions, kafka_cluster, kafka_metadata_quorum, cub, nc)
