@@ -33,7 +33,7 @@ from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.members import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.settings.listeners import CLIENT_LISTENER, complete_address
+from walrusmq.broker.settings.listeners import CLIENT_LISTENER, complete_address, protocol_of_key, with_protocol
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain, TooManyProposals
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
@@ -318,3 +318,20 @@ def client_address(image: ClusterImage, node_id: int) -> str:
     """A node's client address, as a string."""
     node = image.nodes.get(node_id)
     return ",".join(str(Address(*address)) for address in advertised_addresses(node)) if node is not None else ""
+
+
+def command_address(image: ClusterImage, node_id: int, *, is_remote: bool = False) -> str:
+    """What the commands that a node prints get as ``--bootstrap``. One command can speak only one protocol.
+
+    For a reader who ``is_remote``, a loopback address would lead to a cluster on their own machine.
+    """
+    node = image.nodes.get(node_id)
+    if node is None or not (keys := listener_keys(node)):
+        return ""
+
+    protocol = protocol_of_key(keys[0])
+    addresses = advertised_addresses(node, [key for key in keys if protocol_of_key(key) == protocol])
+    if is_remote:
+        addresses = [address for address in addresses if not is_loopback(address[0])] or addresses
+
+    return ",".join(with_protocol(protocol, address) for address in addresses)

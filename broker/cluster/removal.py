@@ -34,6 +34,7 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError, UnsupportedVersion
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
+from walrusmq.runtime.shell_commands import command
 from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -259,7 +260,7 @@ class Removal:
         if request.replaced_incarnation and can_give_up:
             await self._marks.keep(node_id)  # so that its other segments are repaired now
 
-        way_out = f"give them up with `walrusmq node remove {node_id} --lose-records`"
+        way_out = f"give them up with {command('node remove', str(node_id), '--lose-records')}"
         if outdated:
             way_out = f"upgrade node {', '.join(map(str, outdated))}, without feature.level.max, and then {way_out}"
         raise NodeInUse(

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.cluster.registration import command_address
 from walrusmq.broker.monitoring import node_metrics
 from walrusmq.broker.monitoring.catching_up import CatchingUp
 from walrusmq.broker.monitoring.endpoints import OPEN_PATHS, endpoints
@@ -35,6 +36,7 @@ from walrusmq.metrics.catalogue import (
 )
 from walrusmq.runtime.address import HostPort
 from walrusmq.runtime.background import import_in_thread
+from walrusmq.runtime.shell_commands import aim
 from walrusmq.runtime.sockets import naming_setting
 from walrusmq.runtime.tasks import aligned_delay_s
 
@@ -144,8 +146,8 @@ class Monitoring:
         """Listen on ``http.listen``, and return the address with its real port. Raises OSError."""
         settings = self._services.settings
         address = settings.http_listen
-        unready = self.readiness.unready
-        warnings = self.readiness.warnings
+        unready = partial(self._aim_commands, self.readiness.unready)
+        warnings = partial(self._aim_commands, self.readiness.warnings)
         if settings.protection.is_on:
             unready = partial(without_names, unready, "not ready")
             warnings = partial(without_names, warnings, "warning")
@@ -174,6 +176,10 @@ class Monitoring:
             with naming_setting("health.listen", settings.health_listen):
                 await self._health.start()
         return self._http.address
+
+    def _aim_commands(self, find_lines: Callable[[], list[str]]) -> list[str]:
+        address = command_address(self._services.image, self._services.me.node_id)
+        return [aim(line, ("-b", address) if address else ()) for line in find_lines()]
 
     async def stop(self) -> None:
         """Stop measuring, and close the ports."""

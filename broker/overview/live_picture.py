@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator
 from time import time
 from typing import Any
 
-from walrusmq.broker.cluster.registration import advertised_addresses, client_address
+from walrusmq.broker.cluster.registration import advertised_addresses, client_address, command_address
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.changes import MetadataChange
@@ -78,10 +78,13 @@ class LivePicture:
     A viewer that misses a change gets the whole picture again.
     """
 
-    def __init__(self, node: Services, activity: ClusterActivity, lag: LagWatch, user: Client) -> None:
+    def __init__(
+        self, node: Services, activity: ClusterActivity, lag: LagWatch, user: Client, *, is_remote: bool
+    ) -> None:
         self._access = node.access_of(user.principal, user.host)
         self._sees = self._access.sees
         """Whether the viewers may describe a topic or a group. Without arguments, it asks about the cluster."""
+        self._is_remote = is_remote
         self._me = node.me
         self._image = node.image
         self._config_of = node.led.log_config
@@ -252,12 +255,11 @@ class LivePicture:
             if topic is not None:
                 topics.append(f"{json.dumps(topic.name)}:{await self._slicer.run(segment_map.topic(topic))}")
 
-        bootstrap = client_address(self._image, self._me.node_id)
         details = self._current_state() | {
             "cluster": self._me.cluster_id,
             "node": self._me.node_id,
-            "bootstrap": bootstrap,
-            "commands": cluster_commands(bootstrap),
+            "bootstrap": client_address(self._image, self._me.node_id),
+            "commands": cluster_commands(self._find_command_address()),
             "groups": self._groups,
             "partitions": self._partition_count,
             "topicsLeftOut": self._topics_left_out,
@@ -266,12 +268,15 @@ class LivePicture:
         # The topics are JSON already, so they are spliced in before the closing brace.
         return _event("picture", f'{compact_json(details)[:-1]},"topics":{{{",".join(topics)}}}}}')
 
+    def _find_command_address(self) -> str:
+        return command_address(self._image, self._me.node_id, is_remote=self._is_remote)
+
     def _current_state(self) -> Json:
         """The small values, which are sent every time."""
         image = self._image
         activity = self._activity
         controller = self._findings.cluster.controller_id
-        address = address_options(client_address(image, self._me.node_id))
+        address = address_options(self._find_command_address())
         findings = [
             Finding(finding.verdict, aim(finding.what, address), aim(finding.advice, address))
             for finding in self._failure + self._findings.current()

@@ -11,7 +11,7 @@ from contextlib import aclosing
 from importlib.resources import files
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.cluster.registration import client_address
+from walrusmq.broker.cluster.registration import command_address
 from walrusmq.broker.overview import FILES
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.diagnosis import Diagnosis
@@ -35,6 +35,7 @@ from walrusmq.protocol.acls import USER_PREFIX, Operation, ResourceType
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.describe_cluster import ReportedWarning
+from walrusmq.runtime.address import is_loopback
 from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.tasks import SharedWork
 
@@ -128,9 +129,10 @@ class OverviewPages:
         if request.path == "/metrics/kafka":
             return await self._scrapes.outcome(access.identity, lambda: self._kafka_metrics(access))
         if request.path == "/live":
-            return self._live(Client(request.principal, request.peer), access)
+            return self._live(request, access)
         if request.path == "/commands":
-            commands = commands_about(parameters(request.query), client_address(self._image, self._node.me.node_id))
+            address = command_address(self._image, self._node.me.node_id, is_remote=_is_remote(request))
+            commands = commands_about(parameters(request.query), address)
             return HttpResponse(200, json.dumps(commands).encode(), "application/json", SECURITY_HEADERS)
 
         try:
@@ -148,19 +150,21 @@ class OverviewPages:
         body, content_type = STATIC[request.path]
         return HttpResponse(200, body, content_type, SECURITY_HEADERS)
 
-    def _live(self, user: Client, access: Access) -> HttpResponse:
+    def _live(self, request: HttpRequest, access: Access) -> HttpResponse:
         if sum(picture.viewers for picture in self._pictures.values()) >= MAX_VIEWERS:
             return _refused(503, f"{MAX_VIEWERS} pages are already open. Close one, or open the page of another node.")
-        return HttpResponse(200, b"", "text/event-stream", SECURITY_HEADERS, self._events(user, access))
+        return HttpResponse(200, b"", "text/event-stream", SECURITY_HEADERS, self._events(request, access))
 
-    async def _events(self, user: Client, access: Access) -> AsyncGenerator[bytes, None]:
-        """Viewers with the same permissions share a picture."""
-        picture = self._pictures.get(access.identity)
+    async def _events(self, request: HttpRequest, access: Access) -> AsyncGenerator[bytes, None]:
+        """Viewers with the same permissions share a picture. Those on other machines get other commands."""
+        is_remote = _is_remote(request)
+        picture = self._pictures.get((access.identity, is_remote))
         if picture is None:
             self._pictures = {identity: picture for identity, picture in self._pictures.items() if picture.viewers}
             activity = ClusterActivity(self._node, self._own, include_health=True)
-            picture = LivePicture(self._node, activity, self._lag, user)
-            self._pictures[access.identity] = picture
+            user = Client(request.principal, request.peer)
+            picture = LivePicture(self._node, activity, self._lag, user, is_remote=is_remote)
+            self._pictures[access.identity, is_remote] = picture
 
         async with aclosing(picture.events()) as events:
             async for event in events:
@@ -282,6 +286,11 @@ class OverviewPages:
             is_missing = isinstance(error, BrokerError) and error.code == ErrorCode.GROUP_ID_NOT_FOUND
             return _refused(404 if is_missing else 503, str(error) or "The cluster took too long to answer.")
         return HttpResponse(200, body, "application/json", SECURITY_HEADERS)
+
+
+def _is_remote(request: HttpRequest) -> bool:
+    """The peer's address can't tell: a container sees its own host as another machine."""
+    return bool(request.host) and not is_loopback(request.host)
 
 
 def _refused(status: int, why: str) -> HttpResponse:

@@ -23,9 +23,10 @@ from typing import NamedTuple
 
 from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
+from walrusmq.runtime.shell_commands import command
 
 WAY_OUT = (
-    "Start it. If it is gone for good, run `walrusmq node remove`, which says if records would be lost. To go on at "
+    "Start it. If it is gone for good, run {remove}, which says if records would be lost. To go on at "
     "once, and lose what only that node has, set unclean.leader.election.enable"
 )
 
@@ -117,7 +118,8 @@ def why_waiting(members: Members, answered: Container[int], unable: Container[in
     running = [node_id for node_id in missing if node_id in members.running]
     names = ", ".join(map(str, running or missing))
 
-    advice = "That node is up, and hasn't answered yet" if running else WAY_OUT
+    remove = command("node remove", str(missing[0]) if len(missing) == 1 else "ID")
+    advice = "That node is up, and hasn't answered yet" if running else WAY_OUT.format(remove=remove)
     if any(node_id in unable for node_id in running):
         advice = "That node is up, but can't read its replica. Its log says why"
     return f"the nodes that answer have restarted and may have lost records, so it waits for node {names}. {advice}"

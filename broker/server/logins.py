@@ -31,6 +31,7 @@ from walrusmq.runtime.background import FairThreads
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.fair_share import FairBudget
 from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.tokens import IssuerKeys
@@ -367,9 +368,11 @@ class Logins:
             if credential.mechanism != changed and is_usable and self.accepts_passwords:
                 logger.warning(
                     "the user %r can still log in with the earlier password of its %s credential, since only the other "
-                    "one was changed or deleted. `walrusmq users password` and `walrusmq users delete` cover both",
+                    "one was changed or deleted. %s and %s cover both",
                     name,
                     credential.mechanism.sasl_name,
+                    command("users password", name),
+                    command("users delete", name),
                 )
 
     def revoke_removed(self, only_name: str | None = None) -> None:

@@ -210,8 +210,8 @@ class ClusterSettings:
     node_draining: bool = ours(
         Boolean(),
         False,
-        "Stop giving this node new partitions and segments to lead. `walrusmq node drain` sets this until the node "
-        "restarts.",
+        "Stop giving this node new partitions and segments to lead. `walrusmq node drain ID` sets this until the "
+        "node restarts.",
         is_changeable=True,
     )
     drain_on_stop_ms: int = ours(

@@ -83,6 +83,11 @@ def protocol_of_key(key: str) -> str:
     return key.partition(":")[2] or PLAINTEXT
 
 
+def with_protocol(protocol: str, address: HostPort) -> str:
+    """An address that makes our commands use TLS, or ask for a login, if the listener needs that."""
+    return ("" if protocol == PLAINTEXT else f"{protocol}://") + str(Address(*address))
+
+
 def client_listeners(settings: Settings) -> tuple[ClientListener, ...]:
     """The listeners, the main one first: ``listen`` if it is open, or else the first in ``listeners``.
 

@@ -59,7 +59,7 @@ ACL_AUTHORIZER = "kafka.security.authorizer.AclAuthorizer"
 #: Earlier releases accepted any text for these settings. So an invalid value is ignored with a warning, not refused.
 ONCE_ANY_TEXT = ("group.consumer.migration.policy",)
 #: The explanation that an error gives for rejecting a JAAS setting.
-OWN_USERS = "users are in the metadata log: see first.user and `walrusmq users`"
+OWN_USERS = "users are in the metadata log: see first.user and `walrusmq users --help`"
 #: Stands for a value that wasn't given.
 UNSET = object()
 #: Names that aren't settings, each with the setting that the user probably meant.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import logging
 import shlex
 import sys
@@ -10,13 +12,20 @@ from pathlib import Path
 
 import click
 import pytest
+from support.nodes.embedded import running_node
+from support.nodes.live_events import get
+from support.nodes.logins import PASSWORD, node_with_logins
 
 from walrusmq.blocking import Admin, Producer
+from walrusmq.broker.cluster.registration import command_address, network_key
+from walrusmq.broker.overview.page_commands import cluster_commands
+from walrusmq.broker.settings.listeners import CLIENT_LISTENER
+from walrusmq.certificates import make_certificates
 from walrusmq.cli import commands, main
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.output.terminal import show_document
 from walrusmq.cli.parsing.commands import command, tell
-from walrusmq.cli.serve.log_lines import AimedCommands, KeyValueFormatter
+from walrusmq.cli.serve.log_lines import AimedCommands, KeyValueFormatter, aim_logged_commands
 from walrusmq.runtime import shell_commands
 from walrusmq.runtime.shell_commands import CLUSTER_COMMANDS
 from walrusmq.testing import Broker
@@ -93,6 +102,52 @@ def test_the_commands_in_a_log_get_the_nodes_address() -> None:
     record = logging.LogRecord("walrusmq", logging.WARNING, "", 0, "%d%% full: run %s", (9, "`walrusmq doctor`"), None)
     assert AimedCommands("kafka:9092").filter(record)
     assert record.getMessage() == "9% full: run `walrusmq doctor -b kafka:9092`"
+
+
+def test_a_later_address_replaces_the_one_from_the_start(caplog: pytest.LogCaptureFixture, monkeypatch) -> None:
+    monkeypatch.setattr(logging.getLogger(), "handlers", [caplog.handler])
+    monkeypatch.setattr(caplog.handler, "filters", [])
+
+    for address in ("localhost:0", "localhost:9092"):
+        aim_logged_commands(address)
+    logging.getLogger("walrusmq").warning("run `walrusmq doctor`")
+
+    assert caplog.messages == ["run `walrusmq doctor -b localhost:9092`"]
+
+
+@pytest.mark.parametrize("protocol", ["SSL", "SASL_SSL"])
+async def test_the_pages_commands_reach_a_node_with_tls_or_logins(
+    protocol: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made = make_certificates(tmp_path / "tls", hosts=["127.0.0.1"], clients=[])
+    listeners = f"{protocol}://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0"
+    variables = {"WALRUS_BOOTSTRAP": NOWHERE, "SSL_CERT_FILE": str(made.ca)}
+    if protocol == "SASL_SSL":
+        variables |= {"WALRUS_USER": "ada", "WALRUS_PASSWORD": PASSWORD}
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+
+    async with node_with_logins(tmp_path / "data", listeners=listeners, **made.settings()) as node:
+        address = command_address(node.image, node.node_id)
+        assert address == "{}://{}:{}".format(protocol, *node.listen_address)
+
+        greet = shlex.split(cluster_commands(address)["greet"])
+        assert await asyncio.to_thread(main, greet[1:]) == 0
+        assert "greetings" in node.image.topics_by_name
+
+
+async def test_a_viewer_on_another_machine_is_not_sent_to_their_own(tmp_path: Path) -> None:
+    async def find_address(host: str) -> str:
+        offers = json.loads((await get(node, "/commands?topic=t", host=host))[2])
+        return offers[0]["line"].rpartition(" -b ")[2]
+
+    async with running_node(tmp_path) as node:
+        listeners = node.image.nodes[node.node_id].listeners
+        listeners[CLIENT_LISTENER] = "localhost", 9092
+        listeners[network_key(CLIENT_LISTENER)] = "192.0.2.1", 9092
+
+        assert await find_address("localhost") == "localhost:9092,192.0.2.1:9092"
+        assert await find_address("192.0.2.1") == "192.0.2.1:9092"
 
 
 def test_a_log_line_has_no_command_that_its_escapes_would_change() -> None:

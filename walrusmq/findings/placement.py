@@ -186,7 +186,8 @@ def _describe_uneven(uneven: UnevenShare) -> str:
 def _advice_on_shares(uneven: UnevenShare) -> str:
     causes = "a share group keeps the leaders that it reads"
     if uneven.pool == "ordinary":
-        return f"{causes}, and a full disk takes nothing. Otherwise, move some with `walrusmq rollover --to`"
+        move = "`walrusmq rollover TOPIC --to ID`"
+        return f"{causes}, and a full disk takes nothing. Otherwise, move some with {move}"
     return f"make room on the idle node: no data moves to a disk that would be over 70% full. Also, {causes}"
 
 

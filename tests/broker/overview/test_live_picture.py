@@ -93,7 +93,7 @@ async def test_nothing_runs_without_viewers(tmp_path: Path) -> None:
             await first.next()
             await second.next()
             assert node.monitoring._overview is not None
-            picture = node.monitoring._overview._pictures[None]
+            picture = node.monitoring._overview._pictures[None, False]
             assert picture.viewers == 2
             assert picture._ticking is not None
         await until(lambda: picture.viewers == 0)

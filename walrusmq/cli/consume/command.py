@@ -25,6 +25,7 @@ from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, parse_moment
 from walrusmq.cli.parsing.moments import EXAMPLES as MOMENTS
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.topics.command import existing
+from walrusmq.findings import wording
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -259,7 +260,8 @@ async def consume(
         )
 
     if group is not None and (partition is not None or last is not None or start is not None or since is not None):
-        raise click.UsageError("a group resumes from its committed offsets: `walrusmq groups reset` moves them")
+        reset = wording.command("groups reset", group, "--to", "WHERE")
+        raise click.UsageError(f"a group resumes from its committed offsets: {reset} moves them")
     starts = [name for name, given in (("--since", since), ("--last", last), ("--offset", start)) if given is not None]
     if from_beginning and starts:
         raise click.UsageError(f"choose one: --from-beginning or {starts[0]}")
@@ -365,7 +367,8 @@ class Partitions:
             if self._number in (None, partition.partition)
         }
         if not leaders:
-            raise Failed(f"there is no partition {self._number}: `walrusmq topics describe` shows them")
+            describe = wording.command("topics describe", topics[0].name)
+            raise Failed(f"there is no partition {self._number}: {describe} shows them")
         offline = {where for where, leader in leaders.items() if leader < 0}
         if names := ", ".join(map(str, sorted(offline - self.offline))):
             report(Failed(f"can't read {names}: the leader is down (see `walrusmq nodes`)"))

@@ -43,7 +43,12 @@ async def advice_for(error: ConnectError, bootstrap: str) -> str:
                 return f"the password is right for {mechanism}: add --mechanism {mechanism}"
         except ClientError:
             continue
-    hints = ["the broker's log says whether the user exists, and `walrusmq users password` sets a new password"]
+
+    # The command itself would get the login that has just failed.
+    hints = [
+        "the broker's log says whether the user exists, and an admin can set a new password: "
+        "see `walrusmq users password --help`"
+    ]
     if login.password != login.password.strip().strip("\"'"):
         hints.insert(0, "the password begins or ends with a space or a quote, which counts as a part of it")
     return "; ".join(hints)

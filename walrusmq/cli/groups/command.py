@@ -31,6 +31,7 @@ from walrusmq.cli.groups.stuck_partitions import long_stuck, show_long_stuck
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.findings import wording
 from walrusmq.protocol.error_codes import ErrorCode
 
 if TYPE_CHECKING:
@@ -105,7 +106,8 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
         ]
         show_with_ages(("GROUP", "STATE", "LAG", "TOPICS"), shown, [ages.get(name) for name in sorted(states)])
         if partial := [row for row in rows if row["lag"] and row["unknown_partitions"]]:
-            tell(f"The lag of {count(len(partial), 'group')} may be higher: `groups describe` says why.", err=True)
+            describe = wording.command("groups describe", partial[0]["group"] if len(partial) == 1 else "GROUP")
+            tell(f"The lag of {count(len(partial), 'group')} may be higher: {describe} says why.", err=True)
     else:
         click.echo("There are no consumer groups.", err=True)
 

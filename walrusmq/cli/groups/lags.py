@@ -200,7 +200,8 @@ async def ages_of_groups(admin: Admin, names: Sequence[str], lags: Mapping[str, 
     """Each group's lag in seconds, if it is known. If too many have a lag, the last ``names`` are left out."""
     behind = [name for name in names if lags[name].total]
     if left_out := behind[MAX_TIMED_GROUPS:]:
-        tell(f"BEHIND is missing for {count(len(left_out), 'group')}: `groups describe` shows it.", err=True)
+        advice = "`walrusmq groups describe GROUP` shows it"
+        tell(f"BEHIND is missing for {count(len(left_out), 'group')}: {advice}.", err=True)
 
     caught_up = {name: 0 for name in names if lags[name].total == 0}
     timed = {name: (lags[name].next_offsets, lags[name].counted) for name in behind[:MAX_TIMED_GROUPS]}

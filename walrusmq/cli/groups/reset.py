@@ -22,6 +22,7 @@ from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, command, count, json_option, listed, tell
 from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, duration_text, parse_moment
 from walrusmq.client.errors import BrokerError, ConnectError
+from walrusmq.findings import wording
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription
@@ -126,7 +127,7 @@ async def reset(
 
         _show(name, before, after, dry_run=dry_run, as_json=as_json)
         _warn_of_new_names(name, group, before, after)
-        _warn_of_skips(before, after)
+        _warn_of_skips(name, before, after)
         if is_live and members:
             warn_of_missing_offsets({where for member in members for where in member.partitions} - {*before, *after})
             await warn_of_libraries(admin, members)
@@ -204,11 +205,11 @@ def _warn_of_new_names(name: str, group: GroupDescription | None, before: Before
         tell(f"Group {name} had no offsets in {listed(new)}, only in {listed(topics_of(before))}.", err=True)
 
 
-def _warn_of_skips(before: Before, after: After) -> None:
+def _warn_of_skips(name: str, before: Before, after: After) -> None:
     skipped = {where: new - old for where, new in after.items() if (old := before.get(where)) is not None and old < new}
     if skipped:
         records = count(sum(skipped.values()), "unread record")
-        advice = "`walrusmq groups skip` skips one bad record, and keeps it"
+        advice = f"{wording.command('groups skip', name)} skips one bad record, and keeps it"
         tell(f"This skips up to {records}, in {listed(skipped)}. {advice}.", err=True)
 
 

@@ -60,7 +60,7 @@ def _ordinal(stateful_set: str, host: str) -> int:
     found = re.match(r"-([0-9]++)\b", host.removeprefix(stateful_set))
     if found is None or not host.startswith(stateful_set):
         raise Failed(
-            f"a node advertises {host}, which names no pod. Remove the surplus nodes with `walrusmq node remove`, "
+            f"a node advertises {host}, which names no pod. Remove the surplus nodes with `walrusmq node remove ID`, "
             "and upgrade with --no-hooks"
         )
     return int(found[1])

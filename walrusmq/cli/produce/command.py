@@ -23,6 +23,7 @@ from walrusmq.cli.produce.record_formats import FORMATS, RecordReader, Syntax, f
 from walrusmq.cli.produce.record_input import PAUSE_S, Input
 from walrusmq.cli.produce.record_sizes import LargestRecord
 from walrusmq.cli.records.record_schemas import json_encoder
+from walrusmq.findings import wording
 
 if TYPE_CHECKING:
     from walrusmq.client import Admin
@@ -359,4 +360,6 @@ class Target:
             if code and not (error := BrokerError(code, f"creating topic {self._topic}")).is_retriable:
                 raise error
             await asyncio.sleep(CREATION_CHECK_S)
-        raise Failed(f"there is no topic {self._topic}, and the broker didn't create it: use `walrusmq topics create`")
+
+        create = wording.command("topics create", self._topic)
+        raise Failed(f"there is no topic {self._topic}, and the broker didn't create it: use {create}")

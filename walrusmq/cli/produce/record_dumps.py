@@ -178,7 +178,7 @@ class DumpReader:
         # rpk's JSON encoder writes this escape only in place of bytes that aren't UTF-8. It writes a real U+FFFD
         # unescaped.
         if is_rpks and "\\ufffd" in text.replace("\\\\", ""):
-            raise BadRecord("held binary data, which rpk replaced with \\ufffd: dump with `walrusmq consume --json`")
+            raise BadRecord("held binary data, which rpk replaced with \\ufffd: use `walrusmq consume TOPIC --json`")
 
         errors = "surrogateescape" if is_kcats else "strict"
         value_name = "payload" if is_kcats else "value"

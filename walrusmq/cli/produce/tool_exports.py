@@ -45,7 +45,7 @@ class _Lossy(Exception):
 def _from_kafka_ui(saved: Fields) -> Fields:
     headers = saved.get("Headers") or {}
     if any("\ufffd" in (text or "") for text in (saved.get("Key"), saved.get("Value"), *headers.values())):
-        raise _Lossy("which has replaced binary data with \\ufffd: dump with `walrusmq consume --json`")
+        raise _Lossy("which has replaced binary data with \\ufffd: use `walrusmq consume TOPIC --json`")
 
     moment = datetime.fromisoformat(saved["Timestamp"])
     if moment.tzinfo is None:
@@ -81,7 +81,7 @@ def _header_value(wrapper: Fields | None) -> Fields:
 
     text = json.loads(written)
     if "\ufffd" in text:
-        raise _Lossy("which has replaced binary data in a header with \\ufffd: dump with `walrusmq consume --json`")
+        raise _Lossy("which has replaced binary data in a header with \\ufffd: use `walrusmq consume TOPIC --json`")
     return {"value": text}
 
 
@@ -94,7 +94,7 @@ def _payload(name: str, wrapper: Fields | None) -> Fields:
     encoding = wrapper["encoding"]
     payload = wrapper.get("payload")
     if payload == "" and wrapper.get("size", 0) > len('""'):  # it was too large to be displayed
-        raise _Lossy(f"which has left out its {name}: dump with `walrusmq consume --json`")
+        raise _Lossy(f"which has left out its {name}: use `walrusmq consume TOPIC --json`")
     if encoding in ("null", "none"):
         return {name: "" if wrapper.get("isPayloadNull") is False else None}
     if encoding == "text" and isinstance(payload, str):

@@ -16,6 +16,7 @@ from walrusmq.cli.output.terminal import show_line
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
 from walrusmq.protocol.acls import USER_PREFIX, WILDCARD
 from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS
+from walrusmq.runtime.shell_commands import command
 
 
 @click.group("users", cls=Group)
@@ -85,7 +86,7 @@ async def add(name: str, if_missing: bool, as_json: bool, bootstrap: str, **pass
     elif if_missing:
         show_result(as_json, {"user": name, "changed": False}, f"{name} already exists")
     else:
-        raise Failed(f"the user {name} already exists: `walrusmq users password` changes the password")
+        raise Failed(f"the user {name} already exists: {command('users password', name)} changes the password")
 
 
 @users.command("password")

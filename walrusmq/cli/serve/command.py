@@ -95,6 +95,7 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
     from walrusmq.broker.cluster.errors import Outvoted
     from walrusmq.broker.node import Node
 
+    aim_logged_commands(_predict_command_address(settings))
     asyncio.get_running_loop().set_exception_handler(_UnhandledErrors())
     _stop_at_signals(settings.drain_on_stop_ms / 1000 + settings.store_stop_s)
     if wait_for_owner:
@@ -127,6 +128,15 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
     return code
 
 
+def _predict_command_address(settings: Settings) -> str:
+    """The address for the commands that are logged during the start, before the node has registered its own."""
+    from walrusmq.broker.settings.listeners import complete_address, with_protocol
+
+    main = settings.client_listeners[0]
+    host = "localhost" if main.address.host in ("", "0.0.0.0", "::") else main.address.host
+    return with_protocol(main.protocol, complete_address(settings, main.key, (host, main.address.port)))
+
+
 async def _started(node: Node) -> Node:
     watch_loop(node.disk, node.disconnect_without_lease)
     await node.start()
@@ -135,9 +145,9 @@ async def _started(node: Node) -> Node:
 
 async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool) -> int:
     """Report that the node is ready. Then wait for a signal, or until the node gives up."""
-    from walrusmq.broker.cluster.registration import client_address
+    from walrusmq.broker.cluster.registration import command_address
 
-    aim_logged_commands(client_address(node.image, node.node_id))
+    aim_logged_commands(command_address(node.image, node.node_id))
     allocator = asyncio.create_task(_manage_freed_memory())
     try:
         with published(str(Address(*node.listen_address)), node.cluster_id):

@@ -92,6 +92,7 @@ class AimedCommands(logging.Filter):
 def aim_logged_commands(bootstrap: str) -> None:
     """From now on, the commands in the log reach this address."""
     for handler in logging.getLogger().handlers:
+        handler.filters = [other for other in handler.filters if not isinstance(other, AimedCommands)]
         handler.addFilter(AimedCommands(bootstrap))
 
 

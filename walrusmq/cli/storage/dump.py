@@ -36,7 +36,7 @@ CODECS = {int(codec): codec.name.lower() for codec in Codec}
 @command("dump", examples=EXAMPLES)
 @click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=ExpandedPath(exists=True, path_type=Path))
 @click.option("--records", "with_records", is_flag=True, help="Unpack each batch, and print its records.")
-@click.option("--export", "exports", is_flag=True, help="Print only the records, as `produce --json` reads them.")
+@click.option("--export", "exports", is_flag=True, help="Print only the records, as produce --json reads them.")
 @json_option
 def dump(paths: tuple[Path, ...], with_records: bool, exports: bool, as_json: bool) -> int:
     """Show and check the files of segments.

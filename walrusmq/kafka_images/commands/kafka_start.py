@@ -44,8 +44,8 @@ _IGNORED_SECURITY = {
         "calls kafka-acls without --bootstrap-server, which this image needs. See docs/from-kafka.md"
     ),
     (re.compile(r"\brpk\s+(?:acl|security)\b|\bconfig\s+set\s.{0,200}(?:sasl|_tls|authorization|authentication)"),): (
-        "sets up Redpanda's security with rpk, which this image can't: use WALRUS_* variables, `walrusmq users` and "
-        "`walrusmq acls`. See docs/logins.md"
+        "sets up Redpanda's security with rpk, which this image can't: use WALRUS_* variables, "
+        "`walrusmq users add NAME` and the rules of `walrusmq acls add --help`. See docs/logins.md"
     ),
     (
         re.compile(r"\bsed\b"),
@@ -298,7 +298,7 @@ def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
     try:
         folder = Settings.load({}, {**os.environ, start_line.VARIABLE: shlex.quote(config)}).data_dir
         if os.path.exists(os.path.join(folder, IDENTITY_NAME)):
-            tell(f"{folder} is in use already, so --add-scram has no effect: see `walrusmq users`", err=True)
+            tell(f"{folder} is in use already, so --add-scram has no effect: use `walrusmq users add NAME`", err=True)
         else:
             formatted_users.write(folder, users)
     except (SettingError, OSError) as error:

@@ -69,7 +69,7 @@ async def set_listed(settings: Settings, image: ClusterImage, proposer: Proposer
     others = sorted(image.users.by_name.keys() - {*settings.listed_users, settings.first_user})
     if settings.listed_users and others:
         logger.warning(
-            "users that Kafka's settings don't list can log in too, until `walrusmq users delete`: %s",
+            "users that Kafka's settings don't list can log in too, until `walrusmq users delete NAME`: %s",
             shown(", ".join(others)),
         )
 

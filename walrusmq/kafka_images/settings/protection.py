@@ -317,7 +317,7 @@ def _common_users(setup: KafkaSetup, ports: list[Port], from_variables: dict[str
     if re.search(r"[\0\ud800-\udfff\ufffd]", "".join([*users, *users.values()])):
         raise SettingError("a user's name or password in Kafka's settings isn't text in UTF-8")
     if len(users) > MAX_USERS:
-        raise SettingError(f"Kafka's settings list more than {MAX_USERS} users: add them with `walrusmq users`")
+        raise SettingError(f"Kafka's settings list more than {MAX_USERS} users: use `walrusmq users add NAME`")
     return users
 
 
