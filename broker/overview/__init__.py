@@ -5,7 +5,7 @@ Every node can answer for the cluster. Nothing here runs unless a page is reques
 - ``cluster_activity`` asks all nodes for live data, and each reports its ``own_activity`` and ``record_times``.
   ``tails`` finds transaction markers, which don't count as lag.
 - ``live_picture`` is what open pages show: the ``segment_map``, the ``lag`` of groups, and the ``live_findings``.
-- ``diagnosis`` makes findings for the page and ``walrusmq doctor``, with ``stuck_groups``.
+- ``diagnosis`` makes findings for the page and ``walrusmq doctor``, with the ``backlogs`` of groups.
   ``health`` waits out a failover.
 - ``record_pages`` answers a ``record_query``: it merges a ``record_walk`` through each partition, keeps what the
   ``record_search`` finds, and formats it with ``record_forms``. It reads through a ``viewers_client``.

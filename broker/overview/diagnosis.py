@@ -7,13 +7,14 @@ from collections.abc import Collection, Sequence
 
 from walrusmq.broker.handlers.cluster_view.client_reports import can_report, client_report
 from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.overview.backlogs import find_backlogs
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.stuck_groups import find_stuck_groups
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.findings.applications import Lag, OpenTransaction, about_applications, long_transactions
 from walrusmq.findings.finding import Finding, from_wire, warning
 from walrusmq.findings.nodes import NodeFacts, about_node, about_nodes
+from walrusmq.findings.stuck_groups import find_stuck_groups
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse
@@ -67,7 +68,8 @@ class Diagnosis:
         reports = [answer for answer in answers if isinstance(answer, ClientReport)]
         failures = [answer for answer in answers if isinstance(answer, Finding)]
 
-        stuck = await find_stuck_groups(reports, node, self._activity)
+        backlogs = await find_backlogs(reports, node, self._activity)
+        stuck = [group async for group in node.slicer.each(find_stuck_groups(backlogs))]
         visible = [
             lag
             async for lag in node.slicer.each(lags)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.client.offsets.gaps import BEHIND_S
@@ -14,7 +14,7 @@ from walrusmq.protocol.messages.clients import ClientReport
 from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
 
 if TYPE_CHECKING:
-    from walrusmq.client.metadata import TopicPartition
+    from walrusmq.findings.stuck_groups import StuckGroup
 
 MAX_STUCK_GROUPS = 20
 """How many stuck groups are named. The rest are counted."""
@@ -43,17 +43,6 @@ class Lag(NamedTuple):
     """Whether the group has members, and none of them subscribes to the topic."""
     unknown_partitions: int = 0
     """How many partitions have records, but no committed offset."""
-
-
-class StuckGroup(NamedTuple):
-    """A group whose members have left records unread for a minute, without moving its offsets."""
-
-    group: str
-    offsets: Mapping[TopicPartition, int]
-    client: str
-    """The client id and host of the member that has the first of these partitions, or empty."""
-    is_growing: bool
-    """Whether more records have arrived meanwhile."""
 
 
 class OpenTransaction(NamedTuple):

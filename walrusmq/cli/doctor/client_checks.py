@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import groupby
 from typing import TYPE_CHECKING
 
 from walrusmq.cli.output.explanations import explained
 from walrusmq.client.errors import BrokerError, ClientError
-from walrusmq.findings.applications import MAX_STUCK_GROUPS, StuckGroup, about_applications
+from walrusmq.findings.applications import MAX_STUCK_GROUPS, about_applications
 from walrusmq.findings.finding import Finding, warning
+from walrusmq.findings.stuck_groups import Backlog, StuckGroup, find_stuck_groups, list_suspects
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 
@@ -36,18 +38,16 @@ async def check_applications(admin: Admin) -> list[Finding]:
 
 
 async def _stuck_groups(admin: Admin, reports: list[ClientReport]) -> list[StuckGroup]:
-    offsets: dict[str, dict[TopicPartition, int]] = {}
-    for report in reports:
-        offsets |= await _stuck_offsets(admin, report)
+    backlogs = [backlog for report in reports for backlog in await _find_growing_backlogs(admin, report)]
+    stuck = sorted(find_stuck_groups(backlogs), key=lambda found: found.group)
 
-    clients = {name: await _owner(admin, name, min(offsets[name])) for name in sorted(offsets)[:MAX_STUCK_GROUPS]}
-    return [StuckGroup(name, offsets[name], clients.get(name, ""), is_growing=True) for name in offsets]
+    for place, found in enumerate(stuck[:MAX_STUCK_GROUPS]):  # these nodes don't report the owners
+        stuck[place] = found._replace(client=await _owner(admin, found.group, min(found.offsets)))
+    return stuck
 
 
-async def _stuck_offsets(admin: Admin, report: ClientReport) -> dict[str, dict[TopicPartition, int]]:
-    """The unmoved offsets, by group, that have had an unread record for all that time, and get more records."""
-    from walrusmq.client.metadata import TopicPartition
-
+async def _find_growing_backlogs(admin: Admin, report: ClientReport) -> list[Backlog]:
+    """The backlogs with records from before and after the time in the report."""
     room = asyncio.Semaphore(TOPICS_AT_ONCE)
 
     async def ends_back_then(topic: str) -> dict[TopicPartition, int]:
@@ -64,16 +64,18 @@ async def _stuck_offsets(admin: Admin, report: ClientReport) -> dict[str, dict[T
 
     found = await asyncio.gather(*map(ends_back_then, {unmoved.topic for unmoved in report.unmoved}))
     ends = {where: end for of_topic in found for where, end in of_topic.items()}
-    stuck: dict[str, dict[TopicPartition, int]] = {}
-    for unmoved in report.unmoved:
-        offsets = {
-            TopicPartition(unmoved.topic, index): at for index, at in zip(unmoved.indexes, unmoved.offsets, strict=True)
-        }
-        if spans := {where: (at, ends[where]) for where, at in offsets.items() if at < ends.get(where, at)}:
-            for where, records in (await admin.count_records(spans)).items():  # markers alone are no lag
-                if records:
-                    stuck.setdefault(unmoved.group_id, {})[where] = offsets[where]
-    return stuck
+    behind = (each for each in list_suspects([report]) if each.offset < ends.get(each.where, each.offset))
+
+    backlogs = []
+    for _, of_group in groupby(behind, key=lambda suspect: suspect.reported):
+        suspects = list(of_group)
+        counts = await admin.count_records({each.where: (each.offset, ends[each.where]) for each in suspects})
+        backlogs += [
+            Backlog(suspect, first_ms=suspect.since_ms - 1, last_ms=suspect.since_ms)
+            for suspect in suspects
+            if counts[suspect.where]  # markers alone are no lag
+        ]
+    return backlogs
 
 
 async def _owner(admin: Admin, group: str, where: TopicPartition) -> str:

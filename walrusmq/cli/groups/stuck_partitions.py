@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -84,11 +85,13 @@ async def long_stuck(
 ) -> set[TopicPartition]:
     """The partitions whose first unread record has waited for as long as the coordinator has seen no progress."""
     from walrusmq.client.admin.activity import ask_about_clients, serving_nodes
+    from walrusmq.findings.stuck_groups import Backlog, list_suspects
     from walrusmq.protocol.messages.clients import ClientQuery
 
-    old = {where for where, age_s in ages_s.items() if age_s >= UNMOVED_MS / 1000}
-    if group is None or not group.members or not old:
-        return set()
+    if group is None or not group.members or max(ages_s.values(), default=0) < UNMOVED_MS / 1000:
+        return set()  # no need to ask the nodes
+
+    now_ms = int(time.time() * 1000)
 
     try:
         nodes = await serving_nodes(admin)  # a gateway hides which is the coordinator
@@ -98,9 +101,12 @@ async def long_stuck(
             tell(f"Stuck partitions aren't marked: {explained(error)}", err=True)
         return set()
 
-    topics = [unmoved for report in reports for unmoved in report.unmoved if unmoved.group_id == group.group]
-    places = {(unmoved.topic, index) for unmoved in topics for index in unmoved.indexes}
-    return {where for where in old if where in places}
+    backlogs = [
+        Backlog(suspect, first_ms=now_ms - 1000 * ages_s[suspect.where])
+        for suspect in list_suspects(reports)
+        if suspect.group == group.group and ages_s.get(suspect.where)
+    ]
+    return {backlog.suspect.where for backlog in backlogs if backlog.is_stuck}
 
 
 def show_long_stuck(name: str, stuck: set[TopicPartition]) -> None:

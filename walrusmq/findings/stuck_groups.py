@@ -1,0 +1,90 @@
+"""Decides when a group is stuck: a record has waited for all the time that the group's offset hasn't moved.
+
+Coordinators report the unmoved offsets. The page, ``doctor`` and ``groups describe`` each look up what waits there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.protocol.messages.clients import ClientReport, UnmovedOffsets
+
+
+class Suspect(NamedTuple):
+    """An offset that a group's members haven't moved since ``since_ms``. That is normal if no record waits there."""
+
+    reported: UnmovedOffsets
+    where: TopicPartition
+    offset: int
+    since_ms: int
+
+    @property
+    def group(self) -> str:
+        return self.reported.group_id
+
+
+class Backlog(NamedTuple):
+    """The readable records from a suspect's offset on."""
+
+    suspect: Suspect
+    first_ms: int
+    """The first was written at this time, or earlier."""
+    last_ms: int = 0
+    """The last was written at this time, or later."""
+
+    @property
+    def is_stuck(self) -> bool:
+        return self.first_ms < self.suspect.since_ms
+
+    @property
+    def is_growing(self) -> bool:
+        return self.last_ms >= self.suspect.since_ms
+
+
+class StuckGroup(NamedTuple):
+    """A group whose members have left records unread for a minute, without moving its offsets."""
+
+    group: str
+    offsets: Mapping[TopicPartition, int]
+    client: str
+    """The client id and host of the member that has the first of these partitions, or empty."""
+    is_growing: bool
+    """Whether more records have arrived meanwhile."""
+
+
+def list_suspects(reports: Iterable[ClientReport]) -> Iterator[Suspect]:
+    """Each unmoved offset in the coordinators' reports."""
+    for report in reports:
+        for unmoved in report.unmoved:
+            for index, offset in zip(unmoved.indexes, unmoved.offsets, strict=True):
+                yield Suspect(unmoved, TopicPartition(unmoved.topic, index), offset, report.unmoved_since_ms)
+
+
+def find_stuck_groups(backlogs: Iterable[Backlog]) -> Iterator[StuckGroup]:
+    """The groups that are stuck in at least one partition."""
+    by_group: dict[str, list[Backlog]] = {}
+    for backlog in backlogs:
+        if backlog.is_stuck:
+            by_group.setdefault(backlog.suspect.group, []).append(backlog)
+
+    for group, stuck in by_group.items():
+        yield _sum_up(group, stuck)
+
+
+def _sum_up(group: str, stuck: list[Backlog]) -> StuckGroup:
+    suspects = [backlog.suspect for backlog in stuck]
+    return StuckGroup(
+        group=group,
+        offsets={suspect.where: suspect.offset for suspect in suspects},
+        client=_name_client(min(suspects, key=lambda suspect: suspect.where)),
+        is_growing=any(backlog.is_growing for backlog in stuck),
+    )
+
+
+def _name_client(suspect: Suspect) -> str:
+    for owner in suspect.reported.owners:
+        if suspect.where.partition in owner.indexes:
+            return f"{owner.client_id} at {owner.host}"
+    return ""
