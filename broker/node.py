@@ -2,8 +2,9 @@
 
 ``walrusmq serve``, the test kit and programs that embed a broker all use `Node`. Its life has three stages:
 
-1. The constructor builds the components, from the disk up to the ports. The disk and the store have hooks, which
-   their users set. Where two components need each other, the first gets a function that finds the second later.
+1. The constructor builds the components, from the disk up to the ports. Each gets only those that were built before
+   it. A lower one that must call a higher one has a hook, which is set when that exists. Parts that a node may never
+   need are behind an `OnDemand`.
 2. `Node.start` opens the data folder and the metadata log, registers with the cluster, opens the partitions, and
    only then accepts clients. Each step pushes its own cleanup onto one exit stack. ``assembly/startup`` has the
    steps that read the folder.
@@ -17,65 +18,45 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import copy
 import logging
-import os
-from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.assembly import logins, port_security
-from walrusmq.broker.assembly.client_ports import ClientPorts, buffered_bytes
+from walrusmq.broker.assembly.client_ports import ClientPorts
+from walrusmq.broker.assembly.components import build_object_store, build_parts, build_services, build_store
 from walrusmq.broker.assembly.coordinators import Coordinators
 from walrusmq.broker.assembly.schema_registry import SchemaRegistry
 from walrusmq.broker.assembly.startup import Startup
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.runs import NodeRun
-from walrusmq.broker.data_folder import NodeIdentity
-from walrusmq.broker.handlers import HANDLER_MODULES, SLOW_IMPORTS
 from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
-from walrusmq.broker.handlers.context import Context, OnDemand, Services
-from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import ALL_NODES, ResourceType, SetConfigs
-from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced
-from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.quotas import SetQuotas
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.broker.monitoring.monitoring import Monitoring
-from walrusmq.broker.monitoring.node_metrics import (
-    new_metrics,
-)
-from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
+from walrusmq.broker.node_parts import ServingCallbacks
 from walrusmq.broker.partition_services import PartitionServices
-from walrusmq.broker.partitions.leases import Leases
-from walrusmq.broker.partitions.partition_sizes import led_segments, total_replica_size
 from walrusmq.broker.security.denials import new_authorizer
-from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
-from walrusmq.broker.server.encryption import Encryption
+from walrusmq.broker.server.dispatcher import NewRoute
 from walrusmq.broker.server.handling import Route
 from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.messages.describe_cluster import PortSecurity
 from walrusmq.runtime.address import Address
-from walrusmq.runtime.awake_clock import AwakeClock
 from walrusmq.runtime.clock import Clock, SystemClock
-from walrusmq.runtime.disk_health import DiskHealth
 from walrusmq.runtime.files import Files, OsFiles
-from walrusmq.runtime.lifecycle import Lifecycle
-from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.runtime.waits import DEADLINE_GRAIN_S, Deadlines
-from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER
+from walrusmq.runtime.waits import DeadlineTimer
 from walrusmq.segments.restarts.verdict import FolderVerdict
-from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
-    from walrusmq.broker.object_store.assembly import ObjectStore
     from walrusmq.broker.object_store.bucket import Bucket
     from walrusmq.broker.settings.node_settings import Settings
 
@@ -116,173 +97,61 @@ class Node:
         bucket: Bucket | None = None,
         clients_now_ms: Callable[[], int] | None = None,
     ) -> None:
-        #: A copy, because run-time changes modify it.
-        self.settings = copy.copy(settings)
-        settings = self.settings
-        self.clock: Clock = clock if clock is not None else SystemClock()
-        #: The clock for the timeouts of peers and clients. It doesn't count time in which this process was paused.
-        self.awake = AwakeClock(self.clock.monotonic)
         self.files: Files = files if files is not None else OsFiles()
+        self._parts = parts = build_parts(settings, self.files, clock if clock is not None else SystemClock())
+        self.store = store = build_store(parts, clients_now_ms)
+        self._deadline_timer = DeadlineTimer(parts.clock.monotonic)
+        #: The cleanup of everything that has been started so far.
+        self._opened = opened = contextlib.AsyncExitStack()
 
-        #: A placeholder until the data folder is open. It is filled in place, because the components share it.
-        self.me = NodeIdentity(-1, "")
-        self.image = ClusterImage()
-        self.lifecycle = Lifecycle()
-        self.slicer = TimeSlicer(self.clock.monotonic)
-        # A cycle: the cluster proposes commands, and whoever proposes one may wait for the cluster to apply it.
-        self.proposer = Proposer(self.image, self.slicer, lambda: self.cluster.others_have_applied())
+        run = NodeRun(store)
+        serving = ServingCallbacks(self._withdraw, self._removal_confirmed, self._reject_clients)
+        self.cluster = cluster = Cluster(parts, run, serving)
+        failovers = FailoverWaits(parts.image, cluster.is_connected, parts.slicer, parts.clock.monotonic)
+        self.partitions = partitions = PartitionServices(parts, store, cluster, failovers.is_under_way)
+        self.object_store = build_object_store(parts, store, partitions, bucket)
+        self._startup = Startup(parts, self.files, store, run, cluster, partitions, opened)
+
+        deadlines = self._deadline_timer.deadlines
+        authorizer = new_authorizer(parts.settings, parts.image, parts.metrics, parts.clock)
+        self._coordinators = coordinators = Coordinators(parts, partitions.led, cluster, deadlines, authorizer, opened)
+        store.appends.tickets = lambda: coordinators.transaction_peers().tickets
+        self.services = services = build_services(
+            parts, store, cluster, failovers, partitions, coordinators, deadlines, authorizer
+        )
+
+        self.registry = SchemaRegistry(parts, services, opened)
+        self._ports = ports = ClientPorts(services, parts.encryption, new_route)
+        self.monitoring = Monitoring(parts, services, partitions, ports, self.object_store, self._describe_ports)
+        services.reads = ports.reads
+        services.diagnostics = self.monitoring.diagnostics
+
+        # Short names for the parts that the node's owners use.
+        self.settings = parts.settings
+        self.me = parts.me
+        self.clock = parts.clock
+        self.awake = parts.awake
+        self.slicer = parts.slicer
+        self.lifecycle = parts.lifecycle
+        self.metrics = parts.metrics
+        self.image = parts.image
+        self.proposer = parts.proposer
+        self.encryption = parts.encryption
+        self.disk = parts.disk
+        self.deadlines = deadlines
+        self.led = partitions.led
+        self.rollovers = partitions.rollovers
+        self.listener = ports.listener
 
         #: The address of the main listener, and those of all listeners by name.
         self.listen_address: tuple[str, int] = ("", 0)
         self.addresses: dict[str, tuple[str, int]] = {}
-        self.encryption = Encryption(settings)
         self.http_address: tuple[str, int] = ("", 0)
         #: None without the setting ``gateway.listen``.
         self.gateway_address: tuple[str, int] | None = None
+
         #: Whether `stop` has returned while the disk still blocks the shutdown.
         self.is_stuck = False
-        self.deadlines = Deadlines(when_needed=self._watch_deadlines)
-
-        folder = os.path.abspath(settings.data_dir)
-        self.disk = DiskHealth(self.files, folder, (TOPICS_FOLDER, "metadata"), lambda: settings.disk_timeout_ms / 1000)
-        self.store = SegmentStore(
-            folder,
-            self.disk.files,
-            self.clock,
-            max_open_files=settings.max_open_files,
-            fsync_interval_ms=settings.fsync_interval_ms,
-            slicer=self.slicer,
-            paused_s=self.awake.paused_s,
-        )
-        self.store.resources.clients_now_ms = clients_now_ms
-        self.disk.on_recovery = self.store.resources.refused_writes.clear
-        self.store.appends.limit_memory(buffered_bytes(settings))
-
-        self.metrics = new_metrics()
-        self._parts = parts = NodeParts(
-            me=self.me,
-            settings=settings,
-            clock=self.clock,
-            slicer=self.slicer,
-            lifecycle=self.lifecycle,
-            metrics=self.metrics,
-            image=self.image,
-            proposer=self.proposer,
-            encryption=self.encryption,
-            disk=self.disk,
-            awake=self.awake,
-        )
-
-        run = NodeRun(self.store)
-        leases = Leases(self.me, self.image, self.store.resources.lease, self.metrics, self.lifecycle)
-        # A cycle: replication sends batches through the cluster, and the cluster hands it those that arrive.
-        callbacks = ClusterCallbacks(
-            total_replica_size=partial(total_replica_size, self.image, self.store, self.slicer),
-            led_segments=partial(led_segments, self.store, self.slicer),
-            balance_progress=lambda: self.partitions.balance_progress,
-            live_until=leases.lasts_until,
-            withdraw=self._withdraw,
-            removal_confirmed=self._removal_confirmed,
-            reject_clients=self._reject_clients,
-            stream_handler=lambda: self.partitions.replication.streamed,
-        )
-        self.cluster: Cluster = Cluster(parts, run, callbacks)
-
-        waits = FailoverWaits(self.image, self.cluster.is_connected, self.slicer, self.clock.monotonic)
-        self.partitions = partitions = PartitionServices(parts, self.store, self.cluster, leases, waits.is_under_way)
-        self.led = partitions.led
-        self.rollovers = partitions.rollovers
-
-        self.object_store: ObjectStore | None = None
-        if settings.remote_storage_url is not None:
-            from walrusmq.broker.object_store import assembly
-
-            self.object_store = assembly.ObjectStore(parts, self.store, partitions, folder, bucket)
-
-        #: The cleanup of everything that has been started so far.
-        self._opened = contextlib.AsyncExitStack()
-        self._startup = Startup(
-            parts=parts,
-            files=self.files,
-            store=self.store,
-            run=run,
-            cluster=self.cluster,
-            partitions=partitions,
-            opened=self._opened,
-        )
-        # A cycle: handlers reach the coordinators through the services, and the coordinators use the services too.
-        self._coordinators = coordinators = Coordinators(parts, lambda: self.services, self._opened)
-        self.store.appends.tickets = lambda: coordinators.transaction_peers().tickets
-
-        self.services = Services(
-            me=self.me,
-            settings=self.settings,
-            clock=self.clock,
-            awake=self.awake,
-            metrics=self.metrics,
-            image=self.image,
-            proposer=self.proposer,
-            store=self.store,
-            disk=self.disk,
-            led=self.led,
-            followed=lambda: partitions.replication.followed,
-            appends=self.store.appends,
-            deadlines=self.deadlines,
-            slicer=self.slicer,
-            authorizer=new_authorizer(settings, self.image, self.metrics, self.clock),
-            cluster=self.cluster,
-            failovers=waits,
-            requested_rollovers=partitions.requested_rollovers,
-            groups=coordinators.groups,
-            transactions=coordinators.transactions,
-            transaction_peers=coordinators.transaction_peers,
-            share_store=coordinators.share_store,
-            shares=OnDemand(coordinators.start_deliveries),
-            # A cycle: the ports serve the handlers, and a handler forwards reads with the ports' addresses and limits.
-            reads=lambda: self._ports.reads(),
-            logins=logins.new_logins(settings, self.image, self.metrics),
-            port_security=self._describe_ports,
-            store_problems=lambda: self.object_store.health.problems() if self.object_store else partitions.lacks_store,
-            unstored_age_ms=lambda: int(self.object_store.backlog.age_s * 1000) if self.object_store else -1,
-            # A cycle: monitoring watches the handlers, and one of them reports what monitoring has seen.
-            own_problems=lambda: self.monitoring.readiness.for_doctor(partitions),
-            describe_clients=lambda request: self.monitoring.describe_clients(request),
-            diagnose=lambda user, examined: self.monitoring.diagnose(user, examined),
-            count_set_aside=lambda: self.monitoring.readiness.count_set_aside(),
-        )
-
-        self.cluster.register_handlers(coordinators.peer_handlers)
-        self.registry = SchemaRegistry(parts, self.services, self._opened)
-        self.cluster.register_handlers(self.services.gateway_tokens.peer_handlers)
-
-        new_route = partial(checked_route, self.services, new_route)
-        self._dispatcher = Dispatcher(
-            modules=HANDLER_MODULES,
-            new_context=partial(Context, self.services),
-            clock=self.clock,
-            metrics=self.metrics,
-            slicer=self.services.slicer,
-            new_route=new_route,
-            slow_imports=SLOW_IMPORTS,
-        )
-        self._ports = ClientPorts(self.services, self._dispatcher, self.encryption)
-        self.listener = self._ports.listener
-
-        self.monitoring = Monitoring(
-            self.services,
-            self.lifecycle,
-            partitions,
-            self.listener,
-            self._dispatcher,
-            coordinator=lambda: coordinators.started_groups,
-            transactions=lambda: coordinators.started_transactions,
-            gateway=lambda: self.gateway,
-            encryption=self.encryption,
-            object_store=self.object_store,
-        )
-
-        #: Runs only while requests are waiting, so it doesn't wake an idle node.
-        self._deadline_timer: asyncio.TimerHandle | None = None
         self._was_started = False
         #: Closes the client ports after the cluster has removed this node.
         self._withdrawing: asyncio.Future[list[None]] | None = None
@@ -463,8 +332,8 @@ class Node:
         self.listener.stop_accepting()
 
         # Answer the waiting fetches now, or they would use up the whole grace period.
-        self.services.end_waits()
-        await self._dispatcher.finish(self._answer_grace_s())
+        self.services.fetches.end_waits()
+        await self._ports.dispatcher.finish(self._answer_grace_s())
         if self._withdrawing is not None:
             await self._withdrawing
 
@@ -472,9 +341,7 @@ class Node:
         if may_lead and self.object_store is not None and self.failure is None:
             await self.object_store.store_all()
         await self._opened.aclose()
-        if self._deadline_timer is not None:
-            self._deadline_timer.cancel()
-        self.deadlines.expire_all()
+        self._deadline_timer.stop()
 
     @property
     def node_id(self) -> int:
@@ -513,7 +380,7 @@ class Node:
         logger.warning("%s", RemovedFromCluster(self.node_id))
         self.lifecycle.is_serving = False
         self.lifecycle.is_withdrawn = True
-        self.services.end_waits()
+        self.services.fetches.end_waits()
         self._withdrawing = asyncio.gather(*(listener.stop(STOP_GRACE_S) for listener in self._ports.listeners))
 
     def disconnect_without_lease(self) -> None:
@@ -602,13 +469,3 @@ class Node:
     def _answer_grace_s(self) -> float:
         """How much longer the shutdown waits for clients."""
         return max(0.0, self._answer_until_s - asyncio.get_running_loop().time())
-
-    def _watch_deadlines(self) -> None:
-        if self._deadline_timer is None:
-            self._deadline_timer = asyncio.get_running_loop().call_later(DEADLINE_GRAIN_S, self._expire_deadlines)
-
-    def _expire_deadlines(self) -> None:
-        self._deadline_timer = None
-        self.deadlines.expire(self.clock.monotonic())
-        if self.deadlines.has_waits:
-            self._watch_deadlines()

@@ -48,8 +48,8 @@ class BalanceProgress:
     """For how many of those no rotation has changed what the nodes lead either."""
 
 
-class ClusterCallbacks(NamedTuple):
-    """The functions through which the ``cluster`` package calls the layers above it, which it may not import."""
+class PartitionCallbacks(NamedTuple):
+    """The functions through which the ``cluster`` package calls the partitions, whose packages it may not import."""
 
     total_replica_size: Callable[[], Coroutine[Any, Any, tuple[int, int]]]
     """Counts the entries and bytes that this node holds."""
@@ -58,11 +58,16 @@ class ClusterCallbacks(NamedTuple):
     balance_progress: Callable[[], BalanceProgress]
     live_until: Callable[[float], None]
     """Called with the time (``clock.monotonic``) at which the node's lease expires, or ``inf`` on a single node."""
+    stream_handler: Callable[[], Callable[[Any, Any, Callable[[Any], None]], None]]
+    """Loads replication, and returns its `StreamHandler` for the batches that leaders send."""
+
+
+class ServingCallbacks(NamedTuple):
+    """The functions through which the ``cluster`` package tells the node whether it may serve clients."""
+
     withdraw: Callable[[], None]
     """Called when the cluster has removed this node: it must stop serving clients."""
     removal_confirmed: Callable[[], None]
     """Called after ``withdraw``, when Raft no longer needs the node's vote. The node can then exit."""
     reject_clients: Callable[[bool], None]
     """Called with True when the node must refuse clients for a while, as with a failing disk, and then with False."""
-    stream_handler: Callable[[], Callable[[Any, Any, Callable[[Any], None]], None]]
-    """Returns the `StreamHandler` for replicated batches. Called at the first batch, as replication loads lazily."""

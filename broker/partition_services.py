@@ -14,12 +14,14 @@ from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.compaction.cleaner import Cleaner
 from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.metadata.topics import is_compacted
+from walrusmq.broker.node_parts import NodeParts, PartitionCallbacks
 from walrusmq.broker.partitions.batch_forwarder import BatchForwarder, IsFailingOver
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import StartupRepair
 from walrusmq.broker.partitions.leases import Leases
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.monitor import Monitor
+from walrusmq.broker.partitions.partition_sizes import led_segments, total_replica_size
 from walrusmq.broker.partitions.rebalancing import Rebalancing
 from walrusmq.broker.partitions.remote_reads import RemoteReads
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
@@ -29,6 +31,7 @@ from walrusmq.broker.placement.holders import nearest_first
 from walrusmq.broker.repair.read_errors import ReadErrors
 from walrusmq.broker.repair.scrubber import Scrubber
 from walrusmq.protocol.features import Feature
+from walrusmq.runtime.on_demand import OnDemand
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.restarts.verdict import Action, FolderVerdict
@@ -39,7 +42,6 @@ if TYPE_CHECKING:
     from contextlib import AsyncExitStack
 
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
-    from walrusmq.broker.node_parts import BalanceProgress, NodeParts
     from walrusmq.broker.repair.assembly import RepairServices
     from walrusmq.broker.replication.assembly import ReplicationServices
     from walrusmq.segments.leader.partition import Partition
@@ -51,21 +53,22 @@ logger = logging.getLogger("walrusmq.node")
 
 
 class PartitionServices:
-    """Owns the components that work on partitions. Those that only a cluster needs are imported on first use.
+    """Owns the components that work on partitions. Those that only a cluster needs are imported on first use."""
 
-    The other components reach those through functions, which load them.
-    """
-
-    def __init__(
-        self, parts: NodeParts, store: SegmentStore, cluster: Cluster, leases: Leases, is_failing_over: IsFailingOver
-    ) -> None:
+    def __init__(self, parts: NodeParts, store: SegmentStore, cluster: Cluster, is_failing_over: IsFailingOver) -> None:
         self._parts = parts
         self._store = store
         self._cluster = cluster
-        self.leases = leases
-        leases.on_lapsed = self._answer_waiting_requests
 
-        self.rollovers = Rollovers(parts, store.appends, cluster.call, seals=lambda: self.replication.seals)
+        self.replication = OnDemand(self._new_replication)
+        """The components that replicate open segments."""
+        self.repair = OnDemand(self._new_repair)
+        """The components that repair and move sealed segments."""
+
+        self.leases = Leases(parts.me, parts.image, store.resources.lease, parts.metrics, parts.lifecycle)
+        self.leases.on_lapsed = self._answer_waiting_requests
+
+        self.rollovers = Rollovers(parts, store.appends, cluster.call, seals=lambda: self.replication().seals)
         earlier = EarlierBatches(parts.image, parts.settings, parts.clock, cluster.request, parts.awake)
         self.batch_forwarder = BatchForwarder(parts.image, cluster.request, earlier, is_failing_over, parts.awake)
         self.led = LedPartitions(
@@ -80,44 +83,43 @@ class PartitionServices:
         )
 
         self.remote_reads = RemoteReads(cluster.call, parts.image.is_live, self._nearest_holders)
-        self.loaded_repair: RepairServices | None = None
-        """Like `repair`, but None on a node that hasn't needed it."""
         self.requested_rollovers = RequestedRollovers(
             parts=parts,
             led=self.led,
             rollovers=self.rollovers,
             call_peer=cluster.call,
             unreachable_nodes=cluster.unreachable_nodes,
-            failover=lambda: self.replication.failover,
+            failover=lambda: self.replication().failover,
         )
 
         self.retention = Retention(parts.clock, parts.proposer, self.led, self.rollovers, parts.metrics, parts.slicer)
         self._monitor = Monitor(parts, self.led, self.rollovers, self.retention, store)
         self._rebalancing = Rebalancing(
-            parts, self.requested_rollovers, cluster.call, move_replica=lambda move: self.repair.changes.move(move)
+            parts, self.requested_rollovers, cluster.call, move_replica=lambda move: self.repair().changes.move(move)
         )
-        self.cleaner = Cleaner(parts, lambda: self.repair.changes, store, self.led)
-        self._scrubber = Scrubber(parts, store, lambda: self.repair.transfers)
+        self.cleaner = Cleaner(parts, lambda: self.repair().changes, store, self.led)
+        self._scrubber = Scrubber(parts, store, lambda: self.repair().transfers)
 
-        self._replication: ReplicationServices | None = None
         self._follows_image = self._may_repair = False
         self.lacks_store: list[str] = []
         """A warning for operators, if segments are in an object store that this node isn't configured for."""
 
         cluster.register_handlers(self._peer_handlers)
+        cluster.partitions = PartitionCallbacks(
+            total_replica_size=partial(total_replica_size, parts.image, store, parts.slicer),
+            led_segments=partial(led_segments, store, parts.slicer),
+            balance_progress=lambda: self._rebalancing.progress,
+            live_until=self.leases.lasts_until,
+            stream_handler=lambda: self.replication().streamed,
+        )
         store.appends.ask_about_earlier = earlier.ask_nodes
         store.resources.callbacks = NodeCallbacks(
             remote_reader=self.remote_reads,
             on_corruption=self._report_corruption,
             journals_starts=lambda: parts.image.supports(Feature.JOURNALED_STARTS),
             report_loss=cluster.report_loss,
-            on_failed_sync=lambda: self.replication.report_failed_sync(),
+            on_failed_sync=lambda: self.replication().report_failed_sync(),
         )
-
-    @property
-    def balance_progress(self) -> BalanceProgress:
-        """How the balancer is getting on."""
-        return self._rebalancing.progress
 
     def start_store(self, verdict: FolderVerdict, opened: AsyncExitStack) -> bool:
         """Start the local segment store, before the metadata log is open. Returns as `LogOpener.start`."""
@@ -160,8 +162,8 @@ class PartitionServices:
         self._follows_image = True
 
         image = self._parts.image
-        if self._replication is not None or len(image.nodes) > 1 or image.removed_nodes:
-            self.replication.start()
+        if self.replication.started is not None or len(image.nodes) > 1 or image.removed_nodes:
+            self.replication().start()
 
     def _answer_waiting_requests(self) -> None:
         """Send producers on to the new leaders. Without a lease, this node may never learn its batches' outcomes."""
@@ -190,23 +192,20 @@ class PartitionServices:
         )
 
     def _replicate(self, partition: Partition) -> None:
-        self.replication.stream.replicate(partition)
+        self.replication().stream.replicate(partition)
 
-    @property
-    def replication(self) -> ReplicationServices:
-        """The components that replicate open segments. They are created on first use."""
-        if self._replication is None:
-            from walrusmq.broker.replication.assembly import ReplicationServices
+    def _new_replication(self) -> ReplicationServices:
+        from walrusmq.broker.replication.assembly import ReplicationServices
 
-            self._replication = ReplicationServices(self._parts, self._store, self._cluster, self.led, self.rollovers)
-            if self._follows_image:
-                self._replication.start()
-        return self._replication
+        replication = ReplicationServices(self._parts, self._store, self._cluster, self.led, self.rollovers)
+        if self._follows_image:
+            replication.start()
+        return replication
 
     async def _stop_replication_parts(self) -> None:
         self._follows_image = False
-        if self._replication is not None:
-            await self._replication.stop()
+        if self.replication.started is not None:
+            await self.replication.started.stop()
 
     def start_background_work(self, opened: AsyncExitStack) -> None:
         """Start the periodic checks. Repair starts as soon as there is another node, an object store or corruption."""
@@ -215,7 +214,7 @@ class PartitionServices:
         self._may_repair = True
         self._start_repair()
         if len(self._parts.image.nodes) == 1 and self._has_salvaged():  # a backup's file may have been put back
-            self.repair.start()
+            self.repair().start()
 
         self._check_store_setting()
         for work in (self._monitor, self._rebalancing, self.cleaner, self._scrubber):
@@ -232,8 +231,8 @@ class PartitionServices:
         """See `StoreResources.report_corruption`. While the node starts, readers wait, and then report it again."""
         if not self._may_repair:
             return True
-        self.repair.start()
-        return self.repair.inventory.report_corruption(folder, segment, why)
+        self.repair().start()
+        return self.repair().inventory.report_corruption(folder, segment, why)
 
     def _check_store_setting(self) -> None:
         image = self._parts.image
@@ -257,27 +256,24 @@ class PartitionServices:
 
     def follower_backlogs(self) -> dict[int, tuple[int, float]]:
         """See `Stream.backlogs`."""
-        return {} if self._replication is None else self._replication.stream.backlogs()
+        replication = self.replication.started
+        return {} if replication is None else replication.stream.backlogs()
 
-    @property
-    def repair(self) -> RepairServices:
-        """The components that repair and move sealed segments. They are created on first use."""
-        if self.loaded_repair is None:
-            from walrusmq.broker.repair.assembly import RepairServices
+    def _new_repair(self) -> RepairServices:
+        from walrusmq.broker.repair.assembly import RepairServices
 
-            self.loaded_repair = RepairServices(self._parts, self._store, self._cluster.call, self.led.log_config)
-        return self.loaded_repair
+        return RepairServices(self._parts, self._store, self._cluster.call, self.led.log_config)
 
     def _start_repair(self, *_: object) -> None:
         image = self._parts.image
         if len(image.nodes) > 1 or image.removed_nodes or image.store.owner:
-            self.repair.start()
+            self.repair().start()
 
     async def _stop_repair(self) -> None:
         self._may_repair = False
         self._parts.image.unsubscribe(self._start_repair)
-        if self.loaded_repair is not None:
-            await self.loaded_repair.stop()
+        if self.repair.started is not None:
+            await self.repair.started.stop()
 
     def _peer_handlers(self) -> Mapping[type, PeerHandler]:
         from walrusmq.broker.partitions.peer_requests import PeerRequests
@@ -285,7 +281,11 @@ class PartitionServices:
         from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 
         reads = PeerRequests(self._parts, self._store, self.led, self._cluster.has_applied)
-        handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.repair.peer_handlers()}
-        handlers |= self.replication.peer_handlers()
+        handlers = {
+            **reads.peer_handlers(),
+            **self.requested_rollovers.peer_handlers(),
+            **self.repair().peer_handlers(),
+        }
+        handlers |= self.replication().peer_handlers()
         replica_reads = ReplicaReads(self._store, self._cluster.call)
         return {**handlers, ReadCopyRequest: replica_reads.answer}

@@ -1,5 +1,6 @@
 """The steps of starting and stopping a node that involve several packages. Only `Node` uses them.
 
+- ``components`` builds the node's basic parts, its segment store and the services for handlers.
 - ``startup`` opens the data folder and the metadata log, and registers the node.
 - ``client_ports`` opens the listeners and the gateway.
 - ``logins`` sets up authentication, and creates the first user.

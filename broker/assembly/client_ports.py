@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.handlers.context import OnDemand, Services
+from walrusmq.broker.handlers import HANDLER_MODULES, SLOW_IMPORTS
+from walrusmq.broker.handlers.context import Context, Services
+from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.monitoring.node_metrics import new_metrics
-from walrusmq.broker.server.dispatcher import Dispatcher
+from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.server.listener import Listener
 from walrusmq.broker.server.request_memory import ConnectionLimits
@@ -14,6 +17,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.broker.settings.value_types import AddressLimits
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.on_demand import OnDemand
 from walrusmq.runtime.process import room_for_buffers, room_for_connections
 from walrusmq.runtime.sockets import IPV6_LOOPBACK, IPV6_WILDCARD, is_wildcard, naming_setting
 
@@ -24,15 +28,24 @@ if TYPE_CHECKING:
 
 
 class ClientPorts:
-    """Owns the `Listener` that serves all named listeners, and the gateway, which is a second `Listener`."""
+    """Owns the `Listener` that serves all named listeners, its dispatcher, and the gateway: a second `Listener`."""
 
-    def __init__(self, services: Services, dispatcher: Dispatcher, encryption: Encryption) -> None:
+    def __init__(self, services: Services, encryption: Encryption, new_route: NewRoute) -> None:
         self._services = services
         self._settings = services.settings
-        self._dispatcher = dispatcher
         self._encryption = encryption
+
+        self.dispatcher = Dispatcher(
+            modules=HANDLER_MODULES,
+            new_context=partial(Context, services),
+            clock=services.clock,
+            metrics=services.metrics,
+            slicer=services.slicer,
+            new_route=partial(checked_route, services, new_route),
+            slow_imports=SLOW_IMPORTS,
+        )
         self.listener = Listener(
-            dispatcher=dispatcher,
+            dispatcher=self.dispatcher,
             limits=_limits(self._settings),
             max_frame_bytes=self._settings.socket_request_max_bytes,
             clock=services.clock,
@@ -106,7 +119,7 @@ class ClientPorts:
 
     def follow_rules(self, *, has_new_quotas: bool) -> None:
         """Apply changed ACLs and quotas to the open connections."""
-        self._dispatcher.forget_routes()
+        self.dispatcher.forget_routes()
         if self.gateway is not None:
             self.gateway.handling.forget_routes()
         for listener in self.listeners:

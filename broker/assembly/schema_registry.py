@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.handlers.context import OwnRegistry
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.metrics.catalogue import REGISTRY_RESPONSES, REGISTRY_SIZE, REGISTRY_VERSIONS
 from walrusmq.protocol.errors import CoordinatorNotAvailable
+from walrusmq.runtime.on_demand import OnDemand
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -29,7 +31,7 @@ class SchemaRegistry:
     """
 
     def __init__(self, parts: NodeParts, services: Services, opened: AsyncExitStack) -> None:
-        self.started: Registry | None = None
+        self.coordinator = OnDemand(self._start_coordinator)
         self.port: RegistryPort | None = None
         self.ids_before_reset: dict[str, int] = {}
         """The highest schema ids before the test kit deleted ``_schemas``. Clients may have cached them."""
@@ -49,7 +51,8 @@ class SchemaRegistry:
     @property
     def shards(self) -> list[RegistryShard]:
         """The registry's in-memory state: a list of one shard if this node has loaded it, and otherwise empty."""
-        return [] if self.started is None else self.started.shards.loaded
+        coordinator = self.coordinator.started
+        return [] if coordinator is None else coordinator.shards.loaded
 
     def check_extra(self) -> None:
         """Raise SettingError if the registry is turned on, but its libraries are missing."""
@@ -67,27 +70,26 @@ class SchemaRegistry:
         if self.port is None:
             from walrusmq.broker.registry.port import RegistryPort
 
-            port = RegistryPort(self._parts, self._services, self._registry(), address)
+            port = RegistryPort(self._parts, self._services, self.coordinator(), address)
             self._opened.push_async_callback(port.stop)
             await port.start()
             self.port = port
-            self._services.attach_registry(port.url, self._registry().read)
+            self._services.registry = OwnRegistry(port.url, self.coordinator().read)
         return self.port
 
-    def _registry(self) -> Registry:
-        if self.started is None:
-            from walrusmq.broker.registry.coordinator import Registry
+    def _start_coordinator(self) -> Registry:
+        from walrusmq.broker.registry.coordinator import Registry
 
-            self._services.led.reserve_schemas()
-            self.started = Registry(self._parts, self._services, self.ids_before_reset)
-            self.started.start()
-            self._opened.push_async_callback(self.started.stop)
-        return self.started
+        self._services.led.reserve_schemas()
+        coordinator = Registry(self._parts, self._services, self.ids_before_reset)
+        coordinator.start()
+        self._opened.push_async_callback(coordinator.stop)
+        return coordinator
 
     async def _answer_peer(self, request: Any, _: object) -> Any:
         if not self._parts.lifecycle.is_serving:
             raise CoordinatorNotAvailable("the node is starting or stopping")
-        return await self._registry().answer(request)
+        return await self.coordinator().answer(request)
 
     def _peer_handlers(self) -> Mapping[type, PeerHandler]:
         from walrusmq.protocol.messages.internal.ask_registry import AskRegistryRequest

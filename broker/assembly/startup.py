@@ -121,7 +121,7 @@ class Startup:
         has_lost_journal = self._partitions.start_store(first, self._opened)
 
         log = self._new_log(is_copy=Finding.COPIED_METADATA in first)
-        self._parts.proposer.attach_log(log, self._parts.lifecycle)
+        self._parts.proposer.attach_log(log, self._parts.lifecycle, self._cluster.others_have_applied)
         self._parts.disk.is_log_failing = lambda: log.is_disk_failing
         self._opened.push_async_callback(stop_log)
         await log.start()

@@ -9,7 +9,6 @@ import asyncio
 import logging
 import socket
 from collections.abc import Callable, Mapping
-from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.cluster.cluster_secret import ClusterSecret
@@ -19,13 +18,14 @@ from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster, founder
 from walrusmq.broker.metadata.commands import LostSegment
-from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
+from walrusmq.broker.node_parts import NodeParts, PartitionCallbacks, ServingCallbacks
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.protocol.errors import error_for
 from walrusmq.runtime.address import Address, HostPort, is_loopback
 from walrusmq.runtime.background import import_missing
+from walrusmq.runtime.on_demand import OnDemand
 from walrusmq.runtime.sockets import bound_socket, naming_setting
 from walrusmq.runtime.tasks import shielded
 
@@ -65,25 +65,26 @@ class Cluster:
     take a third of its startup time.
     """
 
-    def __init__(self, parts: NodeParts, run: NodeRun, callbacks: ClusterCallbacks) -> None:
+    partitions: PartitionCallbacks
+    """Set by `PartitionServices`, which is built on top of this object."""
+    streamed: StreamHandler
+    """The handler of the batches that leaders replicate to this node. Set when the first peer appears."""
+
+    def __init__(self, parts: NodeParts, run: NodeRun, serving: ServingCallbacks) -> None:
         self.internal_address: HostPort | None = None
         """The address for other nodes."""
         self.registration = Registration(parts, run, self._reached_at, self._update_lease)
         self.counters = TransportCounters()
         self.cluster_secret = ClusterSecret(parts)
-        self._callbacks = callbacks
+        self._serving = serving
         self._parts = parts
         self._run = run
         self._handler_loaders: list[Callable[[], Mapping[type, PeerHandler]]] = []
         self._socket: socket.socket | None = None
         self._multi_node: MultiNode | None = None
-        self._loading: asyncio.Task[MultiNode] | None = None
+        """None while this node is alone. Each method below says what a single node does instead."""
+        self._loading = OnDemand(self._start_loading)
         self._has_log = False
-
-    @cached_property
-    def streamed(self) -> StreamHandler:
-        """The handler of the batches that leaders replicate to this node."""
-        return self._callbacks.stream_handler()
 
     def register_handlers(self, load: Callable[[], Mapping[type, PeerHandler]]) -> None:
         """Register handlers for peer requests. ``load`` returns them when the first peer appears."""
@@ -206,8 +207,8 @@ class Cluster:
     async def stop(self) -> None:
         """Close everything."""
         await self.registration.stop()
-        if self._loading is not None:
-            await asyncio.wait([self._loading])
+        if self._loading.started is not None:
+            await asyncio.wait([self._loading.started])
         if self._multi_node is not None:
             await self._multi_node.stop()
         self._close_socket()
@@ -240,18 +241,15 @@ class Cluster:
         """Handle the first peer. Its connection waits in the listen backlog until the transport is loaded."""
         assert self._socket is not None, "listen() must be called first"
         asyncio.get_running_loop().remove_reader(self._socket.fileno())
-        self._start_loading().add_done_callback(_log_failure)
+        self._loading().add_done_callback(_log_failure)
 
     def _start_loading(self) -> asyncio.Task[MultiNode]:
-        if self._loading is None:
-            self._loading = asyncio.get_running_loop().create_task(
-                self._load_multi_node(), name="loading the multi-node components"
-            )
-        return self._loading
+        loop = asyncio.get_running_loop()
+        return loop.create_task(self._load_multi_node(), name="loading the multi-node components")
 
     async def _ensure_multi_node(self) -> MultiNode:
         """Load the multi-node components on first use. Raises OSError, SecretNeeded."""
-        return await shielded(self._start_loading())
+        return await shielded(self._loading())
 
     async def _load_multi_node(self) -> MultiNode:
         if self._parts.lifecycle.is_serving:  # a node that is still starting has no clients to delay
@@ -260,7 +258,8 @@ class Cluster:
 
         multi_node = MultiNode(
             parts=self._parts,
-            callbacks=self._callbacks,
+            serving=self._serving,
+            partitions=self.partitions,
             registration=self.registration,
             run=self._run,
             counters=self.counters,
@@ -269,6 +268,7 @@ class Cluster:
         )
         for load in self._handler_loaders:
             multi_node.handlers.add(load())
+        self.streamed = self.partitions.stream_handler()
 
         listening_socket = self._socket
         self._socket = None

@@ -29,7 +29,7 @@ from walrusmq.broker.metadata.command_encoding import UnreadableCommand
 from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.forwarded_commands import check_forwarded
 from walrusmq.broker.metadata.image import ImageReplaced
-from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
+from walrusmq.broker.node_parts import NodeParts, PartitionCallbacks, ServingCallbacks
 from walrusmq.broker.placement.voters import next_change, voting_layout
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.transport.counters import TransportCounters
@@ -63,7 +63,8 @@ class MultiNode:
     def __init__(
         self,
         parts: NodeParts,
-        callbacks: ClusterCallbacks,
+        serving: ServingCallbacks,
+        partitions: PartitionCallbacks,
         registration: Registration,
         run: NodeRun,
         counters: TransportCounters,
@@ -105,16 +106,16 @@ class MultiNode:
             request=self.peers.own_request,
             admit=self._answer_join,
             introduce=self.peers.introduce,
-            withdraw=callbacks.withdraw,
-            removal_confirmed=callbacks.removal_confirmed,
+            withdraw=serving.withdraw,
+            removal_confirmed=serving.removal_confirmed,
         )
 
         self.status = NodeStatus(
             parts,
             send_request=self.request,
-            total_replica_size=callbacks.total_replica_size,
-            led_segments=callbacks.led_segments,
-            balance_progress=callbacks.balance_progress,
+            total_replica_size=partitions.total_replica_size,
+            led_segments=partitions.led_segments,
+            balance_progress=partitions.balance_progress,
             heard_ms_ago=self.controller.heard_ms_ago,
             is_copy=lambda: abstention.is_behind,
             fault=lambda: self._aside.reported_fault,
@@ -125,11 +126,11 @@ class MultiNode:
             parts=parts,
             registration=registration,
             disk_failures=self.controller.disk_failures,
-            reject_clients=callbacks.reject_clients,
+            reject_clients=serving.reject_clients,
             cannot_replicate=self.peers.cannot_replicate,
         )
 
-        self._heartbeats = Heartbeats(parts, registration, self._aside, self.request, callbacks.live_until)
+        self._heartbeats = Heartbeats(parts, registration, self._aside, self.request, partitions.live_until)
         parts.disk.on_fault = self._heartbeats.wake_if_needed  # so that the controller soon learns of the fault
 
         self.handlers.add(

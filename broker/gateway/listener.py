@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
@@ -13,8 +14,10 @@ from walrusmq.broker.gateway.fetch import encode_in_slices, fetch
 from walrusmq.broker.gateway.forwarder import Forwarder, collect
 from walrusmq.broker.gateway.newest_connections import NewestConnections
 from walrusmq.broker.handlers import HANDLER_MODULES, SLOW_IMPORTS
+from walrusmq.broker.handlers.cluster_view.view_state import ViewState
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.handlers.guards.routes import checked_route
+from walrusmq.broker.handlers.records.fetches import Fetches
 from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.broker.server.encryption import Encryption
@@ -92,6 +95,16 @@ def _route(module: str, api_key: int, version: int) -> Route:
     return route
 
 
+def _with_own_caches(node: Services) -> Services:
+    """Copy the services for the gateway, whose clients get other answers and have their own fetch sessions."""
+    services = copy.copy(node)
+    services.shared_work = SharedWork()
+    services.fetches = Fetches(node.settings.max_incremental_fetch_session_cache_slots)
+    services.view = ViewState(node.image)
+    services.view.reported_guesses = node.view.reported_guesses  # the node logs each reason once
+    return services
+
+
 class Gateway(Listener):
     """Serves the whole cluster on one port."""
 
@@ -99,7 +112,7 @@ class Gateway(Listener):
         self, node: Services, node_ports: list[Port], encryption: Encryption, limits: ConnectionLimits, metrics: Metrics
     ) -> None:
         """``node_ports`` are the node's ordinary ports. ``metrics`` are separate, so that no request counts twice."""
-        self._node = replace(node, shared_work=SharedWork())  # a copy has its own fetch sessions and cached answers
+        self._node = _with_own_caches(node)
         self._forwarder = Forwarder(node, node_ports, encryption, limits)
         self.upstreams = self._forwarder.upstreams
         self.response_memory = self._forwarder.response_memory

@@ -69,7 +69,7 @@ class StaleReads(Forwarder):
         """
         connection = context.connection
         links, account = self.admit(connection)
-        if connection.is_closing or context.node.is_ending_waits:
+        if connection.is_closing or context.node.fetches.is_ending_waits:
             self.forget(connection)
 
         forwarding = ForwardingContext(
@@ -82,8 +82,8 @@ class StaleReads(Forwarder):
             bytes_per_client=self.bytes_per_client,
         )
 
-        context.node.waiting_fetches.add(links)
+        context.node.fetches.waiting.add(links)
         try:
             return await collect(forward, forwarding)
         finally:
-            context.node.waiting_fetches.discard(links)
+            context.node.fetches.waiting.discard(links)

@@ -82,7 +82,7 @@ def api_versions(request: ApiVersionsRequest, context: Context) -> Outcome:
     if request.gateway_token and context.only_broker() is None:
         return _authenticate_gateway(request, context)
 
-    responses = context.node.encoded_responses
+    responses = context.node.view.encoded_responses
     key = (ApiVersionsRequest, context.api_version)
     return responses.get(key) or responses.keep(key, _encoded(context))
 

@@ -73,9 +73,8 @@ async def _with_warnings(
     # A gateway's client has examined this node, whatever id the gateway has given it.
     examined = [context.node.me.node_id] if context.only_broker() else request.examined_nodes
 
-    if context.node.diagnose is not None:
-        response.warnings = await context.node.diagnose(_user(context), examined)
-        response.is_diagnosed = True
+    response.warnings = await context.node.diagnostics.diagnose(_user(context), examined)
+    response.is_diagnosed = True
     return response
 
 
@@ -88,8 +87,8 @@ async def _with_details(
 ) -> DescribeClusterResponse:
     if request.examines_node:
         await context.node.disk.examine()
-        response.node_problems = context.node.own_problems()
-        response.set_aside_count = context.node.count_set_aside()
+        response.node_problems = context.node.diagnostics.problems()
+        response.set_aside_count = context.node.diagnostics.count_set_aside()
 
     response.controller_id = context.node.proposer.controller_id
     described = await context.node.cluster.describe_nodes(lambda node_id: address_of(node_id, context))
@@ -97,9 +96,9 @@ async def _with_details(
     if request.include_copies:
         await _add_replicas(response, context)
 
-    response.store_problems = context.node.store_problems()
-    response.unstored_age_ms = context.node.unstored_age_ms()
-    response.port_security = context.node.port_security()
+    response.store_problems = context.node.diagnostics.store_problems()
+    response.unstored_age_ms = context.node.diagnostics.unstored_age_ms()
+    response.port_security = context.node.diagnostics.describe_ports()
     response.clock_ms = context.node.clock.now_ms()
     return response
 

@@ -99,8 +99,8 @@ def _node_rows(name: str, context: Context) -> list[ConfigRow]:
     if is_this_node(name, node.me.node_id):
         reached_at = context.connection.local_host, context.connection.local_port
         rows = describe_node(node.me.node_id, node.me.cluster_id, node.settings, reached_at)
-        if node.registry_url is not None:
-            rows.append(registry_row(node.registry_url))
+        if node.registry is not None:
+            rows.append(registry_row(node.registry.url))
         return with_defaults(rows, cluster_defaults(node.image, node.settings))
     return describe_all_nodes(node.settings)
 

@@ -87,7 +87,7 @@ def plan_fetch(request: FetchRequest, context: Context) -> Steps[FetchPlan]:
     node = context.node
     connection = context.connection
     version = context.api_version
-    sessions = node.fetch_sessions
+    sessions = node.fetches.sessions
     now_s = node.clock.monotonic()
     principal = connection.principal
     has_ids = version >= FIRST_VERSION_WITH_IDS
@@ -121,7 +121,7 @@ def _subscription_of_connection(context: Context) -> Subscription:
 
     A subscription caches encoded bytes, so it can't be reused with another API version.
     """
-    kept = context.node.kept_subscriptions.pop(id(context.connection))
+    kept = context.node.fetches.kept_subscriptions.pop(id(context.connection))
     if kept is not None:
         if kept.version == context.api_version:
             return kept
@@ -171,7 +171,7 @@ class Fetch:
             while (answer := await self._context.slicer.run(attempt)) is None:
                 assert self._reader is not None, "a waiting fetch is attached"
                 # Between two slices, records may have arrived, or the waiting may have been ended.
-                has_ended = self._is_over or self._context.node.is_ending_waits
+                has_ended = self._is_over or self._context.node.fetches.is_ending_waits
                 if not (has_ended or self._is_woken or self._reader.has_enough_arrived):
                     woken = asyncio.Event()
                     self._resume = woken.set
@@ -235,7 +235,7 @@ class Fetch:
             answer = FetchResponse()  # it is never sent
         elif reader.must_forward:
             answer = self._forward(reader.plan)
-        elif reader.is_enough or self._is_over or context.node.is_ending_waits or not reader.plan.subscription:
+        elif reader.is_enough or self._is_over or context.node.fetches.is_ending_waits or not reader.plan.subscription:
             answer = yield from build_response(reader, context)
         else:
             if reader.found:
@@ -252,7 +252,7 @@ class Fetch:
         context = self._context
         if self._timer is None:
             self._timer = loop.call_later(min(self._request.max_wait_ms, MAX_WAIT_MS) / 1000, self.end)
-            context.node.waiting_fetches.add(self)
+            context.node.fetches.waiting.add(self)
             if context.client_id == GATEWAY_CLIENT_ID:
                 context.connection.on_next_request(self.end)
         if errors is not None and (ends_s := loop.time() + errors.hold_ms / 1000) < self._timer.when():
@@ -295,13 +295,13 @@ class Fetch:
         reader.release()
         if self._timer is not None:
             self._timer.cancel()
-            node.waiting_fetches.discard(self)
+            node.fetches.waiting.discard(self)
 
         subscription, session, _ = reader.plan
         subscription.detach()
         if session is None:
-            node.kept_subscriptions.keep(id(connection), subscription)
+            node.fetches.kept_subscriptions.keep(id(connection), subscription)
 
-        connection.when_lost = partial(node.kept_subscriptions.discard, id(connection))
+        connection.when_lost = partial(node.fetches.kept_subscriptions.discard, id(connection))
         if connection.is_closing:
             connection.when_lost()

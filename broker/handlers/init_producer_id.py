@@ -51,7 +51,7 @@ async def _transactional(key: str, request: InitProducerIdRequest, context: Cont
 
 async def _from_next_block(node: Services) -> InitProducerIdResponse:
     try:
-        return InitProducerIdResponse(producer_id=await node.new_producer_id(), producer_epoch=0)
+        return InitProducerIdResponse(producer_id=await node.producer_ids.next(), producer_epoch=0)
     except KafkaError as error:
         return _failed(error.code)
 

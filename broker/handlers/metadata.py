@@ -71,7 +71,7 @@ def metadata(request: MetadataRequest, context: Context) -> EncodedResponse | Co
     """Describe all topics, or those requested by name or id. A newly created topic is usable immediately."""
     requested = request.topics
     if requested is None or (context.api_version == 0 and not requested):
-        kept = context.node.encoded_responses.get(_key(request, context, None))
+        kept = context.node.view.encoded_responses.get(_key(request, context, None))
         return (
             _all_topics(request, context)
             if kept is None or context.node.failovers.is_possible or is_cut_off(context)
@@ -221,7 +221,7 @@ async def _known_topics(
     if not is_kept or is_cut_off(context):
         return await _respond(request, context, await _entries(context, topics))
     key = _key(request, context, None if is_all else tuple(topic.id for topic in topics))
-    kept = node.encoded_responses.get(key)
+    kept = node.view.encoded_responses.get(key)
     if kept is not None:
         return kept
 
@@ -231,7 +231,7 @@ async def _known_topics(
         await node.slicer.run(codec(MetadataResponse, context.api_version).encode_in_steps(response, parts))
         encoded = EncodedResponse(b"".join(parts))
         if image.applied_index == index:
-            node.encoded_responses.keep(key, encoded)
+            node.view.encoded_responses.keep(key, encoded)
         return encoded
 
     # a request after a change must see that change, so work is shared only while the image is unchanged
@@ -302,7 +302,7 @@ async def _without_this_leader(
         entries.append(entry)
 
     lease_end_s = context.node.store.resources.lease.valid_until_s
-    if context.node.listed.has_this_node(lease_end_s, context.connection.is_librdkafka):
+    if context.node.view.listed.has_this_node(lease_end_s, context.connection.is_librdkafka):
         return entries, addresses
     others = [address for address in addresses if address.node_id != me]
     return entries, others if others and has_disowned and not still_leads else addresses
@@ -324,7 +324,7 @@ def _with_operations(topic: MetadataResponseTopic, context: Context) -> Metadata
 
 async def _entries(context: Context, topics: Iterable[TopicImage]) -> list[MetadataResponseTopic]:
     """The topics' entries. They are cached and shared between responses, so don't modify them."""
-    kept = context.node.metadata_entries
+    kept = context.node.view.topic_entries
     image = context.node.image
     index = image.applied_index
     placements = Placements(image, context.only_broker())

@@ -88,7 +88,7 @@ class _Fetch:
 
         if self._has_errors:
             wait_ms = min(wait_ms, ERROR_WAIT_MS) if session.had_errors else 0
-        if wait_ms > 0 and not (self._has_records or session.is_closed or self._context.node.is_ending_waits):
+        if wait_ms > 0 and not (self._has_records or session.is_closed or self._context.node.fetches.is_ending_waits):
             await self._wait(wait_ms)
         session.had_errors = self._has_errors
 
@@ -191,7 +191,7 @@ class _Fetch:
         timer = loop.call_later(wait_ms / 1000, self.end)
 
         member.fetch = self
-        context.node.waiting_fetches.add(self)
+        context.node.fetches.waiting.add(self)
         if context.client_id == GATEWAY_CLIENT_ID:
             context.connection.on_next_request(self.end)
 
@@ -202,7 +202,7 @@ class _Fetch:
         finally:
             self.end()
             timer.cancel()
-            context.node.waiting_fetches.discard(self)
+            context.node.fetches.waiting.discard(self)
             if member.fetch is self:
                 member.fetch = None
             for queue in self._queues:

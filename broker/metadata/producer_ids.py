@@ -4,7 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+from walrusmq.broker.metadata.commands import AllocateProducerIds
+from walrusmq.protocol.errors import CoordinatorLoadInProgress, KafkaError
+
+if TYPE_CHECKING:
+    from walrusmq.broker.data_folder import NodeIdentity
+    from walrusmq.broker.metadata.proposer import Proposer
 
 #: The block size, as in Kafka: one proposal per thousand producers. Unused ids are lost when the node stops.
 BLOCK_SIZE = 1000
@@ -13,12 +20,20 @@ BLOCK_SIZE = 1000
 Allocate = Callable[[int], Coroutine[Any, Any, int]]
 
 
+async def allocate_ids(me: NodeIdentity, proposer: Proposer, count: int) -> int:
+    """Allocate ids in the metadata log, and return the first. Raises a KafkaError if that is refused."""
+    command = AllocateProducerIds(node_id=me.node_id, incarnation=me.incarnation, count=count)
+    first: int = await proposer.propose(command)
+    return first
+
+
 class ProducerIds:
     """The block that a node hands out now. Used on one event loop."""
 
-    __slots__ = ("_end", "_lock", "_next")
+    __slots__ = ("_allocate", "_end", "_lock", "_next")
 
-    def __init__(self) -> None:
+    def __init__(self, allocate: Allocate) -> None:
+        self._allocate = allocate
         self._next = 0
         self._end = 0
         self._lock = asyncio.Lock()
@@ -30,14 +45,20 @@ class ProducerIds:
         self._next += 1
         return self._next - 1
 
-    async def next(self, allocate: Allocate) -> int:
-        """The next id, from a new block if needed. Raises a KafkaError if the allocation is refused."""
-        while True:
-            producer_id = self.next_from_block()
-            if producer_id is not None:
-                return producer_id
+    async def next(self) -> int:
+        """An id that no producer has had. Raises CoordinatorLoadInProgress if the next block can't be allocated."""
+        while (producer_id := self.next_from_block()) is None:
             async with self._lock:
                 if self._next == self._end:
-                    first = await allocate(BLOCK_SIZE)
-                    self._next = first
-                    self._end = first + BLOCK_SIZE
+                    await self._begin_block()
+        return producer_id
+
+    async def _begin_block(self) -> None:
+        try:
+            first = await self._allocate(BLOCK_SIZE)
+        except KafkaError as error:
+            # Whatever the cause, the producer can safely retry. Kafka returns the same error.
+            raise CoordinatorLoadInProgress(f"no producer ids can be allocated now: {error}") from error
+
+        self._next = first
+        self._end = first + BLOCK_SIZE

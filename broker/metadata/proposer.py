@@ -35,21 +35,22 @@ class Proposer:
     """Set by `attach_log`."""
     shares: ReserveShares
     """Set by `attach_log` too."""
+    others_have_applied: Callable[[], Awaitable[None]]
+    """Waits briefly until the other live nodes have applied what this node has. Set by `attach_log` too."""
 
-    def __init__(
-        self, image: ClusterImage, slicer: TimeSlicer, others_have_applied: Callable[[], Awaitable[None]]
-    ) -> None:
-        self.others_have_applied = others_have_applied
-        """Waits briefly until the other live nodes have applied every entry that this node has applied."""
+    def __init__(self, image: ClusterImage, slicer: TimeSlicer) -> None:
         self._image = image
         self._slicer = slicer
         self._batcher: Batcher[Any, Any] = Batcher(self._propose_batch, MAX_BATCHED)
         self._config_locks: WeakValueDictionary[tuple[int, str], asyncio.Lock] = WeakValueDictionary()
 
-    def attach_log(self, log: MetadataLog, lifecycle: Lifecycle) -> None:
+    def attach_log(
+        self, log: MetadataLog, lifecycle: Lifecycle, others_have_applied: Callable[[], Awaitable[None]]
+    ) -> None:
         """Call this before any proposal. The log is built late: it needs the node's id, which only startup finds."""
         self.log = log
         self.shares = ReserveShares(log.reserve, self._image, lifecycle)
+        self.others_have_applied = others_have_applied
 
     @property
     def controller_id(self) -> int:

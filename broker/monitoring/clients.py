@@ -47,13 +47,10 @@ MAX_TROUBLES = 20
 class Clients:
     """Answers one query of any node, including this one."""
 
-    def __init__(
-        self, node: Services, listeners: list[Listener], coordinator: GroupCoordinator | None, load: LoadWatch
-    ) -> None:
+    def __init__(self, node: Services, listeners: list[Listener], load: LoadWatch) -> None:
         self._load = load
         self._node = node
         self._listeners = listeners
-        self._coordinator = coordinator
 
     async def describe(self, request: DescribeClientsRequest) -> DescribeClientsResponse:
         """List a page of connections, or the troubles."""
@@ -69,7 +66,7 @@ class Clients:
             report.load = await run(describe_load(self._load, self._node.image, access))
             await run(self._find_one_record_producers(access, report))
 
-        if (coordinator := self._coordinator) is not None:
+        if (coordinator := self._node.groups.started) is not None:
             await run(_find_flapping_groups(coordinator, access, report))
             report.unmoved_since_ms = self._node.clock.now_ms() - UNMOVED_MS
             await run(find_unmoved_offsets(coordinator, self._node.image, access, report))

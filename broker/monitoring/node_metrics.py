@@ -21,12 +21,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from walrusmq.broker.gateway.listener import Gateway
-    from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.server.encryption import Encryption
     from walrusmq.broker.server.listener import Listener
-    from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.metrics.catalogue import Metric
     from walrusmq.metrics.counters import Reading
     from walrusmq.runtime.time_slicer import Steps
@@ -78,17 +76,14 @@ def provide_tls_metrics(metrics: Metrics, encryption: Encryption) -> None:
     metrics.provide(catalogue.TLS_FILES_REFUSED, lambda: int(encryption.has_bad_files))
 
 
-def provide_cluster_metrics(
-    metrics: Metrics, node: Services, coordinator: Callable[[], GroupCoordinator | None]
-) -> None:
-    """Register the cluster metrics. ``coordinator`` returns None while there are no groups."""
-
+def provide_cluster_metrics(metrics: Metrics, node: Services) -> None:
+    """Register the cluster metrics."""
     metrics.provide(catalogue.PARTITIONS_LED, lambda: node.image.led_counts[node.me.node_id])
     metrics.provide(catalogue.NODE_INFO, lambda: {(str(node.me.node_id), node.me.cluster_id): 1})
     metrics.provide(catalogue.NODE_UP, lambda: _nodes_up(node))
     metrics.provide(catalogue.LINK_BROKEN, lambda: _links(node))
-    metrics.provide(catalogue.GROUPS, lambda: present.group_count if (present := coordinator()) else 0)
-    metrics.provide(catalogue.GROUP_REBALANCES, lambda: present.rebalances if (present := coordinator()) else 0)
+    metrics.provide(catalogue.GROUPS, lambda: present.group_count if (present := node.groups.started) else 0)
+    metrics.provide(catalogue.GROUP_REBALANCES, lambda: present.rebalances if (present := node.groups.started) else 0)
 
     metrics.provide(
         catalogue.RAFT_ROLE, lambda: {(role.value,): int(role is node.proposer.log.core.role) for role in Role}
@@ -156,18 +151,11 @@ def provide_transport_metrics(metrics: Metrics, counters: TransportCounters) -> 
 class ScrapeTotals:
     """The metrics that need a pass over all segments or groups. They are collected in slices before each scrape."""
 
-    def __init__(
-        self,
-        node: Services,
-        coordinator: Callable[[], GroupCoordinator | None],
-        transactions: Callable[[], TransactionCoordinator | None],
-    ) -> None:
+    def __init__(self, node: Services) -> None:
         self._node = node
-        self._transactions = transactions
         self._open_transactions = 0
         self._oldest_open_s = 0.0
         self._held_back = 0
-        self._coordinator = coordinator
         self._in_cluster: dict[str, int] = {}
         self._segments: dict[str, int] = {}
         self._entries: dict[str, int] = {}
@@ -211,21 +199,21 @@ class ScrapeTotals:
         """Bring the numbers up to date."""
         self._syncs.flush()
         yield from self._count_segments()
-        coordinator = self._coordinator()
+        coordinator = self._node.groups.started
         if coordinator is not None and not coordinator.is_loading:
             members = 0
             for group in coordinator.groups():
                 members += len(group.members)
                 yield
             self._members = members
-        if (transactions := self._transactions()) is not None:
+        if (transactions := self._node.transactions.started) is not None:
             opened = yield from transactions.open_transactions()
             now_ms = transactions.shards.now_ms()
             self._open_transactions = len(opened)
             self._oldest_open_s = max((transaction.open_ms(now_ms) for _, transaction in opened), default=0) / 1000
 
     def _ended_transactions(self) -> Reading:
-        present = self._transactions()
+        present = self._node.transactions.started
         return {
             (outcome,): present.counts[outcome] if present else 0 for outcome in ("committed", "aborted", "timed_out")
         }

@@ -19,12 +19,10 @@ from walrusmq.findings.wording import count, roughly
 from walrusmq.protocol.messages.internal.describe_activity import NodeHealth
 
 if TYPE_CHECKING:
-    from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.object_store.assembly import ObjectStore
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.broker.server.listener import Listener
-    from walrusmq.broker.transactions.coordinator import TransactionCoordinator
 
 MAX_STALE_PARTITIONS = 5
 MAX_REFUSED_CLIENTS = 5
@@ -39,8 +37,6 @@ class Subject:
     partitions: PartitionServices
     encryption: Encryption
     object_store: ObjectStore | None
-    groups: GroupCoordinator | None
-    transactions: TransactionCoordinator | None
     listeners: list[Listener]
 
 
@@ -60,7 +56,8 @@ def certificates(node: Subject) -> Iterator[Finding]:
 
 def clock_jump(node: Subject) -> Iterator[Finding]:
     """Report coordinators that keep the time that they started with, although the clock has been set since."""
-    coordinators = [coordinator for coordinator in (node.groups, node.transactions) if coordinator is not None]
+    started = node.services.groups.started, node.services.transactions.started
+    coordinators = [coordinator for coordinator in started if coordinator is not None]
     jump_ms = max((coordinator.shards.clock_jump_ms() for coordinator in coordinators), key=abs, default=0)
     if not jump_ms:
         return
@@ -139,10 +136,10 @@ def own_health(node: Subject) -> NodeHealth:
     return NodeHealth(
         is_known=True,
         warnings=to_wire(finding for check in CHECKS for finding in check(node)),
-        problems=services.own_problems(),
-        store_problems=services.store_problems(),
-        set_aside_count=services.count_set_aside(),
-        port_security=services.port_security(),
+        problems=services.diagnostics.problems(),
+        store_problems=services.diagnostics.store_problems(),
+        set_aside_count=services.diagnostics.count_set_aside(),
+        port_security=services.diagnostics.describe_ports(),
         folder=services.store.folder,
         clock_ms=services.clock.now_ms(),
         enforces_acls=services.authorizer is not None,

@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from itertools import islice
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.outvoted import outvoted_problems
-from walrusmq.broker.data_folder import NodeIdentity
-from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.monitoring.catching_up import CatchingUp
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partition_services import PartitionServices
-from walrusmq.broker.partitions.leases import Leases
-from walrusmq.runtime.disk_health import LOG_FAULT, DiskHealth
+from walrusmq.runtime.disk_health import LOG_FAULT
 from walrusmq.runtime.disk_space import DiskSpace
-from walrusmq.runtime.lifecycle import STARTING, STOPPING, Lifecycle
-from walrusmq.segments.segment import PartitionKey
+from walrusmq.runtime.lifecycle import STARTING, STOPPING
 from walrusmq.segments.store import SegmentStore
+
+if TYPE_CHECKING:
+    from walrusmq.broker.object_store.assembly import ObjectStore
 
 #: The limit on /readyz lines of each kind.
 MAX_REASONS = 20
@@ -35,25 +36,29 @@ class Readiness:
 
     def __init__(
         self,
-        me: NodeIdentity,
-        lifecycle: Lifecycle,
+        parts: NodeParts,
         store: SegmentStore,
-        proposer: Proposer,
-        leases: Leases,
-        disk: DiskHealth,
+        partitions: PartitionServices,
+        object_store: ObjectStore | None,
         catching_up: CatchingUp,
-        store_problems: Callable[[], list[str]],
-        unopened: Mapping[PartitionKey, str],
     ) -> None:
-        self._me = me
-        self._lifecycle = lifecycle
+        self._me = parts.me
+        self._lifecycle = parts.lifecycle
+        self._proposer = parts.proposer
+        self._disk = parts.disk
         self._store = store
-        self._proposer = proposer
-        self._leases = leases
-        self._disk = disk
+        self._partitions = partitions
+        self._unopened = partitions.led.unopened
+        self._object_store = object_store
         self._catching_up = catching_up
-        self._store_problems = store_problems
-        self._unopened = unopened
+
+    def is_catching_up(self) -> bool:
+        """Whether the node still lacks replicas that it waits for."""
+        return bool(self._catching_up.waits_for)
+
+    def store_problems(self) -> list[str]:
+        """The current problems with the object store, one line each."""
+        return self._partitions.lacks_store if self._object_store is None else self._object_store.health.problems()
 
     def unready(self) -> list[str]:
         """The lines of a 503 from /readyz: the `reasons`, or else the replicas that the node waits for."""
@@ -65,10 +70,11 @@ class Readiness:
             return [self._why_not_serving()]
         return self._reasons(self._store.write_failures()[:MAX_REASONS])
 
-    def for_doctor(self, partitions: PartitionServices) -> list[str]:
+    def for_doctor(self) -> list[str]:
         """List this node's problems, for ``walrusmq doctor``. No topic is named, since ACLs may hide it."""
+        partitions = self._partitions
         rollovers = partitions.rollovers
-        sealed = partitions.loaded_repair
+        sealed = partitions.repair.started
         refused = len(self._store.write_failures())
         stuck = rollovers.count_older(rollovers.scaled_timeout_s(STUCK_S))
 
@@ -110,7 +116,7 @@ class Readiness:
         problems += write_failures
         if self._proposer.log.is_disk_failing and self._disk.fault is not LOG_FAULT:
             problems.append(LOG_FAULT.text)
-        if not self._leases.is_valid:
+        if not self._partitions.leases.is_valid:
             problems.append(
                 "no controller answers: a majority of the voters must be up and reachable, and not "
                 "run on copied folders"
@@ -135,7 +141,7 @@ class Readiness:
             lines.append("warning: No space left on the disk. Make room, and the node takes segments again")
         if self._catching_up.has_given_up:
             lines += [f"warning: it is still {line}" for line in self._catching_up.waits_for]
-        return lines + [f"warning: {line}" for line in self._store_problems()]
+        return lines + [f"warning: {line}" for line in self.store_problems()]
 
     def _why_not_serving(self) -> str:
         lifecycle = self._lifecycle

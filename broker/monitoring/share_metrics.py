@@ -7,7 +7,6 @@ metrics.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING
@@ -15,7 +14,6 @@ from typing import TYPE_CHECKING
 from walrusmq.metrics import catalogue
 
 if TYPE_CHECKING:
-    from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.share.share_state import ShareState
     from walrusmq.broker.handlers.context import Services
     from walrusmq.metrics.counters import Reading
@@ -30,9 +28,8 @@ Stored = list[tuple[str, bytes, int, "ShareState"]]
 class ShareMetrics:
     """Collects the metrics of share groups before each scrape."""
 
-    def __init__(self, node: Services, coordinator: Callable[[], GroupCoordinator | None]) -> None:
+    def __init__(self, node: Services) -> None:
         self._node = node
-        self._coordinator = coordinator
         self._backlogs: Counter[tuple[str, ...]] = Counter()
         self._in_flight: Counter[tuple[str, ...]] = Counter()
         provide = node.metrics.provide
@@ -70,7 +67,7 @@ class ShareMetrics:
         self._backlogs = backlogs
 
     def _stored(self) -> Steps[Stored]:
-        coordinator = self._coordinator()
+        coordinator = self._node.groups.started
         if coordinator is None:
             return []
         from walrusmq.broker.groups.share.share_group import ShareGroup

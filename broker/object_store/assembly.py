@@ -119,7 +119,7 @@ class ObjectStore:
             rewrites=rewrites,
         )
         self._retention = LocalRetention(parts, partitions, claim, downloads, health)
-        self._repairs: Repairs = Repairs(parts, store.files, partitions.repair.changes, claim, downloads, health)
+        self._repairs: Repairs = Repairs(parts, store.files, partitions.repair().changes, claim, downloads, health)
         self._old_folders = OldFolders(parts, downloads)
         self._tails = Tails(parts, store.files, self._uploads, claim, health)
         self.backlog = Backlog(parts, partitions, self._tails, health, rewrites)
@@ -132,7 +132,7 @@ class ObjectStore:
         self._periodic_snapshots = Tasks(logger)
         partitions.cleaner.use_object_store(rewrites.cleaner_limit)
         partitions.remote_reads.use_object_store(self._reads)
-        partitions.repair.transfers.use_object_store(downloads)
+        partitions.repair().transfers.use_object_store(downloads)
 
     def start(self) -> None:
         """Call this once the partitions are open, before anything reads them."""

@@ -72,7 +72,7 @@ class LocalRetention:
         self._parts = parts
         self._image = parts.image
         self._led = partitions.led
-        self._changes = partitions.repair.changes
+        self._changes = partitions.repair().changes
         self._claim = claim
         self._downloads = downloads
         self._health = health

@@ -87,7 +87,7 @@ class Uploads:
         self._image = parts.image
         self._files = files
         self._log_config = partitions.led.log_config
-        self._changes = partitions.repair.changes
+        self._changes = partitions.repair().changes
         self._bucket = bucket
         self._claim = claim
         self._downloads = downloads

@@ -75,15 +75,13 @@ class OwnActivity:
         node: Services,
         listener: Listener,
         *,
-        coordinator: Callable[[], GroupCoordinator | None],
-        transactions: Callable[[], TransactionCoordinator | None],
         unready: Callable[[], list[str]],
         warnings: Callable[[], list[str]],
         is_catching_up: Callable[[], bool],
         sealed: Callable[[], RepairServices | None],
         health: Callable[[], NodeHealth],
     ) -> None:
-        """``coordinator``, ``transactions`` and ``sealed`` return None while that service hasn't been started.
+        """``sealed`` returns None while repair hasn't been started.
 
         ``unready``, ``warnings`` and ``is_catching_up`` return what ``/readyz`` reports.
         """
@@ -92,8 +90,6 @@ class OwnActivity:
         self._store = node.store
         self._listener = listener
         self._slicer = node.slicer
-        self._coordinator = coordinator
-        self._transactions = transactions
         self._tails = Tails(node)
         self._unready = unready
         self._warnings = warnings
@@ -134,14 +130,14 @@ class OwnActivity:
             disk_failures=[
                 DiskFailure(node_id=node_id, problem=why) for node_id, why in self._node.cluster.failing_disks().items()
             ],
-            unstored_age_ms=self._node.unstored_age_ms(),
+            unstored_age_ms=self._node.diagnostics.unstored_age_ms(),
         )
         if request.include_health:
             described.health = self._health()
 
         if (sealed := self._sealed()) is not None:
             self._add_repairs(described, sealed)
-        if (transactions := self._transactions()) is not None:
+        if (transactions := self._node.transactions.started) is not None:
             await self._add_transactions(described, transactions)
             await self._add_tails(described)
         async for partitions in self._slicer.each(list(self._led.by_id.values())):
@@ -216,7 +212,7 @@ class OwnActivity:
         ][:MAX_REPAIRS]
 
     async def _add_groups(self, described: DescribeActivityResponse) -> None:
-        coordinator = self._coordinator()
+        coordinator = self._node.groups.started
         if coordinator is None or coordinator.is_loading:
             return
 

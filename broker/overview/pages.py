@@ -210,7 +210,7 @@ class OverviewPages:
         return await self._within_quota(request, lambda: self._as_viewer(request, self._reading, work))
 
     async def _schema_registry(self) -> ViewersRegistry | None:
-        if self._node.settings.schema_registry_url is None and self._node.ask_registry is None:
+        if self._node.settings.schema_registry_url is None and self._node.registry is None:
             return None
         if self._registry is None:
             await import_in_thread("walrusmq.broker.overview.viewers_registry")

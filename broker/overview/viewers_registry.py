@@ -50,8 +50,8 @@ class InNode(RegistryHttp):
         raise kind(answer["message"], status, answer["error_code"])
 
     async def _ask(self, path: str) -> tuple[int, Any]:
-        assert self._node.ask_registry is not None, "the page has checked that"
-        return await self._node.ask_registry(path, self._viewer.principal, self._viewer.peer)
+        assert self._node.registry is not None, "the page has checked that"
+        return await self._node.registry.read(path, self._viewer.principal, self._viewer.peer)
 
 
 class InNodeClient(SchemaRegistry):

@@ -7,6 +7,7 @@
   callers share a request, and a ``work_queue`` works through items a few at a time, and retries them.
   ``ranked_slots`` let urgent tasks go first, and a ``throttle`` limits bytes per second. A ``worker_process`` computes
   without our GIL. ``bursts`` pace a backlog while clients are active. ``daemon_threads`` run short jobs, even at exit.
+- Start-up: parts that may never be needed are imported and built ``on_demand``.
 - Disk: all calls go through ``files``. ``whole_files`` writes atomically, and ``saved_text`` reads users' files.
   Some of those are Java's ``properties``. ``disk_space`` says when a disk counts as full, and ``disk_health`` when
   it is failing, from what the ``watched_files`` have seen. The ``recovery_table`` distinguishes a crash from

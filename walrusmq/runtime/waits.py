@@ -61,12 +61,12 @@ class Deferred:
 
 
 class Deadlines:
-    """Waits, bucketed by deadline. The node calls ``expire`` once every `DEADLINE_GRAIN_S` while there are any."""
+    """Waits, bucketed by deadline. A `DeadlineTimer` calls ``expire`` every `DEADLINE_GRAIN_S` while there are any."""
 
     __slots__ = ("_buckets", "_when_needed")
 
     def __init__(self, when_needed: Callable[[], None] = lambda: None) -> None:
-        """``when_needed`` is called for each new bucket, so that the node can start its timer if that has stopped."""
+        """``when_needed`` is called for each new bucket, so that the timer can start if it has stopped."""
         self._buckets: dict[int, dict[object, Callable[[], None]]] = {}
         self._when_needed = when_needed
 
@@ -108,6 +108,31 @@ class Deadlines:
             _, waits = self._buckets.popitem()
             for expired in waits.values():
                 expired()
+
+
+class DeadlineTimer:
+    """Owns `Deadlines`, and expires them. It runs only while there are waits, so it doesn't wake an idle node."""
+
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self.deadlines = Deadlines(when_needed=self._start)
+        self._monotonic = monotonic
+        self._timer: asyncio.TimerHandle | None = None
+
+    def stop(self) -> None:
+        """Cancel the timer, and call back every wait."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self.deadlines.expire_all()
+
+    def _start(self) -> None:
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(DEADLINE_GRAIN_S, self._expire)
+
+    def _expire(self) -> None:
+        self._timer = None
+        self.deadlines.expire(self._monotonic())
+        if self.deadlines.has_waits:
+            self._start()
 
 
 class Alarms:

@@ -37,7 +37,7 @@ def node_addresses(context: Context, topic_ids: Iterable[bytes] = ()) -> list[No
         return [only]
     image = context.node.image
     found = []
-    dead = context.node.listed.dead_nodes(topic_ids, context.connection.is_librdkafka)
+    dead = context.node.view.listed.dead_nodes(topic_ids, context.connection.is_librdkafka)
     for node in image.live_nodes + [image.nodes[node_id] for node_id in dead]:
         address = address_of(node.id, context)
         if address is not None:

@@ -25,6 +25,6 @@ async def client_report(node: Services, query: ClientQuery, user: Client) -> Cli
 
     request = DescribeClientsRequest(query=query, principal=user.principal, host=user.host)
     response: DescribeClientsResponse = await node.cluster.call(
-        query.node_id, request, TIMEOUT_MS, node.describe_clients
+        query.node_id, request, TIMEOUT_MS, node.diagnostics.describe_clients
     )
     return response.report

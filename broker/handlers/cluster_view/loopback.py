@@ -32,10 +32,10 @@ def choose_address(context: Context, advertised: HostPort, network_address: Host
 
 def report_guess(context: Context, told: HostPort, *, instead_of: HostPort, reason: str) -> None:
     """Log that a client gets another address, once for each reason."""
-    if reason in context.node.reported_guesses:
+    if reason in context.node.view.reported_guesses:
         return
 
-    context.node.reported_guesses.add(reason)
+    context.node.view.reported_guesses.add(reason)
     logger.info(
         "the client at %s %s, so it and others like it are told %s instead of %s. To turn this off, set "
         "advertised.loopback.adapt=false",

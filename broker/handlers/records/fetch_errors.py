@@ -7,8 +7,9 @@ once. If the client then repeats the same failing request, each response is dela
 from __future__ import annotations
 
 from walrusmq.broker.handlers.cluster_view.addresses import leader_hint
-from walrusmq.broker.handlers.context import Context, FailedFetch
+from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import CLUSTER, CLUSTER_ACTION, READ, topic_refusal
+from walrusmq.broker.handlers.records.fetches import FailedFetch
 from walrusmq.broker.handlers.records.subscription import TopicKey, WantedPartition
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.fetch import PartitionData
@@ -30,7 +31,7 @@ class FetchErrors:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        reported = context.node.failed_fetches.get(context.connection.sender)
+        reported = context.node.fetches.failed.get(context.connection.sender)
         self._reported = (
             reported
             if reported is not None and context.node.clock.monotonic() - reported.at_s <= IMMEDIATE_RETRY_S
@@ -70,9 +71,9 @@ class FetchErrors:
         if self._digest:
             next_hold_ms = min(max(2 * self.hold_ms, FIRST_HOLD_MS), MAX_HOLD_MS)
             node = self._context.node
-            if len(node.failed_fetches) >= MAX_CONNECTIONS:
-                node.failed_fetches.clear()
-            node.failed_fetches[self._context.connection.sender] = FailedFetch(
+            if len(node.fetches.failed) >= MAX_CONNECTIONS:
+                node.fetches.failed.clear()
+            node.fetches.failed[self._context.connection.sender] = FailedFetch(
                 self._digest, node.clock.monotonic(), next_hold_ms
             )
 

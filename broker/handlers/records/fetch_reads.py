@@ -328,7 +328,7 @@ class FetchReader:
         """Whether a partition that this node doesn't lead is read from its leader, in place of an error."""
         context = self._context
         epoch = wanted.current_leader_epoch
-        if self._is_replica or context.node.is_ending_waits:
+        if self._is_replica or context.node.fetches.is_ending_waits:
             return False
         if is_fetch_redirected(context, epoch) or fetches_from_both_leaders(context):
             return False

@@ -43,8 +43,8 @@ async def test_the_intact_node_exports_what_was_forgotten_and_complains_until_th
             await start_together(stack, intact)
         (node,) = await start_together(stack, intact)
         kept = tmp_path / "1" / "topics" / "set-aside" / "outvoted"
-        assert any(str(kept) in line for line in node.services.own_problems())
-        assert node.services.count_set_aside() == 0, "doctor would advise emptying the folder"
+        assert any(str(kept) in line for line in node.services.diagnostics.problems())
+        assert node.services.diagnostics.count_set_aside() == 0, "doctor would advise emptying the folder"
         lines = CliRunner().invoke(dump, [str(kept), "--export"]).stdout_bytes.splitlines()
         assert [DumpReader(None).parse(line).value for line in lines] == [b"forgotten", b"\xff"]
         shutil.rmtree(kept)

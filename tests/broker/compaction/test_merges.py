@@ -129,7 +129,7 @@ async def test_a_merge_is_refused_if_a_piece_has_changed_and_no_replica_is_left_
     async with replicated_topic(tmp_path, 3, **BY_HAND) as nodes:
         await nodes.create(1, 2, 3, cleanup_policy="compact")
         await seal_each(nodes, b"abcde")
-        changes, topic_id = nodes[1].partitions.repair.changes, nodes[1].image.topics_by_name["t"].id
+        changes, topic_id = nodes[1].partitions.repair().changes, nodes[1].image.topics_by_name["t"].id
         ask, record, refusals = changes.ask, changes.record, []
 
         async def change_a_piece(*arguments, **named):
@@ -192,7 +192,7 @@ async def test_a_piece_keeps_only_what_a_failover_has_cut_off_for_the_operator(t
         piece.write_bytes(content + surplus)
         nodes.partition().unwitnessed_id = 2
         name = SegmentName(nodes[1].image.topics_by_name["t"].id, 0, 2)
-        await nodes[1].partitions.repair.transfers.set_aside_surplus(name)
+        await nodes[1].partitions.repair().transfers.set_aside_surplus(name)
         assert piece.read_bytes() == content
         assert [each.read_bytes() for each in tmp_path.glob("1/topics/set-aside/**/*.log*")] == [surplus]
 

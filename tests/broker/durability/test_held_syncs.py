@@ -119,12 +119,12 @@ async def test_a_waiting_fetch_is_woken_by_the_sync_not_by_the_append(tmp_path: 
         await Wire.to(node) as consumer,
     ):
         consumer.send(fetch("t", 0, max_wait_ms=100_000), 12)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         with disk.held("fdatasync"):
             wire.send(produce("t", batch_of(b"x")), 9)
             await until(lambda: node.metrics.entries_appended)
             await sees_nothing(observer)
-            assert len(node.services.waiting_fetches) == 1
+            assert len(node.services.fetches.waiting) == 1
         data = only_partition(await consumer.receive(fetch("t", 0), 12))
         assert (data.high_watermark, found_in(data)) == (1, [(0, b"x")])
 

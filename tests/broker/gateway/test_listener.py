@@ -69,7 +69,7 @@ async def wire(nodes: Nodes) -> AsyncIterator[Wire]:
     """A connection to the gateway of node 2. Closing it must release all its resources."""
     async with await Wire.through(nodes[1]) as wire:
         yield wire
-    await until(lambda: not any(node.listener.connections or node.services.waiting_fetches for node in nodes))
+    await until(lambda: not any(node.listener.connections or node.services.fetches.waiting for node in nodes))
     await until(lambda: gateway(nodes[1]).memory.used_bytes == 0)
 
 
@@ -199,7 +199,7 @@ async def test_a_fetch_waits_on_all_nodes_and_its_session_survives_a_rotation(no
     assert values_in(first) == {0: [], 1: [], 2: []}
     request = fetch_all(topic, session_id=first.session_id, session_epoch=1)
     wire.send(request, 12)
-    await until(lambda: all(node.services.waiting_fetches for node in nodes))
+    await until(lambda: all(node.services.fetches.waiting for node in nodes))
     await move(nodes, topic, 3)
     await put(nodes, topic, b"moved")
     assert values_in(await wire.receive(request, 12)) == {0: [b"moved"]}
@@ -209,7 +209,7 @@ async def test_a_fetch_waits_on_all_nodes_and_its_session_survives_a_rotation(no
     request.topics[0].partitions[0].current_leader_epoch = 0
     assert values_in(await wire.ask(request, 12)) == {1: [b"next"]}
     assert (await wire.ask(request, 12)).error_code == ErrorCode.INVALID_FETCH_SESSION_EPOCH
-    assert not any(node.services.fetch_sessions for node in nodes)
+    assert not any(node.services.fetches.sessions for node in nodes)
 
 
 async def test_fetch_limits_apply_across_all_nodes(nodes: Nodes, wire: Wire) -> None:
@@ -289,7 +289,7 @@ async def test_a_connection_survives_a_node_restart_and_never_asks_an_impostor(t
         topic = await spread_topic(wire, nodes)
         waiting, writing = fetch_all(topic, 0, 0, 0), produce(topic, batch_of(b"x"), partition=2)
         wire.send(waiting, 12)
-        await until(lambda: bool(nodes[2].services.waiting_fetches))
+        await until(lambda: bool(nodes[2].services.fetches.waiting))
         await nodes[2].kill()
         assert values_in(await wire.receive(waiting, 12)) == {0: [], 1: [], 2: ErrorCode.NOT_LEADER_OR_FOLLOWER}
         async with running_node(tmp_path / "stranger", node_id=3) as stranger:

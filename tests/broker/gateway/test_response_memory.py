@@ -96,7 +96,7 @@ async def test_fetches_wait_for_memory_and_each_gets_a_batch(nodes, wires):
 async def test_waiting_fetches_that_wake_together_stay_within_the_limit(nodes, wires):
     for wire in wires:
         wire.send(fetch_from("empty"), 11)
-    await until(lambda: all(len(node.services.waiting_fetches) == CLIENTS for node in nodes))
+    await until(lambda: all(len(node.services.fetches.waiting) == CLIENTS for node in nodes))
     with memory_near_the_limit():
         await asyncio.gather(*(put(nodes, "empty", VALUE, partition=partition) for partition in range(3)))
         assert min(await asyncio.gather(*map(read_size, wires))) > len(VALUE)
@@ -107,7 +107,7 @@ async def test_waiting_fetches_that_wake_together_stay_within_the_limit(nodes, w
 async def test_fetches_that_wait_for_more_records_hold_no_memory(nodes, wires):
     for wire in wires:
         wire.send(fetch_from("small", min_bytes=1 << 30), 11)
-    await until(lambda: all(len(node.services.waiting_fetches) == CLIENTS for node in nodes))
+    await until(lambda: all(len(node.services.fetches.waiting) == CLIENTS for node in nodes))
     assert nodes[0].gateway.response_memory.used_bytes == 0
 
 

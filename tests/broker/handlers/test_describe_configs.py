@@ -83,7 +83,7 @@ class Asker:
         registered = dict.fromkeys(range(nodes), SimpleNamespace(is_leaving=False))
         node = SimpleNamespace(
             settings=settings,
-            registry_url=None,
+            registry=None,
             image=SimpleNamespace(
                 topics_by_name=topics,
                 nodes=registered,

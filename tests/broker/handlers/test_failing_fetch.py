@@ -78,7 +78,7 @@ async def test_a_segment_out_of_reach_is_reported_after_max_wait_and_delays_no_o
         async with await Wire.to(nodes[0]) as wire:
             request = with_partitions(fetch("t", 0, max_wait_ms=FOREVER_MS), 1)
             wire.send(request, 12)
-            await until(lambda: nodes[0].services.waiting_fetches)
+            await until(lambda: nodes[0].services.fetches.waiting)
             await put(nodes, "t", b"healthy", partition=1)
             assert found_in((await wire.receive(request, 12)).responses[0].partitions[1]) == [(0, b"healthy")]
 
@@ -89,7 +89,7 @@ async def test_a_new_leader_ends_the_wait_of_a_fetch_that_is_held_back(tmp_path,
         request = fetch("t", 0, max_wait_ms=FOREVER_MS)
         nodes[0].led.moves.is_redirecting = True
         wire.send(request, 12)
-        await until(lambda: nodes[0].services.waiting_fetches)
+        await until(lambda: nodes[0].services.fetches.waiting)
         await roll(nodes, "t", 2)
         assert only_partition(await wire.receive(request, 12)).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
@@ -137,6 +137,6 @@ async def test_a_different_error_is_not_held_back(tmp_path, monkeypatch):
             await roll(nodes, "t", leader)
             assert (await timed(wire, request))[0] == ErrorCode.NOT_LEADER_OR_FOLLOWER
         again = asyncio.create_task(timed(wire, request))
-        await until(lambda: nodes[0].services.waiting_fetches)
-        nodes[0].services.end_waits()
+        await until(lambda: nodes[0].services.fetches.waiting)
+        nodes[0].services.fetches.end_waits()
         assert (await again)[0] == ErrorCode.NOT_LEADER_OR_FOLLOWER

@@ -108,7 +108,7 @@ async def test_a_session_ends_when_its_last_partition_is_forgotten(tmp_path: Pat
         former = consumer.session_id, consumer.epoch + 1
         assert await consumer.fetch(None, 0) == {}
         assert consumer.session_id == 0
-        assert len(node.services.fetch_sessions) == 0
+        assert len(node.services.fetches.sessions) == 0
         consumer.session_id, consumer.epoch = former
         answer = await consumer.wire.ask(consumer.request({0: 0}), BY_ID)
         assert answer.error_code == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
@@ -150,7 +150,7 @@ async def test_a_waiting_session_is_woken_by_any_of_its_partitions(tmp_path: Pat
         await consumer.fetch({0: 0, 1: 0, 2: 0})
         request = consumer.request({}, max_wait_ms=FOREVER_MS)
         consumer.wire.send(request, consumer.version)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         await put(writer, b"x", partition=2)
         assert told(await consumer.wire.receive(request, consumer.version)) == {2: (0, 1, 1)}
 
@@ -191,10 +191,10 @@ async def test_the_initial_epoch_replaces_a_session_and_the_final_epoch_closes_i
         consumer.epoch = INITIAL_EPOCH
         await consumer.fetch({0: 0})
         assert consumer.session_id != first
-        assert len(node.services.fetch_sessions) == 1, "the old session was replaced"
+        assert len(node.services.fetches.sessions) == 1, "the old session was replaced"
         consumer.epoch = FINAL_EPOCH
         assert await consumer.fetch({0: 0}) == {0: (0, 0, 0)}, "a full response without a session"
-        assert (consumer.session_id, len(node.services.fetch_sessions)) == (0, 0)
+        assert (consumer.session_id, len(node.services.fetches.sessions)) == (0, 0)
 
 
 async def test_every_response_is_full_without_session_slots(tmp_path: Path) -> None:

@@ -56,7 +56,7 @@ def referral_of(data: Any) -> int:
 def record_frames(nodes: Nodes, node_id: int) -> list[Any]:
     """The list to which a follower's frames are added from now on."""
     frames = []
-    followers = nodes[node_id].partitions.replication._followers
+    followers = nodes[node_id].partitions.replication()._followers
     store_frame = followers._store_frame
     followers._store_frame = lambda request, *rest: frames.append(request) or store_frame(request, *rest)
     return frames
@@ -122,7 +122,7 @@ async def test_a_reader_stays_through_rollovers_until_its_follower_is_replaced(t
             assert found_in(only_partition(await wire.receive(request, 12))) == [(1, b"second")]
 
             wire.send(request := fetch_in_rack(2), 12)
-            await until(lambda: nodes[NEAR].services.waiting_fetches)
+            await until(lambda: nodes[NEAR].services.fetches.waiting)
             await roll(list(nodes.values()), "t", 4)
             assert NEAR not in nodes.partition().open.members
             assert referral_of(only_partition(await wire.receive(request, 12))) == 4
@@ -200,7 +200,7 @@ async def test_a_reader_is_sent_to_a_leader_that_stops_confirming_the_segment(
     async with await Wire.to(nodes[NEAR]) as wire:
         assert found_in(only_partition(await wire.ask(fetch_in_rack(0), 12)))
         wire.send(request := fetch_in_rack(1), 12)
-        await until(lambda: nodes[NEAR].services.waiting_fetches)
+        await until(lambda: nodes[NEAR].services.fetches.waiting)
 
         with monkeypatch.context() as patch:
             patch.setattr(type(nodes[LEADER].led), "get", lambda *_: None)
@@ -230,7 +230,7 @@ async def test_only_a_follower_with_readers_gets_frames_without_batches(
     async with await Wire.to(nodes[NEAR]) as wire:
         assert found_in(only_partition(await wire.ask(fetch_in_rack(0), 12)))
         wire.send(request := fetch_in_rack(2), 12)
-        await until(lambda: nodes[NEAR].services.waiting_fetches)
+        await until(lambda: nodes[NEAR].services.fetches.waiting)
         await nodes.put(b"third")
         await wire.receive(request, 12)
         await until(lambda: len(near) == 3)

@@ -42,21 +42,21 @@ async def test_a_fetch_returns_as_soon_as_one_of_its_partitions_has_records(tmp_
     async with a_node(tmp_path) as (node, writer, reader):
         request = from_all(0, max_wait_ms=FOREVER_MS, min_bytes=1)
         reader.send(request, 11)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         await put_zeros(writer, partition=2)
         parts = (await reader.receive(request, 11)).responses[0].partitions
         assert [(part.high_watermark, len(found_in(part))) for part in parts] == [(0, 0), (0, 0), (1, 1)]
-        assert not node.services.waiting_fetches
+        assert not node.services.fetches.waiting
 
 
 async def test_min_bytes_counts_across_all_partitions(tmp_path: Path) -> None:
     async with a_node(tmp_path) as (node, writer, reader):
         request = from_all(0, max_wait_ms=FOREVER_MS, min_bytes=3 * BATCH)
         reader.send(request, 11)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         for partition in (0, 1):
             await put_zeros(writer, partition=partition)
-        assert node.services.waiting_fetches
+        assert node.services.fetches.waiting
         await put_zeros(writer, partition=0)
         parts = (await reader.receive(request, 11)).responses[0].partitions
         assert [len(found_in(part)) for part in parts] == [2, 1, 0]
@@ -99,13 +99,13 @@ async def test_deleting_a_topic_wakes_its_waiting_fetches(tmp_path: Path) -> Non
         identified.topics[0].topic_id = node.image.topics_by_name["t"].id
         reader.send(named, 12)
         by_id.send(identified, 13)
-        await until(lambda: len(node.services.waiting_fetches) == 2)
+        await until(lambda: len(node.services.fetches.waiting) == 2)
         await writer.ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="t")], timeout_ms=10_000), 6)
         data = only_partition(await reader.receive(named, 12))
         assert data.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         data = only_partition(await by_id.receive(identified, 13))
         assert data.error_code == ErrorCode.UNKNOWN_TOPIC_ID
-        assert not node.services.waiting_fetches
+        assert not node.services.fetches.waiting
 
 
 async def test_a_fetch_that_names_a_partition_twice_is_woken_once(tmp_path: Path) -> None:
@@ -113,12 +113,12 @@ async def test_a_fetch_that_names_a_partition_twice_is_woken_once(tmp_path: Path
         request = fetch("t", 0, max_wait_ms=FOREVER_MS)
         request.topics += fetch("t", 0).topics
         reader.send(request, 12)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         await put_zeros(writer)
         answer = await reader.receive(request, 12)
         assert sum(len(found_in(part)) for topic in answer.responses for part in topic.partitions) == 1
         await put_zeros(writer)
-        assert not node.services.waiting_fetches
+        assert not node.services.fetches.waiting
         assert found_in(only_partition(await reader.ask(fetch("t", 1), 12)))
 
 
@@ -127,7 +127,7 @@ async def test_one_append_wakes_all_waiting_fetches(tmp_path: Path) -> None:
         readers = [await Wire.to(node) for _ in range(50)]
         for reader in readers:
             reader.send(fetch("t", 0, max_wait_ms=FOREVER_MS), 12)
-        await until(lambda: len(node.services.waiting_fetches) == 50)
+        await until(lambda: len(node.services.fetches.waiting) == 50)
         await put_zeros(writer)
         for reader in readers:
             assert len(found_in(only_partition(await reader.receive(fetch("t", 0), 12)))) == 1
@@ -142,7 +142,7 @@ async def test_the_largest_possible_max_wait_is_accepted_and_capped(
 ) -> None:
     async with a_node(tmp_path, gateway_listen=0) as (node, writer, _), await connect(node) as reader:
         reader.send(fetch("t", 0, max_wait_ms=2**31 - 1), 12)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         await put_zeros(writer)
         assert found_in(only_partition(await reader.receive(fetch("t", 0), 12)))
         monkeypatch.setattr(f"walrusmq.broker.{package}.fetch.MAX_WAIT_MS", 10)

@@ -26,6 +26,7 @@ from walrusmq.broker.data_folder import FolderInUse
 from walrusmq.broker.node import Node
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
+from walrusmq.runtime.waits import DEADLINE_GRAIN_S
 
 STARTS = 100
 START_S = 0.150
@@ -69,7 +70,7 @@ async def test_a_stopped_node_is_not_kept_in_memory(tmp_path: Path) -> None:
     await node.stop()
     gone = weakref.ref(node)
     del node
-    await asyncio.sleep(node_module.DEADLINE_GRAIN_S)  # the loop keeps a cancelled timer until it is due
+    await asyncio.sleep(DEADLINE_GRAIN_S)  # the loop keeps a cancelled timer until it is due
     gc.collect()
     assert gone() is None
 
@@ -203,7 +204,7 @@ async def test_a_stop_answers_waiting_fetches_at_once(tmp_path: Path) -> None:
     async with await Wire.to(node) as wire:
         await create_topic(wire, "t")
         wire.send(fetch("t", 0, max_wait_ms=250_000), 12)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         stop = asyncio.create_task(node.stop())
         answer = await wire.receive(fetch("t", 0), 12)
         assert answer.responses[0].partitions[0].error_code == 0

@@ -84,11 +84,11 @@ async def test_a_clock_that_is_behind_deletes_nothing_and_is_reported(tmp_path, 
         await roll([node], "t", node.node_id)
         clock.off_ms = -YEAR_MS
         assert [await start_after_retention(node) for _ in range(2)] == [0, 0]
-        assert "Correct the clock" in "".join(node.services.own_problems())
+        assert "Correct the clock" in "".join(node.services.diagnostics.problems())
         assert caplog.text.count("t-0: retention is held up") == 1
         clock.off_ms = 0
         assert await start_after_retention(node) == 0
-        assert node.services.own_problems() == []
+        assert node.services.diagnostics.problems() == []
 
 
 async def test_a_file_from_the_future_expires_with_the_next_record(tmp_path, clock):

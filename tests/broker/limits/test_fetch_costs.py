@@ -107,7 +107,7 @@ async def test_a_large_fetch_gets_its_records_and_errors_in_order(tmp_path, wide
         unknown = [(n, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, False) for n in range(2, 500)]
         found = [(part.partition_index, part.error_code, bool(part.records)) for part in parts]
         assert found == [(0, 0, True), (1, 0, False), *unknown]
-        assert not node.services.kept_subscriptions
+        assert not node.services.fetches.kept_subscriptions
 
 
 async def test_a_large_fetch_that_is_ended_just_before_its_wait_is_answered(tmp_path, wide_fetch, monkeypatch):

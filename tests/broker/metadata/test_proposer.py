@@ -72,7 +72,7 @@ async def test_nothing_is_proposed_for_no_commands() -> None:
 
 
 def test_each_resource_has_one_config_lock_that_is_freed_after_use() -> None:
-    proposer = Proposer(ClusterImage(), TimeSlicer(), others_have_applied=lambda: asyncio.sleep(0))
+    proposer = Proposer(ClusterImage(), TimeSlicer())
     held = proposer.config_lock(ResourceType.TOPIC, "1")
     assert proposer.config_lock(ResourceType.TOPIC, "1") is held
     assert proposer.config_lock(ResourceType.TOPIC, "2") is not held

@@ -24,7 +24,7 @@ async def test_a_quiet_partition_is_stored_in_time_and_an_idle_one_makes_no_obje
 
 async def test_an_old_unstored_record_is_reported(tmp_path, monkeypatch):
     async with old_node(tmp_path, monitor_check_ms=20) as node:
-        await until(lambda: node.services.unstored_age_ms() > 0)
+        await until(lambda: node.services.diagnostics.unstored_age_ms() > 0)
         assert not warnings(node)
         monkeypatch.setattr(backlog, "UPLOAD_MS", -600_000)
         await until(lambda: "a restore would lose records that are" in warnings(node))

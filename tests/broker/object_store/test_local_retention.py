@@ -114,7 +114,7 @@ async def test_a_file_is_the_last_replica_only_if_its_stored_segment_has_no_hold
 
     async def is_last(**changes):
         changed = replace(current, segment=replace(current.segment, **changes))
-        return await node.partitions.repair.inventory._is_last_replica(changed)
+        return await node.partitions.repair().inventory._is_last_replica(changed)
 
     assert not await is_last(holders=())
     assert not await is_last(holders=(), stored_key="")

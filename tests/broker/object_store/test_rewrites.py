@@ -132,7 +132,7 @@ async def test_a_stale_partition_is_named_with_its_age_until_it_has_caught_up(tm
         noticed_ms = node.clock.now_ms()
         await until(lambda: "has stale partitions (1)" in warnings(node))
         assert list(dict(node.metrics.read())[STORE_STALE_PARTITION_AGE]) == [("t", "0")]
-        assert "newest snapshot has t-0 as it was" in str(node.monitoring._own_health().warnings)
+        assert "newest snapshot has t-0 as it was" in str(node.monitoring.diagnostics.describe_health().warnings)
         assert "the oldest is t-0" in caplog.text
 
         for _ in range(2):

@@ -68,7 +68,7 @@ async def test_an_upload_that_was_swept_is_never_recorded(tmp_path: Path) -> Non
         bucket.objects[late] = bucket.objects[current.segment.stored_key]
         await until(lambda: late not in bucket.objects)
         with pytest.raises(InvalidRequest, match="may have been swept"):
-            await node.partitions.repair.changes.record(current, [], stored_key=late)
+            await node.partitions.repair().changes.record(current, [], stored_key=late)
 
 
 def lasting_objects(bucket: MemoryBucket) -> dict[str, bytes]:

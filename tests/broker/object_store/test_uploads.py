@@ -119,7 +119,7 @@ async def test_turning_it_off_brings_the_segments_back_first(tmp_path: Path) -> 
     bucket.is_gone = True
     async with running_node(tmp_path, **in_memory(bucket, remote_storage_delete_delay_ms=0)) as node:
         await configure(node, remote_storage_enable="false")
-        await until(lambda: "the store is gone" in (node.partitions.repair.reconciler.problem or ""))
+        await until(lambda: "the store is gone" in (node.partitions.repair().reconciler.problem or ""))
         bucket.is_gone = False
         await until(lambda: not bucket.segments())
     async with running_node(tmp_path, **QUICK) as node:

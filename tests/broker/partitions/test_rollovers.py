@@ -154,10 +154,10 @@ async def test_a_waiting_fetch_gets_the_first_record_after_a_rollover(tmp_path: 
         await create_topic(wire, "t")
         await put(wire, b"0")
         reader.send(fetch("t", 1, max_wait_ms=100_000), 12)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         await node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.MANUAL)
         assert len(sealed_of(node, "t")) == 1
-        assert node.services.waiting_fetches
+        assert node.services.fetches.waiting
         await put(wire, b"1")
         assert found_in(only_partition(await reader.receive(fetch("t", 1), 12))) == [(1, b"1")]
 

@@ -34,7 +34,7 @@ def batch_at(offset):
 
 
 def is_idle(node):
-    inventory = node.partitions.repair.inventory
+    inventory = node.partitions.repair().inventory
     return not (inventory._listings or inventory._checks)
 
 
@@ -86,12 +86,12 @@ async def test_every_holder_removes_what_retention_has_dropped(tmp_path, how):
         if how == "down":
             await three.stop()
         elif how == "by a snapshot":
-            three.partitions.repair.inventory.follow = lambda *_: None
+            three.partitions.repair().inventory.follow = lambda *_: None
         first, second = (log_of(three, each) for each in sealed(one))
         await one.proposer.propose(MoveLogStart(topic_id=one.image.topics_by_name["t"].id, log_start_offset=10))
         if how == "by a snapshot":
             await until(lambda: len(sealed(three)) == 1)
-            three.partitions.repair.check_all()
+            three.partitions.repair().check_all()
         if how == "down":
             async with again(three, **SETTINGS):
                 await until(lambda: not first.exists())
@@ -115,10 +115,10 @@ async def test_a_confirmed_replica_stays_until_the_segment_changes(tmp_path):
         one, two, _ = nodes
         await create(nodes)
         await write_segment(nodes)
-        changes = one.partitions.repair.changes
+        changes = one.partitions.repair().changes
         current = find_sealed(one.image, SegmentName(one.image.topics_by_name["t"].id, 0, sealed(one)[0].id))
         await changes.ask(current, [2])
-        two.partitions.repair.check_all()
+        two.partitions.repair().check_all()
         await until(lambda: is_idle(two))
         assert log_of(two).exists()
         await changes.record(current, [1])

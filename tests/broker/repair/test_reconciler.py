@@ -70,7 +70,7 @@ async def test_small_segments_share_their_commands(tmp_path):
         await create(nodes)
         for value in VALUES * 4:
             await write_segment(nodes, [value])
-        changes, at_once, most = one.partitions.repair.changes, set(), []
+        changes, at_once, most = one.partitions.repair().changes, set(), []
         ask = changes.ask
 
         async def counted(current, *given, **named):
@@ -95,8 +95,8 @@ async def test_a_dead_holder_is_replaced_after_the_delay_and_removes_its_replica
         await copied(nodes, 3)
         async with fourth(tmp_path, one) as four:
             await three.stop()
-            await until(lambda: not one.image.is_live(3) and not one.partitions.repair.reconciler._scans)
-            assert not any(one.partitions.repair.reconciler._repairs)
+            await until(lambda: not one.image.is_live(3) and not one.partitions.repair().reconciler._scans)
+            assert not any(one.partitions.repair().reconciler._repairs)
             assert holders(one) == [{1, 2, 3}]
             delay = [NamedValue(name="repair.delay.ms", value="200")]
             await one.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name=ALL_NODES, configs=delay))
@@ -154,7 +154,7 @@ async def test_a_node_with_a_full_disk_is_passed_over(tmp_path, monkeypatch):
         await copied(nodes, 2)
         assert holders(nodes[0]) == [{1, 3}]
         await assign(nodes[0], 3)
-        await until(lambda: "node 2: its disk has only 0 MB" in (nodes[0].partitions.repair.reconciler.problem or ""))
+        await until(lambda: "node 2: its disk has only 0 MB" in (nodes[0].partitions.repair().reconciler.problem or ""))
         monkeypatch.undo()
         await until(lambda: holders(nodes[0]) == [{1, 2, 3}])
 
@@ -163,7 +163,7 @@ async def test_a_single_node_runs_none_of_it(tmp_path):
     async with running_node(tmp_path) as node:
         await create([node])
         await write_segment([node])
-        assert node.partitions.loaded_repair is None
+        assert node.partitions.repair.started is None
 
 
 async def test_before_the_upgrade_is_complete_a_spread_partition_is_gathered_and_compacted(tmp_path):
@@ -203,7 +203,7 @@ async def test_an_earlier_release_is_sent_no_request_that_it_does_not_know(tmp_p
 
     monkeypatch.setattr(BeforeReplication, "store_pushed", refuse)
     async with three_nodes(tmp_path, feature_level_max=1, **SETTINGS) as nodes:
-        copies = nodes[0].partitions.repair
+        copies = nodes[0].partitions.repair()
         await create(nodes, leader=2, cleanup_policy="compact")
         async with await Wire.to(nodes[1]) as wire:
             await wire.ask(produce("t", encode_batch([Record(0, 5, b"k", b"value")])), 9)
@@ -221,7 +221,7 @@ async def test_repair_leaves_a_share_of_the_disk_unless_a_segment_has_too_few_re
             monkeypatch.setattr(node.store.files, "free_bytes", lambda path: 300 << 20)
             monkeypatch.setattr(node.store.files, "total_bytes", lambda path: 2 << 30)
         await assign(nodes[0], 2)
-        await until(lambda: "keeps for new records" in (nodes[0].partitions.repair.reconciler.problem or ""))
+        await until(lambda: "keeps for new records" in (nodes[0].partitions.repair().reconciler.problem or ""))
         assert holders(nodes[0]) == [{1}]
         configs = [NamedValue(name="min.insync.replicas", value="2")]
         await nodes[0].proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=configs))

@@ -173,7 +173,7 @@ async def test_a_salvage_that_a_crash_has_interrupted_begins_again_from_the_dama
         path.with_stem(f"{path.stem}-3").write_bytes(content(path)[: in_batch(node, 2)])
         DAMAGES["short"](node)
     async with running_node(tmp_path, **SETTINGS) as node:
-        node.partitions.repair.start()  # as in a cluster, where the first listing finds the unfinished log
+        node.partitions.repair().start()  # as in a cluster, where the first listing finds the unfinished log
         await until(lambda: sealed(node)[0].generation)
         assert await consume(node, 1) == VALUES[:5]
 
@@ -337,7 +337,7 @@ async def test_a_damaged_replica_is_not_given_up_while_the_other_holder_is_down(
         await two.stop()
         await until(lambda: not one.image.is_live(2))
         flip(log_of(one), in_batch(one, 3))
-        await until(lambda: one.store.counters.damaged_replicas and not one.partitions.repair.inventory._checks)
+        await until(lambda: one.store.counters.damaged_replicas and not one.partitions.repair().inventory._checks)
         assert (holders(one), sealed(one)[0].generation) == ([{1, 2}], 0)
         async with again(two, **SCRUBBING):
             await until(lambda: content(log_of(one)) == content(log_of(two)))

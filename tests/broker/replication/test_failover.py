@@ -61,7 +61,7 @@ async def test_the_longest_replica_counts_and_a_retried_batch_is_stored_once(tmp
         sending = asyncio.create_task(nodes.send(b"unanswered", producer=Producer(8, 0, 1)))
         await until(lambda: nodes.end_offset(4 - behind) == 3)
         sending.cancel()
-        nodes[behind].cluster.streamed = nodes[behind].partitions.replication.streamed
+        nodes[behind].cluster.streamed = nodes[behind].partitions.replication().streamed
         await nodes.kill(2)
         await nodes.has_members(1, 3)
         assert nodes.log_path(1, 2).read_bytes() == nodes.log_path(3, 2).read_bytes()
@@ -303,7 +303,7 @@ async def test_a_longer_replica_waits_for_room_to_be_set_aside_unless_its_segmen
             assert "is removed to free the full disk" in caplog.text
             return
         with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
-            await nodes[2].partitions.repair.transfers.set_aside_surplus(SegmentName(topic_id, 0, 1))
+            await nodes[2].partitions.repair().transfers.set_aside_surplus(SegmentName(topic_id, 0, 1))
         nodes.disks[2].heal()
         await until(lambda: "sealed after an outage without this node's answer" in caplog.text)
         (name,) = nodes[2].store.names_set_aside()
@@ -318,7 +318,7 @@ async def test_a_witness_whose_file_has_lost_what_it_remembers_does_not_block_th
         sending = asyncio.create_task(nodes.send(b"unanswered"))
         await until(lambda: nodes.end_offset(3) == 2)
         sending.cancel()
-        nodes[1].cluster.streamed = nodes[1].partitions.replication.streamed
+        nodes[1].cluster.streamed = nodes[1].partitions.replication().streamed
         nodes.log_path(3).write_bytes(nodes.log_path(3).read_bytes().replace(b"unanswered", b"unAnswered"))
         await nodes.kill(2)
         await nodes.has_members(1, 3)

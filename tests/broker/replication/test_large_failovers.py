@@ -31,7 +31,7 @@ async def offer_to_node_two(nodes):
     led = nodes[1].led.get("t", 0)
     producers = encode_snapshot(led.producers.snapshot(nodes[1].clock.now_ms()))
     question = Question(step=Step.OFFER, topic_id=led.topic_id, segment_id=1, next_first_offset=1, producers=producers)
-    questions = nodes[1].partitions._replication.seals._requests
+    questions = nodes[1].partitions.replication().seals._requests
     return lambda: questions.ask(2, question), nodes[2].store.resources.file_thread(led.log.folder)
 
 

@@ -95,7 +95,7 @@ async def test_a_removed_right_ends_a_waiting_fetch_and_its_session(world: World
     session_id = (await wire.ask(fetch("t", 0, session_epoch=0), 12)).session_id
     waiting = FetchRequest(session_id=session_id, session_epoch=1, max_wait_ms=60_000, min_bytes=1)
     wire.send(waiting, 12)
-    await until(lambda: node.services.waiting_fetches)
+    await until(lambda: node.services.fetches.waiting)
     await cluster.grant()
     await put_on_new_connection(node, b"secret")
     woken = await wire.receive(waiting, 12)

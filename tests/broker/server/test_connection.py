@@ -374,8 +374,8 @@ async def test_a_client_that_leaves_while_its_fetch_waits_leaves_nothing_behind(
         await create_topic(wire, "t")
         async with await Wire.to(node) as leaver:
             leaver.send(fetch("t", 0, max_wait_ms=250_000), 12)
-            await until(lambda: bool(node.services.waiting_fetches))
-        await until(lambda: not node.services.waiting_fetches)
+            await until(lambda: bool(node.services.fetches.waiting))
+        await until(lambda: not node.services.fetches.waiting)
 
 
 @pytest.mark.parametrize("in_flight", [1, 5])

@@ -166,7 +166,7 @@ async def test_a_stop_waits_for_handlers_and_cancels_them_after_the_grace_period
     async with a_node(tmp_path, monkeypatch, takes_long) as (node, wire), await Wire.to(node) as endless:
         wire.send(ASKED, VERSION)
         endless.send(DescribeClusterRequest(include_cluster_authorized_operations=True), VERSION)
-        await until(lambda: len(node._dispatcher._tasks) == 2)
+        await until(lambda: len(node._ports.dispatcher._tasks) == 2)
         finish = Dispatcher.finish
 
         async def finish_with_one_ready(dispatcher: Dispatcher, grace_s: float) -> None:

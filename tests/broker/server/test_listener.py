@@ -64,7 +64,7 @@ async def test_refused_connections_are_logged_once_per_second(tmp_path: Path, ca
     async with running_node(tmp_path, clock=clock, max_connections=1) as node, await Wire.to(node) as first:
         await create_topic(first, "t")
         first.send(fetch("t", 0, max_wait_ms=60_000), 12)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         for _ in range(30):
             async with await Wire.to(node) as refused:
                 assert await refused.is_closed_by_peer()
@@ -84,7 +84,7 @@ async def test_the_longest_idle_connection_is_closed_at_the_limit(
     async with running_node(tmp_path, max_connections=most) as node, await Wire.to(node) as waiting:
         await create_topic(waiting, "t")
         waiting.send(fetch("t", 0, max_wait_ms=60_000), 12)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         async with await Wire.to(node) as idle, await Wire.to(node) as busy:
             await idle.ask(HELLO, 3)
             await busy.ask(HELLO, 3)
@@ -92,7 +92,7 @@ async def test_the_longest_idle_connection_is_closed_at_the_limit(
                 await newcomer.ask(HELLO, 3)
                 assert await idle.is_closed_by_peer()
                 await busy.ask(HELLO, 3)
-        assert node.services.waiting_fetches, "a waiting connection isn't idle"
+        assert node.services.fetches.waiting, "a waiting connection isn't idle"
         assert node.metrics.connections_refused == {limit: 1}
 
 
@@ -104,7 +104,7 @@ async def test_a_disconnect_before_the_response_is_not_logged(tmp_path: Path, ca
         leaving = socket.create_connection(node.listen_address)
         leaving.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         leaving.sendall(wire.frame(fetch("t", 0, max_wait_ms=60_000), 12) * 2)  # this pauses reading
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         leaving.close()
         await wire.ask(produce("t", batch_of(b"x")), 9)
         await until(lambda: len(node.listener.connections) == 1)
@@ -131,7 +131,7 @@ async def test_the_time_that_a_client_waits_for_an_answer_does_not_count_as_idle
     async with running_node(tmp_path, clock=clock, connections_max_idle_ms=40) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         wire.send(poll := fetch("t", 0, max_wait_ms=60_000), 12)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         async with await Wire.to(node) as idle:
             await idle.ask(HELLO, 3)
             clock.run_for(1, node)
@@ -163,10 +163,10 @@ async def test_a_disconnect_during_a_long_poll_is_noticed(
         if resets:
             leaving.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         leaving.sendall(frames)
-        await until(lambda: len(node.services.waiting_fetches) == 2)
+        await until(lambda: len(node.services.fetches.waiting) == 2)
         leaving.close()
         await until(lambda: len(node.listener.connections) == 1)
-        assert len(node.services.waiting_fetches) == 1
+        assert len(node.services.fetches.waiting) == 1
 
         await idle_checks.wait_for(2)  # it has been quiet for longer than the other client
         assert len(node.listener.connections) == 1, "a client that is only waiting stays connected"
@@ -241,7 +241,7 @@ async def test_long_requests_from_one_address_cannot_fill_the_memory(
         await create_topic(first, "t", ELEMENTS_PER_LOT)
         elements = node.listener.memory.elements
         first.send(long_poll, 12)
-        await until(lambda: bool(node.services.waiting_fetches))
+        await until(lambda: bool(node.services.fetches.waiting))
         elements.capacity = 3 * elements.used
         second.send(at_once, 12)
         assert await second.is_closed_by_peer()

@@ -194,7 +194,7 @@ async def test_a_removed_user_stops_working_on_open_connections(node):
             await log_in(idle, "SCRAM-SHA-512", "bob", "secret")
             await create_topic(waiting, "t")
             waiting.send(fetch("t", 0, max_wait_ms=60_000), 12)
-            await until(lambda: node.services.waiting_fetches)
+            await until(lambda: node.services.fetches.waiting)
             assert await is_served(idle)
 
             async def exchange(message):

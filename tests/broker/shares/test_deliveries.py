@@ -129,7 +129,7 @@ async def test_a_member_that_hangs_up_while_it_waits_acquires_nothing(node: Node
         fetching = asyncio.create_task(a.take(1))
         await until(lambda: waiting(node))
         fetching.cancel()
-    await until(lambda: not node.services.waiting_fetches)
+    await until(lambda: not node.services.fetches.waiting)
     await put([node], "t", b"0")
     async with await Sharer.at(node, "b") as b:
         assert await b.take(1) == [(0, b"0", 1)]

@@ -294,7 +294,7 @@ SEALED_SEGMENTS = (
             Edit(
                 "broker.assembly.startup:Startup.register",
                 "await self._cluster.register(",
-                "self._partitions.repair.inventory.catch_up(); await self._cluster.register(",
+                "self._partitions.repair().inventory.catch_up(); await self._cluster.register(",
             ),
         ),
     ),

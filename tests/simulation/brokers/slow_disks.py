@@ -90,7 +90,7 @@ class SlowDisks:
     def nobody_is_dropped(self) -> None:
         self.nothing_fails()
         for machine in self._world.in_service:
-            if rests := machine.node.partitions._replication.rejoins.backing_off(machine.monotonic()):
+            if rests := machine.node.partitions.replication().rejoins.backing_off(machine.monotonic()):
                 raise Violation(NOBODY_DROPPED, f"{machine} has given up on the nodes {rests}")
 
     def _goes_and_returns(self, machine: Machine) -> None:

@@ -368,7 +368,7 @@ class BrokerWorld:
         """The logs that nodes keep without being their holders, except replicas that a pending proposal still needs."""
         image, found = self.checks.image, []
         for machine in self.in_service:
-            transfers = machine.node.partitions.repair.transfers
+            transfers = machine.node.partitions.repair().transfers
             for topic, index, partition in image.partitions():
                 needed = {log_path(topic, index, each) for each in partition.sealed if machine.node_id in each.holders}
                 needed.add(opened := log_path(topic, index, partition.open))

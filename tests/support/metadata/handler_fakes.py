@@ -7,18 +7,18 @@ import inspect
 import time
 from collections import defaultdict
 from dataclasses import dataclass, field
+from functools import partial
 from types import SimpleNamespace
 from typing import Any, cast
 
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
-from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES, ImageCache
-from walrusmq.broker.handlers.cluster_view.listed_nodes import ListedNodes
-from walrusmq.broker.handlers.context import Services, new_audit_log
+from walrusmq.broker.handlers.cluster_view.view_state import ViewState
+from walrusmq.broker.handlers.context import new_audit_log
 from walrusmq.broker.metadata.command_encoding import decode_command, encode_command
 from walrusmq.broker.metadata.commands import CommandListener, RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.producer_ids import ProducerIds
+from walrusmq.broker.metadata.producer_ids import ProducerIds, allocate_ids
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
 from walrusmq.broker.server.client_activity import ClientActivity
@@ -118,18 +118,15 @@ class FakePartition:
 class FakeNode:
     """Node 1 of a cluster; ``join`` adds others."""
 
-    new_producer_id = Services.new_producer_id
-
     def __init__(self, **settings: Any) -> None:
         self.me = NodeIdentity(1, "WalrusMQ-test-cluster1")
         self.controller_id = 1
         self.authorizer = None
         self.audit_log = new_audit_log()
-        self.reported_guesses: set[str] = set()
         self.proposer = self.cluster = self
         self.settings = Settings(**settings)
         self.image = ClusterImage()
-        self.producer_ids = ProducerIds()
+        self.producer_ids = ProducerIds(partial(allocate_ids, self.me, self))
         self.slicer = TimeSlicer()
         self.shared_work = SharedWork()
         self.store: Any = SimpleNamespace(
@@ -140,10 +137,8 @@ class FakeNode:
         self.failovers = FailoverWaits(
             self.image, lambda node_id: node_id not in self.disconnected, self.slicer, time.monotonic
         )
-        self.listed = ListedNodes(self.image)
+        self.view = ViewState(self.image)
         self._locks: dict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
-        self.metadata_entries: ImageCache[Any] = ImageCache(self.image)
-        self.encoded_responses: ImageCache[EncodedResponse] = ImageCache(self.image, MAX_ENCODED_RESPONSES)
         self.led: Any = LedPartitions(self.me, self.image, self.settings, *[cast(Any, None)] * 5)
         self.refusals: list[KafkaError] = []
         """Errors that the next proposals raise instead of being applied."""

@@ -145,7 +145,7 @@ def _topics_in(request: Any) -> Iterator[Any]:
 def fetch_offsets(request: Any, context: Context) -> dict[tuple[str, int], int]:
     """Where a Fetch request reads each of its partitions. In a session, it names only those that have changed."""
     offsets = {}
-    if request.session_epoch > 0 and (session := context.node.fetch_sessions.find(request.session_id)):
+    if request.session_epoch > 0 and (session := context.node.fetches.sessions.find(request.session_id)):
         for cached in session.subscription.partitions.values():
             offsets[topic_name(cached.topic, context), cached.index] = cached.fetch_offset
 

@@ -224,14 +224,18 @@ class LocalControls(Contents):
 
     def _keep_schema_ids(self) -> None:
         async def highest(node: Node) -> dict[str, int]:
-            if node.registry.started is not None:
-                await node.registry.started.shards.wait_for_load(SCHEMAS_TOPIC)
+            if node.registry.coordinator.started is not None:
+                await node.registry.coordinator.started.shards.wait_for_load(SCHEMAS_TOPIC)
             return {context: number for shard in node.registry.shards for context, number in shard.highest_ids.items()}
 
         async def keep(node: Node) -> None:
             node.registry.ids_before_reset |= ids
 
-        hosts = [host for host in self._network.hosts if host.is_awake and host.node and host.node.registry.started]
+        hosts = [
+            host
+            for host in self._network.hosts
+            if host.is_awake and host.node and host.node.registry.coordinator.started
+        ]
         ids = {context: number for host in hosts for context, number in host.ask(highest).items()}
         for host in hosts:
             host.ask(keep)
@@ -299,7 +303,7 @@ class LocalControls(Contents):
         """Answer the fetches that wait for records."""
 
         async def end(node: Node) -> None:
-            for fetch in list(node.services.waiting_fetches):
+            for fetch in list(node.services.fetches.waiting):
                 fetch.end()
 
         self._ask_each(end)

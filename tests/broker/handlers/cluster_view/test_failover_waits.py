@@ -54,7 +54,7 @@ async def test_an_answer_waits_from_the_crash_until_the_new_leader_is_known(monk
         )
     )  # fmt: skip
     assert (await early, await late) == (1, 1)
-    assert [node.listed.dead_nodes([name.ljust(16)], False) for name in (b"led", b"followed")] == [[2], []]
+    assert [node.view.listed.dead_nodes([name.ljust(16)], False) for name in (b"led", b"followed")] == [[2], []]
 
 
 async def test_a_lasting_outage_is_reported_and_delays_no_later_answer(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -55,7 +55,7 @@ async def test_only_the_client_over_its_quota_is_muted_until_the_quota_is_lifted
         assert (await wire.receive(request, 9)).throttle_time_ms == 0
         await wire.ask(fetch("t", 0), 12)
     functions = [
-        route.function for each in (node._dispatcher, node.gateway.handling) for route in each._routes.values()
+        route.function for each in (node._ports.dispatcher, node.gateway.handling) for route in each._routes.values()
     ]
     assert {produce_handler.produce, fetch_handler.fetch} <= set(functions), "without quotas, nothing is in front"
 
@@ -65,7 +65,7 @@ async def test_a_waiting_fetch_is_charged_for_what_wakes_it(node: Node) -> None:
     request = fetch("t", 0, max_wait_ms=60_000)
     async with await Wire.to(node) as wire, await Wire.to(node) as producer:
         wire.send(request, 12)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         await producer.ask(produce("t", BATCH), 9)
         assert (await wire.receive(request, 12)).throttle_time_ms > 900_000
 

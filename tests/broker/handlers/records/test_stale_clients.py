@@ -56,7 +56,7 @@ async def wire(nodes: Nodes) -> AsyncIterator[Wire]:
     """A connection to node 1. Closing it must release its links and its memory."""
     async with await Wire.to(nodes[0]) as wire:
         yield wire
-    await until(lambda: not any(node.listener.connections or node.services.waiting_fetches for node in nodes))
+    await until(lambda: not any(node.listener.connections or node.services.fetches.waiting for node in nodes))
     await until(
         lambda: not any(node.listener.memory.used_bytes or node.led.batch_forwarder.forwarded for node in nodes)
     )
@@ -244,7 +244,7 @@ async def test_a_waiting_fetch_and_its_session_follow_the_partition(nodes: Nodes
         for wanted, offset in zip(request.topics[0].partitions, offsets, strict=True):
             wanted.fetch_offset = offset
         wire.send(request, 12)
-        await until(lambda: nodes[0].services.waiting_fetches)
+        await until(lambda: nodes[0].services.fetches.waiting)
         await roll(nodes, topic, leader)
         await put(nodes, topic, b"%d" % number, partition=index)
         part = only_partition(await wire.receive(request, 12))
@@ -347,7 +347,7 @@ async def test_only_one_node_gives_records_to_kafka_python(nodes, wire, software
         await introduce(wire, software)
     waiting = fetch(topic, 0, max_wait_ms=FOREVER_MS)
     wire.send(waiting, 4)
-    await until(lambda: nodes[0].services.waiting_fetches)
+    await until(lambda: nodes[0].services.fetches.waiting)
     await roll(nodes, topic, 2)
     await put(nodes, topic, b"next")
     part = only_partition(await wire.receive(waiting, 4))

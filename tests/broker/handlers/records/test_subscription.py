@@ -215,8 +215,8 @@ async def test_a_fetch_answers_like_a_fresh_read_and_misses_no_wake_up(
                 await scenario.compare()
                 if scenario.chance.random() < 0.3 and not any(data.error_code for data in scenario.known.values()):
                     await scenario.wait_for_records()
-            node.services.fetch_sessions.close(scenario.session_id)
-        await until(lambda: not (node.services.kept_subscriptions or any(each._watchers for each in node.led)))
+            node.services.fetches.sessions.close(scenario.session_id)
+        await until(lambda: not (node.services.fetches.kept_subscriptions or any(each._watchers for each in node.led)))
 
 
 @pytest.fixture
@@ -282,7 +282,7 @@ async def test_the_kept_partitions_are_limited(node: Node, monkeypatch: pytest.M
             assert len(answers_in(await wire.ask(from_each([at(index, 0) for index in range(count)]), 12))) == count
             await until(lambda kept=kept: sum(len(each._watchers) for each in node.led) == kept)
         await second.ask(fetch("x" * 250, 0), 12)
-        assert not node.services.kept_subscriptions
+        assert not node.services.fetches.kept_subscriptions
 
 
 async def test_an_abandoned_session_hears_of_only_one_append(node: Node) -> None:
@@ -296,7 +296,7 @@ async def test_a_second_fetch_in_a_session_ends_the_session_and_not_the_first_fe
     async with await Wire.to(node) as first, await Wire.to(node) as second:
         session_id = (await first.ask(fetch("t", 0, session_epoch=0), 12)).session_id
         first.send(FetchRequest(session_id=session_id, session_epoch=1, max_wait_ms=FOREVER_MS, min_bytes=1), 12)
-        await until(lambda: node.services.waiting_fetches)
+        await until(lambda: node.services.fetches.waiting)
         refused = await second.ask(FetchRequest(session_id=session_id, session_epoch=2), 12)
         assert refused.error_code == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
         await put([node], "t", b"x")

@@ -89,7 +89,7 @@ def a_segment_is_sealed_while_one_batch_takes_longer_than_any_timeout(scene: Sce
 
     expect(large.result(), "the batch has failed")
     expect(rollovers(scene) == {"reassigned": 1}, f"there were {rollovers(scene)}")
-    expect(not scene.leader.node.partitions.replication.rejoins._failures, "a follower was blamed")
+    expect(not scene.leader.node.partitions.replication().rejoins._failures, "a follower was blamed")
 
 
 @scenario(**THREE, rejoin_ms=5_000)

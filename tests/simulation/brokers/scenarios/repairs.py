@@ -52,7 +52,7 @@ def a_repair_arrives_after_a_restart(scene: Scene) -> None:
 @scenario(segment_entries=1)
 def a_repair_arrives_after_an_inventory(scene: Scene) -> None:
     command, copier = _repair_in_vain(scene)
-    copier.process.call_soon(copier.node.partitions.repair.check_all)
+    copier.process.call_soon(copier.node.partitions.repair().check_all)
     scene.wait(1_500)
     scene.deliver(command)
 
