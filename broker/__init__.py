@@ -2,6 +2,8 @@
 
 - A request arrives in ``server``, which also authenticates clients, and is answered by a file in ``handlers``.
   ``security`` enforces ACLs and quotas. ``gateway``, ``overview`` and ``monitoring`` serve the other ports.
+- The overview page and ``walrusmq doctor`` show the cluster's ``activity``, and the ``diagnosis`` that is made from it.
+  ``record_browser`` reads records for the page.
 - ``partitions`` manages the partitions that this node leads. ``replication`` replicates open segments and handles
   failovers, ``repair`` restores missing replicas of sealed segments, and ``compaction`` compacts sealed segments.
   ``partition_services`` builds these four packages' components.

@@ -139,7 +139,7 @@ def unsliced(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def no_late_reports(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the overview, the metrics and doctor wait for each node's report, instead of leaving out a slow node."""
-    monkeypatch.setattr("walrusmq.broker.overview.cluster_activity.TIMEOUT_MS", PATIENCE_S * 1000)
+    monkeypatch.setattr("walrusmq.broker.activity.cluster_activity.TIMEOUT_MS", PATIENCE_S * 1000)
     monkeypatch.setattr("walrusmq.broker.cluster.node_status.TIMEOUT_MS", PATIENCE_S * 1000)
 
 

@@ -53,7 +53,7 @@ MULTI_NODE_MODULES = (
     "walrusmq.broker.repair.assembly",
     "walrusmq.broker.replication.assembly",
     "walrusmq.broker.transactions.traffic",
-    "walrusmq.broker.overview.own_activity",
+    "walrusmq.broker.activity.own_activity",
 )
 """The largest modules that the multi-node components and their handlers need. Importing them takes 100 ms."""
 

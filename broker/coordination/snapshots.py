@@ -1,7 +1,7 @@
 """Snapshots in a coordinator's log, so that loading time depends on the size of the state and not on its history.
 
 A snapshot has the `LiveRecords` before some offset, its *start*. It is appended to the same log, in parts, so it is
-replicated like any other record. Its *tail* is the ordinary records from that start offset on.
+replicated like any other record. A load *replays* the ordinary records from that start offset on.
 
 A snapshot is computed from the log alone, and the log stays complete without it. So a snapshot that is unfinished, or
 may not match the log, can safely be ignored.
@@ -23,9 +23,9 @@ from walrusmq.protocol.records.batch import Record, RecordBatch
 from walrusmq.protocol.records.markers import marker_in
 from walrusmq.runtime.time_slicer import TimeSlicer
 
-#: A snapshot is due once the tail is at least this large, and at least as large as the last snapshot. Such a tail loads
-#: in about 5 ms.
-MIN_TAIL_BYTES = 1 << 16
+#: A snapshot is due once a load would replay at least this much, and at least the size of the last snapshot. Replaying
+#: this much takes about 5 ms.
+MIN_REPLAY_BYTES = 1 << 16
 #: The size limit for one part of a snapshot. The topic's ``max.message.bytes`` may allow less.
 PART_BYTES = 1 << 16
 #: How many offsets before the log's end are searched first for a snapshot. Each further search takes twice as many.
@@ -59,7 +59,7 @@ class LoadedState:
     start_offset: int | None = None
     """The start of the snapshot, if one was used."""
     snapshot_bytes: int = 0
-    tail_bytes: int = 0
+    replay_bytes: int = 0
     part_numbers: set[int] = field(default_factory=set)
     """The parts that were seen, of any snapshot."""
 
@@ -73,27 +73,27 @@ class Snapshots:
         self._slicer = slicer
         self._start_offset: int | None = None
         self._snapshot_bytes = 0
-        self._tail_from_bytes = log.written_bytes[index]
-        """The value that `StateLog.written_bytes` had at the start of the tail."""
+        self._replay_from_bytes = log.written_bytes[index]
+        """The value that `StateLog.written_bytes` had where the replay begins."""
 
     async def load(self) -> LiveRecords:
         """Read the partition to its end. Raises KafkaError."""
         stored = await self._read(None)
         self._start_offset = stored.start_offset
         self._snapshot_bytes = stored.snapshot_bytes
-        self._tail_from_bytes = self._log.written_bytes[self._index] - stored.tail_bytes
+        self._replay_from_bytes = self._log.written_bytes[self._index] - stored.replay_bytes
         return stored.records
 
     @property
     def is_due(self) -> bool:
-        """Whether a new snapshot is needed: the tail is long, or begins in a sealed segment.
+        """Whether a new snapshot is needed: the replay is long, or begins in a sealed segment.
 
-        Compaction may remove records from a sealed segment, and a snapshot is useless without its whole tail.
+        Compaction may remove records from a sealed segment, and a snapshot is useless without all later records.
         """
-        tail_bytes = self._log.written_bytes[self._index] - self._tail_from_bytes
-        if tail_bytes >= max(MIN_TAIL_BYTES, self._snapshot_bytes):
+        replay_bytes = self._log.written_bytes[self._index] - self._replay_from_bytes
+        if replay_bytes >= max(MIN_REPLAY_BYTES, self._snapshot_bytes):
             return True
-        partition = self._log.led(self._index) if tail_bytes else None
+        partition = self._log.led(self._index) if replay_bytes else None
         return (
             partition is not None
             and self._start_offset is not None
@@ -104,9 +104,9 @@ class Snapshots:
     async def write(self) -> None:
         """Append a snapshot of all acknowledged records.
 
-        Raises KafkaError. A retry waits until the tail grows again.
+        Raises KafkaError. A retry waits until enough new records were written.
         """
-        self._tail_from_bytes = self._log.written_bytes[self._index]
+        self._replay_from_bytes = self._log.written_bytes[self._index]
         self._start_offset = None
 
         partition = self._log.open(self._index)
@@ -161,7 +161,7 @@ class Snapshots:
         return found
 
     async def _read_from(self, snapshot: _Snapshot, end_offset: int | None) -> LoadedState | None:
-        """Read a snapshot and its tail. None if any record is missing, since it may have been a tombstone or marker."""
+        """Read a snapshot and all later records. None if one is missing: it may have been a tombstone or marker."""
         stored = LoadedState(start_offset=snapshot.start_offset)
         next_offset = snapshot.start_offset
         parts: list[bytes] = []
@@ -199,7 +199,7 @@ class Snapshots:
                 stored.part_numbers.add(number)
             return
 
-        stored.tail_bytes += header.size_bytes
+        stored.replay_bytes += header.size_bytes
         if header.is_control:
             await self._slicer.run(stored.records.end_transaction(marker_in(batch)))
             return

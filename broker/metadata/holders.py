@@ -5,6 +5,7 @@ A segment is *stored* if the object store has it. The *members* are the nodes th
 
 from __future__ import annotations
 
+from collections.abc import Container
 from enum import Enum
 
 from walrusmq.broker.metadata.chain_summary import Tally
@@ -26,6 +27,11 @@ class Shortage(Enum):
 def live_holders(image: ClusterImage, segment: SealedSegment) -> list[int]:
     """The nodes from which the segment can be read."""
     return [node_id for node_id in segment.holders if image.is_live(node_id)]
+
+
+def is_lost(segment: SealedSegment, live: Container[int]) -> bool:
+    """Whether a segment has records that neither these nodes nor the object store can serve."""
+    return bool(segment.size_bytes) and not segment.stored_key and not any(holder in live for holder in segment.holders)
 
 
 def shortage(image: ClusterImage, partition: PartitionImage, segment: SealedSegment) -> Shortage | None:

@@ -10,6 +10,7 @@ from walrusmq.runtime.on_demand import OnDemand
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from walrusmq.broker.activity.own_activity import OwnActivity
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.handlers.context import Services
@@ -17,7 +18,6 @@ if TYPE_CHECKING:
     from walrusmq.broker.monitoring.readiness import Readiness
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.assembly import ObjectStore
-    from walrusmq.broker.overview.own_activity import OwnActivity
     from walrusmq.broker.overview.pages import OverviewPages
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.broker.security.gateway_tokens import Client
@@ -128,7 +128,7 @@ class NodeDiagnostics:
         return OverviewPages(self._services, self._own_activity(), self._parts.encryption)
 
     def _new_own_activity(self) -> OwnActivity:
-        from walrusmq.broker.overview.own_activity import OwnActivity
+        from walrusmq.broker.activity.own_activity import OwnActivity
 
         return OwnActivity(
             self._services,

@@ -1,15 +1,8 @@
-"""The whole cluster at a glance: the page for browsers (``pages``), and kafka_exporter's metrics (``kafka_metrics``).
+"""The overview page: the whole cluster at a glance, in a browser. Nothing here runs unless a page is requested.
 
-Every node can answer for the cluster. Nothing here runs unless a page is requested, or ``walrusmq doctor`` asks.
-
-- ``cluster_activity`` asks all nodes for live data, and each reports its ``own_activity`` and ``record_times``.
-  ``tails`` finds transaction markers, which don't count as lag.
-- ``live_picture`` is what open pages show: the ``segment_map``, the ``lag`` of groups, and the ``live_findings``.
-- ``diagnosis`` makes findings for the page and ``walrusmq doctor``, with the ``backlogs`` of groups.
-  ``health`` waits out a failover.
-- ``record_pages`` answers a ``record_query``: it merges a ``record_walk`` through each partition, keeps what the
-  ``record_search`` finds, and formats it with ``record_forms``. It reads through a ``viewers_client``.
-- ``viewers_registry`` asks a schema registry: ``record_schemas`` decodes records, and ``topic_schemas`` lists versions.
+- ``pages`` answers each path. It passes some on to ``broker/record_browser/`` and ``broker/activity/``.
+- ``live_picture`` is what open pages show: the ``segment_map``, the lag of groups, and the ``live_findings``.
+  ``health`` waits out a failover before it raises an alarm.
 - ``page_commands`` writes the commands that a viewer can copy.
 - ``static/`` has the page itself. ``overview.js`` says which script does what.
 

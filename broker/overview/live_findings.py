@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
+from walrusmq.broker.activity.cluster_activity import ClusterActivity
+from walrusmq.broker.diagnosis.diagnosis import Diagnosis
 from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts, count_and_survey
 from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.diagnosis import Diagnosis
 from walrusmq.broker.overview.health import Health
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.findings.applications import Lag

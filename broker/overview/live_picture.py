@@ -13,6 +13,8 @@ from collections.abc import AsyncGenerator
 from time import time
 from typing import Any
 
+from walrusmq.broker.activity.cluster_activity import ClusterActivity
+from walrusmq.broker.activity.lag import LagWatch, readings
 from walrusmq.broker.cluster.registration import advertised_addresses, client_address, command_address
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.acls import ChangeAcls
@@ -34,8 +36,6 @@ from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.metadata.topics import is_internal
-from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.lag import LagWatch, readings
 from walrusmq.broker.overview.live_findings import LiveFindings, node_states
 from walrusmq.broker.overview.page_commands import address_options, cluster_commands
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, SegmentMap, compact_json

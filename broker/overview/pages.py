@@ -11,18 +11,18 @@ from contextlib import aclosing
 from importlib.resources import files
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.activity.cluster_activity import ClusterActivity
+from walrusmq.broker.activity.kafka_metrics import CONTENT_TYPE, KafkaMetrics
+from walrusmq.broker.activity.lag import LagWatch
 from walrusmq.broker.cluster.registration import command_address
+from walrusmq.broker.diagnosis.diagnosis import Diagnosis
 from walrusmq.broker.overview import FILES
-from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.diagnosis import Diagnosis
-from walrusmq.broker.overview.kafka_metrics import CONTENT_TYPE, KafkaMetrics
-from walrusmq.broker.overview.lag import LagWatch
 from walrusmq.broker.overview.live_picture import LivePicture
 from walrusmq.broker.overview.page_commands import commands_about
-from walrusmq.broker.overview.record_pages import RecordPageRequest
-from walrusmq.broker.overview.record_query import BadQuery, RecordQuery, may_read, parameters, wanted_versions
 from walrusmq.broker.overview.segment_map import Json
-from walrusmq.broker.overview.viewers_client import CLIENT_ID, Viewer, ViewersThread
+from walrusmq.broker.record_browser.record_pages import RecordPageRequest
+from walrusmq.broker.record_browser.record_query import BadQuery, RecordQuery, may_read, parameters, wanted_versions
+from walrusmq.broker.record_browser.viewers_client import CLIENT_ID, Viewer, ViewersThread
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, find_quota
@@ -40,9 +40,9 @@ from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.tasks import SharedWork
 
 if TYPE_CHECKING:
+    from walrusmq.broker.activity.own_activity import OwnActivity
     from walrusmq.broker.handlers.context import Services
-    from walrusmq.broker.overview.own_activity import OwnActivity
-    from walrusmq.broker.overview.viewers_registry import ViewersRegistry
+    from walrusmq.broker.record_browser.viewers_registry import ViewersRegistry
     from walrusmq.broker.server.encryption import Encryption
 
 MAX_VIEWERS = 16
@@ -213,8 +213,8 @@ class OverviewPages:
         if self._node.settings.schema_registry_url is None and self._node.registry is None:
             return None
         if self._registry is None:
-            await import_in_thread("walrusmq.broker.overview.viewers_registry")
-            from walrusmq.broker.overview.viewers_registry import ViewersRegistry
+            await import_in_thread("walrusmq.broker.record_browser.viewers_registry")
+            from walrusmq.broker.record_browser.viewers_registry import ViewersRegistry
 
             self._registry = self._registry or ViewersRegistry(self._node)
         return self._registry

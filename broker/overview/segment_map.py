@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Container
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any
 
@@ -13,9 +12,9 @@ from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import is_internal
 
 if TYPE_CHECKING:
+    from walrusmq.broker.activity.cluster_activity import ClusterActivity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
-    from walrusmq.broker.overview.cluster_activity import ClusterActivity
     from walrusmq.runtime.time_slicer import Steps
     from walrusmq.segments.segment import SealedSegment
 
@@ -108,8 +107,3 @@ def _main_holder(segment: SealedSegment) -> int:
 def compact_json(value: object) -> str:
     """JSON without spaces or line breaks."""
     return json.dumps(value, separators=(",", ":"))
-
-
-def is_lost(segment: SealedSegment, live: Container[int]) -> bool:
-    """Whether a segment has records that neither these nodes nor the object store can serve."""
-    return bool(segment.size_bytes) and not segment.stored_key and not any(holder in live for holder in segment.holders)

@@ -135,7 +135,7 @@ class Dispatcher:
             route is None
             or context is None
             or not 0 <= client_id_bytes <= len(frame) - HEADER_START_BYTES
-            or route.header_tail != frame[position : position + route.header_tail_bytes]
+            or route.header_tags != frame[position : position + route.header_tags_bytes]
             or connection.client_id_bytes != frame[HEADER_START_BYTES:position]
         ):
             prepared = self._prepare(connection, frame)
@@ -143,7 +143,7 @@ class Dispatcher:
                 return
             route, context, position = prepared
         else:
-            position += route.header_tail_bytes
+            position += route.header_tags_bytes
             if context.api_version != route.version:
                 context = connection.context = self._new_context(connection, route.version, context.client_id)
 

@@ -165,8 +165,8 @@ class Route:
         "decode",
         "encode_parts",
         "function",
-        "header_tail",
-        "header_tail_bytes",
+        "header_tags",
+        "header_tags_bytes",
         "is_produce",
         "long_function",
         "needs",
@@ -188,8 +188,8 @@ class Route:
         self.api_key = api_key
         self.version = version
         #: The bytes after the client id in nearly every header: an empty list of tagged fields, in flexible versions.
-        self.header_tail = b"\0" if request_header_version(api_key, version) == 2 else b""
-        self.header_tail_bytes = len(self.header_tail)
+        self.header_tags = b"\0" if request_header_version(api_key, version) == 2 else b""
+        self.header_tags_bytes = len(self.header_tags)
 
         self.function = _functions[api.request]
         self.long_function = _long_functions.get(api.request, self.function)

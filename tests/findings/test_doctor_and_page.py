@@ -19,9 +19,10 @@ from support.waiting import until
 from support.wire.group_members import commit, make_coordinator, stable_member, subscription
 
 from walrusmq import Acl, Admin, Consumer, Producer
+from walrusmq.broker.activity import own_activity
 from walrusmq.broker.metadata.commands import MarkAutomatic
 from walrusmq.broker.monitoring import clients
-from walrusmq.broker.overview import health, live_findings, live_picture, own_activity
+from walrusmq.broker.overview import health, live_findings, live_picture
 from walrusmq.certificates import make_certificates
 from walrusmq.cli.doctor.command import diagnose
 from walrusmq.findings import applications, cluster

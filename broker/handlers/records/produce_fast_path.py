@@ -310,7 +310,7 @@ def _size_at(request: ProduceRequest, context: Context, route: Route) -> int:
 
     is_flexible = route.version in schema_of(ProduceRequest).flexible
     client_id_bytes = len((context.client_id or "").encode())
-    header_bytes = HEADER_START_BYTES + client_id_bytes + route.header_tail_bytes
+    header_bytes = HEADER_START_BYTES + client_id_bytes + route.header_tags_bytes
     return header_bytes + body_bytes - (1 + len(FLEXIBLE_SUFFIX) if is_flexible else SIZE_BYTES)
 
 

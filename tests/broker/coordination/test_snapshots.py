@@ -22,7 +22,7 @@ ROUNDS = 150
 
 @pytest.fixture(autouse=True)
 def small_snapshots(monkeypatch):
-    monkeypatch.setattr(snapshots, "MIN_TAIL_BYTES", 1000)
+    monkeypatch.setattr(snapshots, "MIN_REPLAY_BYTES", 1000)
     monkeypatch.setattr(snapshots, "PART_BYTES", 100)
     monkeypatch.setattr(snapshots, "FIRST_SEARCH_OFFSETS", 2)
 
@@ -132,7 +132,7 @@ async def test_a_snapshot_is_ignored_if_a_tombstone_may_be_missing_after_it(tmp_
         assert [await committed(wire, "old"), await committed(wire, "busy")] == [(-1, ""), (1, "")]
 
 
-async def test_a_sealed_tail_gets_a_new_snapshot_but_an_idle_partition_stays_idle(tmp_path):
+async def test_a_sealed_log_gets_a_new_snapshot_but_an_idle_partition_stays_idle(tmp_path):
     async with started(tmp_path) as (node, wire):
         await commit_many(wire)
         await written(node)

@@ -13,8 +13,8 @@ from support.nodes.sealed_replicas import create
 from support.waiting import PATIENCE_S, until
 from support.wire.wire_sharer import ACCEPT, GROUP, Sharer, share_group
 
+from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.overview import live_picture
-from walrusmq.broker.overview.cluster_activity import ClusterActivity
 
 pytestmark = pytest.mark.slow
 

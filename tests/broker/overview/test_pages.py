@@ -17,12 +17,12 @@ from support.nodes.embedded_clusters import leading, put, three_nodes
 from support.nodes.live_events import get, watching
 
 from walrusmq.broker import overview
+from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.overview import PATHS
-from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.pages import MAX_VIEWERS, MAX_WAITING, STATIC
-from walrusmq.broker.overview.record_forms import MAX_CHARACTERS, as_text
-from walrusmq.broker.overview.record_pages import LAST_RECORDS
-from walrusmq.broker.overview.record_query import may_read
+from walrusmq.broker.record_browser.record_forms import MAX_CHARACTERS, as_text
+from walrusmq.broker.record_browser.record_pages import LAST_RECORDS
+from walrusmq.broker.record_browser.record_query import may_read
 from walrusmq.broker.server.http import MAX_CONNECTIONS, HttpRequest
 
 

@@ -32,7 +32,7 @@ from walrusmq.broker.metadata.transaction_facts import (
     is_too_long_to_batch,
 )
 from walrusmq.broker.node import Node
-from walrusmq.broker.overview.record_pages import LAST_RECORDS
+from walrusmq.broker.record_browser.record_pages import LAST_RECORDS
 from walrusmq.consensus.entry import MAX_COMMAND_BYTES
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.segment import Abort

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from walrusmq.broker.activity.hidden_offsets import MarkerScan, is_aborted
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.offset_gaps import gaps_of
-from walrusmq.broker.overview.tails import Tail, is_aborted
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.gaps import joined
 from walrusmq.client.records import Record
@@ -46,10 +46,10 @@ class Read(NamedTuple):
 
 async def span_of(node: Services, partition: Partition) -> Span:
     """Where a partition begins and ends."""
-    tail = Tail(MAX_COUNTED_OFFSETS, MAX_COUNTED_OFFSETS)
-    while not await node.slicer.run(tail.advance(partition, node.store.files)):
+    scan = MarkerScan(MAX_COUNTED_OFFSETS, MAX_COUNTED_OFFSETS)
+    while not await node.slicer.run(scan.advance(partition, node.store.files)):
         await _pause(partition)
-    gaps = joined(gaps_of(node.image.partition(partition.topic_id, partition.index)), list(tail.hidden))
+    gaps = joined(gaps_of(node.image.partition(partition.topic_id, partition.index)), list(scan.hidden))
     return Span(partition.log_start_offset, partition.high_watermark, gaps)
 
 

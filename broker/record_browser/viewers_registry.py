@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.overview.record_schemas import Decoder, SchemaCache
-from walrusmq.broker.overview.segment_map import Json
-from walrusmq.broker.overview.topic_schemas import subjects_of
+from walrusmq.broker.record_browser.record_forms import Json
+from walrusmq.broker.record_browser.record_schemas import Decoder, SchemaCache
+from walrusmq.broker.record_browser.topic_schemas import subjects_of
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.broker.server.http import HttpRequest
 from walrusmq.client.registry.http import SERVER_ERROR, RegistryHttp, RegistryUnavailable

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from codecs import getincrementaldecoder
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from walrusmq.broker.overview.segment_map import Json
 from walrusmq.client.records import Record
 
 if TYPE_CHECKING:
-    from walrusmq.broker.overview.record_schemas import Decoder
+    from walrusmq.broker.record_browser.record_schemas import Decoder
 
 MAX_CHARACTERS = 1_000
 """``/records`` truncates each key and value to this length."""
@@ -18,6 +17,8 @@ CONTROLS = bytes(set(range(32)) - set(b"\t\n\r\x1b"))
 
 For example, a small integer in binary form is valid UTF-8.
 """
+
+Json = dict[str, Any]
 
 
 class DisplayLimits(NamedTuple):

@@ -11,8 +11,8 @@ from support.nodes.embedded_clusters import leading, roll, three_nodes
 from support.nodes.live_events import get, watching
 
 from walrusmq import Admin, Producer
+from walrusmq.broker.activity import own_activity
 from walrusmq.broker.node import Node
-from walrusmq.broker.overview import own_activity
 from walrusmq.findings import applications
 
 

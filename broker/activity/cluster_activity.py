@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from copy import copy
 from typing import TYPE_CHECKING, NamedTuple
 
+from walrusmq.broker.activity.record_times import sealed_at
 from walrusmq.broker.metadata.topics import is_internal
-from walrusmq.broker.overview.record_times import sealed_at
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.findings.nodes import clock_ahead_ms
 from walrusmq.protocol.acls import Operation, ResourceType
@@ -27,9 +27,9 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
 )
 
 if TYPE_CHECKING:
+    from walrusmq.broker.activity.own_activity import OwnActivity
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image_parts import TopicImage
-    from walrusmq.broker.overview.own_activity import OwnActivity
     from walrusmq.broker.security.authorizer import Access
     from walrusmq.client.offsets.gaps import Gaps
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from http import HTTPStatus
 
-from walrusmq.broker.overview.segment_map import Json
+from walrusmq.broker.record_browser.record_forms import Json
 from walrusmq.client.registry.registry import NO_SUBJECT, NO_VERSION, Registered, RegistryError, SchemaRegistry
 from walrusmq.schemas.limits import MAX_SCHEMA_BYTES
 

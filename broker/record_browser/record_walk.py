@@ -12,10 +12,11 @@ from collections.abc import AsyncIterator, Callable, Container
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
+from walrusmq.broker.metadata.holders import is_lost
 from walrusmq.broker.metadata.image_parts import PartitionImage
 from walrusmq.broker.metadata.offset_gaps import gaps_of
-from walrusmq.broker.overview.record_search import Search
-from walrusmq.broker.overview.segment_map import Json, is_lost
+from walrusmq.broker.record_browser.record_forms import Json
+from walrusmq.broker.record_browser.record_search import Search
 from walrusmq.client.consumer.isolation import READ_COMMITTED
 from walrusmq.client.consumer.positions import Position
 from walrusmq.client.errors import BrokerError, ClientError
@@ -30,7 +31,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.background import Pace
 
 if TYPE_CHECKING:
-    from walrusmq.broker.overview.record_schemas import Decoder
+    from walrusmq.broker.record_browser.record_schemas import Decoder
 
 GROWTH = 4
 FIRST_FETCH_BYTES = 16 << 10

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from walrusmq.broker.activity.cluster_activity import ClusterActivity, RecordPlace
+from walrusmq.broker.activity.lag import MAX_TIMED_RECORDS, is_out_of_reach, next_record, partition_lag
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.overview.cluster_activity import ClusterActivity, RecordPlace
-from walrusmq.broker.overview.lag import MAX_TIMED_RECORDS, is_out_of_reach, next_record, partition_lag
 from walrusmq.findings.stuck_groups import Backlog, Suspect, list_suspects
 from walrusmq.protocol.messages.clients import ClientReport
 from walrusmq.runtime.time_slicer import Steps

@@ -1,4 +1,4 @@
-"""Finds the transaction markers and aborted records near each partition's end (its *tail*), to leave them out of lag.
+"""Finds the offsets that consumers never see, of transaction markers and aborted records, to leave them out of lag.
 
 Otherwise a consumer that has read everything would still show a lag. A consumer that is further behind has a real lag,
 in which a few markers hardly matter. Only batch headers are read, and each of them once.
@@ -34,8 +34,8 @@ RETRY_S = 0.005
 """The pause before retrying a read that waits for another node, or for an index to be built."""
 
 
-class Tail:
-    """The end of one partition, up to its last stable offset."""
+class MarkerScan:
+    """Scans the end of one partition for hidden offsets, up to its last stable offset."""
 
     __slots__ = ("_has_transactions", "_max_offsets", "hidden", "scanned")
 
@@ -76,27 +76,27 @@ class Tail:
         self.scanned = max(self.scanned, end)
 
 
-class Tails:
-    """The tails of the partitions that this node leads."""
+class HiddenOffsets:
+    """The scans of the partitions that this node leads."""
 
     def __init__(self, node: Services) -> None:
         self._node = node
-        self._tails: dict[Partition, Tail] = {}
-        """Each partition's tail, the least recently scanned first."""
+        self._scans: dict[Partition, MarkerScan] = {}
+        """Each partition's scan, the least recently scanned first."""
         self._reading = asyncio.Lock()
 
-    async def of(self, partitions: Iterable[Partition]) -> dict[Partition, Tail]:
-        """Bring these tails up to date, as far as the time allows, and forget all others."""
+    async def scan(self, partitions: Iterable[Partition]) -> dict[Partition, MarkerScan]:
+        """Bring the scans of these partitions up to date, as far as the time allows, and forget all others."""
         async with self._reading:
-            known = self._tails
+            known = self._scans
             led = dict.fromkeys(partitions)
-            self._tails = {
-                partition: Tail() async for partition in self._node.slicer.each(led) if partition not in known
+            self._scans = {
+                partition: MarkerScan() async for partition in self._node.slicer.each(led) if partition not in known
             }
-            self._tails |= {partition: tail for partition, tail in known.items() if partition in led}
+            self._scans |= {partition: scan for partition, scan in known.items() if partition in led}
             clock = asyncio.get_running_loop().time
 
-            waiting = list(self._tails)
+            waiting = list(self._scans)
             ends_s = clock() + READING_S
             while waiting:
                 each_in_turn = self._node.slicer.each(waiting)
@@ -105,14 +105,14 @@ class Tails:
                 ]
                 if waiting:
                     await asyncio.sleep(RETRY_S)
-            return self._tails.copy()
+            return self._scans.copy()
 
     async def _waits(self, partition: Partition) -> bool:
-        tail = self._tails[partition] = self._tails.pop(partition)
-        if partition.is_gone or tail.scanned >= partition.last_stable_offset:
+        scan = self._scans[partition] = self._scans.pop(partition)
+        if partition.is_gone or scan.scanned >= partition.last_stable_offset:
             return False
         try:
-            return not await self._node.slicer.run(tail.advance(partition, self._node.store.files))
+            return not await self._node.slicer.run(scan.advance(partition, self._node.store.files))
         except (KafkaError, OSError) as error:  # consumers get this error too, so it isn't hidden
             logger.debug("markers count as lag in %s: %s", partition, error)
             return False

@@ -7,12 +7,12 @@ import json
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.overview.record_forms import is_binary
+from walrusmq.broker.record_browser.record_forms import is_binary
 from walrusmq.client.records import Record
 from walrusmq.runtime.background import Pace
 
 if TYPE_CHECKING:
-    from walrusmq.broker.overview.record_schemas import Decoder
+    from walrusmq.broker.record_browser.record_schemas import Decoder
 
 PLACES = ("all", "key", "value", "headers")
 PIECE_BYTES = 64 << 10

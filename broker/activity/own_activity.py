@@ -8,10 +8,10 @@ from itertools import islice
 from typing import TYPE_CHECKING, cast
 
 import walrusmq
+from walrusmq.broker.activity.hidden_offsets import HiddenOffsets
+from walrusmq.broker.activity.record_times import describe_record_times
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import is_internal
-from walrusmq.broker.overview.record_times import describe_record_times
-from walrusmq.broker.overview.tails import Tails
 from walrusmq.client.offsets.gaps import count_between
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.describe_activity import (
@@ -90,7 +90,7 @@ class OwnActivity:
         self._store = node.store
         self._listener = listener
         self._slicer = node.slicer
-        self._tails = Tails(node)
+        self._hidden_offsets = HiddenOffsets(node)
         self._unready = unready
         self._warnings = warnings
         self._is_catching_up = is_catching_up
@@ -139,7 +139,7 @@ class OwnActivity:
             self._add_repairs(described, sealed)
         if (transactions := self._node.transactions.started) is not None:
             await self._add_transactions(described, transactions)
-            await self._add_tails(described)
+            await self._add_hidden_offsets(described)
         async for partitions in self._slicer.each(list(self._led.by_id.values())):
             _add_partitions(described.partitions, partitions)
         await self._add_groups(described)
@@ -173,13 +173,13 @@ class OwnActivity:
                     )
                 )
 
-    async def _add_tails(self, described: DescribeActivityResponse) -> None:
-        tails = await self._tails.of([led for led in self._led if not is_internal(led.topic)])
-        room = max(1, MAX_HIDDEN_RUNS // max(1, sum(bool(tail.hidden) for tail in tails.values())))
+    async def _add_hidden_offsets(self, described: DescribeActivityResponse) -> None:
+        scans = await self._hidden_offsets.scan([led for led in self._led if not is_internal(led.topic)])
+        room = max(1, MAX_HIDDEN_RUNS // max(1, sum(bool(scan.hidden) for scan in scans.values())))
 
-        async for partition, tail in self._slicer.each(tails.items()):
-            if (held_back := partition.high_watermark - partition.last_stable_offset) or tail.hidden:
-                runs = list(tail.hidden)[-room:]
+        async for partition, scan in self._slicer.each(scans.items()):
+            if (held_back := partition.high_watermark - partition.last_stable_offset) or scan.hidden:
+                runs = list(scan.hidden)[-room:]
                 described.transactional.append(
                     TransactionalPartition(
                         topic_id=partition.topic_id,

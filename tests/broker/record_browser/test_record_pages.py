@@ -21,10 +21,10 @@ from support.wire.producing import put_batch
 from walrusmq import Admin, Consumer, Producer, TopicPartition
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.node import Node
-from walrusmq.broker.overview import record_pages, record_walk
-from walrusmq.broker.overview.record_forms import IN_LIST
-from walrusmq.broker.overview.record_query import MAX_PARTITIONS
-from walrusmq.broker.overview.record_search import OVERLAP_BYTES, PIECE_BYTES, Search
+from walrusmq.broker.record_browser import record_pages, record_walk
+from walrusmq.broker.record_browser.record_forms import IN_LIST
+from walrusmq.broker.record_browser.record_query import MAX_PARTITIONS
+from walrusmq.broker.record_browser.record_search import OVERLAP_BYTES, PIECE_BYTES, Search
 from walrusmq.client.consumer import positions
 from walrusmq.client.records import Record as ReadRecord
 from walrusmq.protocol.records.batch import Record, encode_batch

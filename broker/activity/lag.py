@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from heapq import nlargest
 from typing import NamedTuple
 
+from walrusmq.broker.activity.cluster_activity import ClusterActivity, RecordPlace
+from walrusmq.broker.activity.record_times import sealed_at
 from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.metadata.holders import is_lost
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.offset_gaps import gaps_of
-from walrusmq.broker.overview.cluster_activity import ClusterActivity, RecordPlace
-from walrusmq.broker.overview.record_times import sealed_at
-from walrusmq.broker.overview.segment_map import is_lost
 from walrusmq.client.offsets.gaps import BEHIND_S, count_between, joined
 from walrusmq.client.offsets.lag import is_dropped, total_lag, unread_span
 from walrusmq.findings.applications import Lag, behind

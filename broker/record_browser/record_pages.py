@@ -14,10 +14,9 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
-from walrusmq.broker.overview.record_forms import IN_LIST, WHOLE, plain, shown
-from walrusmq.broker.overview.record_query import UNKNOWN, RecordQuery
-from walrusmq.broker.overview.record_walk import PageState, Walk
-from walrusmq.broker.overview.segment_map import Json
+from walrusmq.broker.record_browser.record_forms import IN_LIST, WHOLE, Json, plain, shown
+from walrusmq.broker.record_browser.record_query import UNKNOWN, RecordQuery
+from walrusmq.broker.record_browser.record_walk import PageState, Walk
 from walrusmq.client.admin.admin import Admin
 from walrusmq.client.consumer.isolation import READ_COMMITTED
 from walrusmq.client.errors import ClientError
@@ -30,7 +29,7 @@ from walrusmq.runtime.background import Pace
 from walrusmq.runtime.time_slicer import Steps
 
 if TYPE_CHECKING:
-    from walrusmq.broker.overview.record_schemas import Decoder
+    from walrusmq.broker.record_browser.record_schemas import Decoder
 
 LAST_RECORDS = 20
 """How many records ``/records`` has."""

@@ -15,8 +15,8 @@ from support.nodes.logins import ADA, Issuer, node_with_logins
 from support.processes.broker_process import free_port
 
 from walrusmq import Acl, Admin, Producer
-from walrusmq.broker.overview import record_pages, record_schemas, viewers_registry
-from walrusmq.broker.overview.record_forms import IN_LIST
+from walrusmq.broker.record_browser import record_pages, record_schemas, viewers_registry
+from walrusmq.broker.record_browser.record_forms import IN_LIST
 from walrusmq.broker.security.acl_changes import add_acls
 from walrusmq.client.registry.registry import SchemaRegistry, SchemaText
 from walrusmq.schemas.framing import frame
@@ -166,5 +166,5 @@ async def test_the_clusters_own_registry_is_asked_with_the_viewers_rights(tmp_pa
 def test_the_page_alone_imports_nothing_of_the_registry():
     code = "import sys, walrusmq.broker.overview.pages; print(*sys.modules)"
     modules = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
-    assert "walrusmq.broker.overview.record_walk" in modules
+    assert "walrusmq.broker.record_browser.record_walk" in modules
     assert [name for name in modules if name.startswith(("walrusmq.schemas", "walrusmq.client.registry"))] == []

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from urllib.parse import parse_qsl
 
-from walrusmq.broker.overview.record_search import PLACES, Search
+from walrusmq.broker.record_browser.record_search import PLACES, Search
 from walrusmq.broker.server.http import HttpRequest
 from walrusmq.runtime.address import is_loopback
 

@@ -18,8 +18,8 @@ from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq import Admin, Consumer, Producer
+from walrusmq.broker.activity import lag, own_activity
 from walrusmq.broker.node import Node
-from walrusmq.broker.overview import lag, own_activity
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.metrics.kafka_names import KAFKA_CATALOGUE
 from walrusmq.segments.rollover_reason import RolloverReason

@@ -6,12 +6,12 @@ slice at a time.
 
 from __future__ import annotations
 
+from walrusmq.broker.activity.cluster_activity import ClusterActivity
+from walrusmq.broker.activity.lag import OffsetSample, partition_lag, readings
 from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
-from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.lag import OffsetSample, partition_lag, readings
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import inherited_text, stored_type

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Sequence
 
+from walrusmq.broker.activity.cluster_activity import ClusterActivity
+from walrusmq.broker.diagnosis.backlogs import find_backlogs
 from walrusmq.broker.handlers.cluster_view.client_reports import can_report, client_report
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.overview.backlogs import find_backlogs
-from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.findings.applications import Lag, OpenTransaction, about_applications, long_transactions
