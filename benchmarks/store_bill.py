@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from benchmarks.report import machine
 from walrusmq.broker.node import Node
-from walrusmq.broker.object_store import assembly
+from walrusmq.broker.object_store import availability
 from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, ListedObject, open_bucket
 from walrusmq.broker.settings import Settings
 from walrusmq.client import Admin, Producer
@@ -31,7 +31,7 @@ MONTH_MINUTES = 30 * 24 * 60
 WRITES_PER_MINUTE = 3
 LISTED_PER_REQUEST = 1_000
 RECORD_BYTES = 100_000
-CHECK_S = assembly.CHECK_S
+CHECK_S = availability.CHECK_S
 INTERVALS_MS = {
     "remote.storage.upload.ms": 240_000,
     "remote.snapshot.interval.ms": 300_000,
@@ -153,7 +153,7 @@ async def measure(load: Load, folder: Path) -> dict[str, float]:
     url = (folder / "bucket").as_uri()
     intervals = {name: interval_ms // load.speed for name, interval_ms in INTERVALS_MS.items()}
     settings = Settings.load({"data.dir": str(folder / "data"), "remote.storage.url": url, **PORTS, **intervals})
-    assembly.CHECK_S = CHECK_S / load.speed  # it has no setting
+    availability.CHECK_S = CHECK_S / load.speed  # it has no setting
 
     bucket = CountingBucket(open_bucket(url, settings), "/(segments|tails)/" if load.bytes_per_s else "")
     node = Node(settings, bucket=bucket)

@@ -89,7 +89,7 @@ def build_object_store(
 
     from walrusmq.broker.object_store.assembly import ObjectStore
 
-    return ObjectStore(parts, store, partitions, store.folder, bucket)
+    return ObjectStore(parts, store, partitions, bucket)
 
 
 def build_services(

@@ -1,10 +1,12 @@
 """Tiered storage: keeps sealed segments in an object store. Only a node with ``remote.storage.url`` loads this.
 
-``assembly`` builds it all. ``bucket`` talks to the store, with a ``part_feed`` for each multipart upload. ``objects``
-is the format of a stored segment. ``store_options`` chooses between the settings and the cloud's variables.
+``assembly`` builds it all. A part that reacts to metadata commands does so in its method `follow`.
+
+``bucket`` talks to the store, with a ``part_feed`` for each multipart upload. ``objects`` is the format of a stored
+segment. ``store_options`` chooses between the settings and the cloud's variables.
 
 - ``claim`` finds the folder in which this cluster may write, and ``turns`` keeps clones out. ``health`` tells what
-  fails. ``scans`` walks through the metadata's segments.
+  fails, and ``availability`` whether the store is down. ``scans`` walks through the metadata's segments.
 - ``backlog`` tracks what isn't stored yet, and how long it has been ``waiting``. It has the new bytes of open segments
   uploaded as ``tails``.
 - ``uploads`` stores segments, ``local_retention`` drops the nodes' replicas, and the ``sweeper`` deletes objects

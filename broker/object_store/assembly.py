@@ -6,29 +6,13 @@ import asyncio
 import logging
 import os
 from functools import partial
-from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.changes import MetadataChange
-from walrusmq.broker.metadata.commands import (
-    CompactSegment,
-    EndSession,
-    MoveLogStart,
-    RecordTails,
-    RegisterNode,
-    ResourceType,
-    RolloverSegment,
-    SetConfigs,
-    SetHolders,
-)
-from walrusmq.broker.metadata.image_parts import HoldersChanged, RolledOver
-from walrusmq.broker.metadata.store_claim import ClaimStore
-from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.broker.object_store import uploads
+from walrusmq.broker.object_store.availability import Availability
 from walrusmq.broker.object_store.backlog import Backlog
-from walrusmq.broker.object_store.bucket import Bucket, StoreError, open_bucket
+from walrusmq.broker.object_store.bucket import Bucket, open_bucket
 from walrusmq.broker.object_store.cache import BlockCache
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.downloads import Downloads
@@ -51,38 +35,24 @@ from walrusmq.runtime.tasks import Tasks
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partition_services import PartitionServices
-    from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.store")
 
-CHECK_S = 10.0
-FAILING_CHECK_S = 1.0
-"""How often the node checks that the store is reachable: normally, and after a failure."""
-DOWN_AFTER_S = 5.0
-"""Compaction stops waiting for the store once all uploads have failed for this long."""
-STAND_IN_S = 60.0
-"""How long to wait for another node's next upload before the store counts as down."""
-RETENTION_CHECK_S = 30.0
-"""How often local retention is checked, unless ``log.retention.check.interval.ms`` is shorter."""
-SHORTEST_CHECK_S = 0.05
 ANSWER_S = 1.5
 LAST_SNAPSHOT_S = 2.0
 """At shutdown, the store must first answer within `ANSWER_S`. `LAST_SNAPSHOT_S` is reserved for the snapshot."""
-STORE_CONFIGS = "remote."
-"""Every config that decides whether a topic is stored has this in its name."""
 CACHE_FOLDER = "cache"
-OPERATION = "be used"  # in reports, this follows "the object store can't"
 
 
 class ObjectStore:
-    """Owns the parts that use the object store, runs their periodic work, and passes applied commands on to them.
+    """Builds, starts and stops the parts that use the object store.
 
     The constructor raises SettingError if the library obstore is missing, or the URL is unsafe.
     """
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, partitions: PartitionServices, data_dir: str, bucket: Bucket | None
+        self, parts: NodeParts, store: SegmentStore, partitions: PartitionServices, bucket: Bucket | None
     ) -> None:
         """``bucket`` replaces the configured store, in tests."""
         settings = parts.settings
@@ -92,22 +62,21 @@ class ObjectStore:
 
         if bucket is None:
             bucket = open_bucket(settings.remote_storage_url, settings)
-            _refuse_store_in(data_dir, settings.remote_storage_url)
+            _refuse_store_in(store.folder, settings.remote_storage_url)
         self.bucket = bucket
 
         self.health = health = Health(parts.clock, parts.metrics)
         self.claim = claim = Claim(parts, bucket, health, self._reupload_missing)
+        self._availability = Availability(parts.clock, claim, health)
         self._downloads = downloads = Downloads(
             bucket, partial(open_bucket, settings=settings), parts.metrics, lambda key: self._repairs.suspect(key)
         )
 
-        folder = os.path.join(data_dir, CACHE_FOLDER)
+        folder = os.path.join(store.folder, CACHE_FOLDER)
         self.cache = BlockCache(store.resources, folder, lambda: settings.remote_storage_cache_bytes)
         self._reads = StoredReads(store.resources, downloads, self.cache, health)
 
-        self._rewrites = rewrites = Rewrites(parts, partitions.led.log_config, self._is_down)
-        self._last_upload_s = -inf
-        """When any node last recorded a segment's object."""
+        self._rewrites = rewrites = Rewrites(parts, partitions.led.log_config, self._availability.is_down)
         self._uploads = Uploads(
             parts=parts,
             files=store.files,
@@ -123,10 +92,22 @@ class ObjectStore:
         self._old_folders = OldFolders(parts, downloads)
         self._tails = Tails(parts, store.files, self._uploads, claim, health)
         self.backlog = Backlog(parts, partitions, self._tails, health, rewrites)
-        self._scans = Scans(parts, self._found)
+        self._scans = Scans(parts, self._uploads.found, self.backlog.found)
 
         self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders, rewrites)
         self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health, self.snapshots.unprotected)
+
+        # The image calls these in order. `Rewrites` comes first, because `Uploads` asks it about the changed segment.
+        self._subscribers = (
+            rewrites.follow,
+            self._uploads.follow,
+            self.backlog.follow,
+            self._availability.follow,
+            claim.follow,
+            self._scans.follow,
+            self.snapshots.follow,
+            self._retention.follow,
+        )
 
         self._tasks = Tasks(logger)
         self._periodic_snapshots = Tasks(logger)
@@ -138,14 +119,15 @@ class ObjectStore:
         """Call this once the partitions are open, before anything reads them."""
         self.cache.start()
         self._rewrites.forget()  # it has missed the commands so far
-        self._parts.image.subscribe(self._follow)
+        for subscriber in self._subscribers:
+            self._parts.image.subscribe(subscriber)
 
-        self._tasks.run(self._keep_checking(), "checking the object store")
+        self._tasks.run(self._availability.keep_checking(), "checking the object store")
         self._tasks.every(
             self._uploads.upload_takeover.check_s, self._uploads.stand_in, "standing in for other holders"
         )
         self._tasks.every(lambda: uploads.RECORD_AGAIN_S, self._uploads.record_again, "recording uploads")
-        self._tasks.every(self._retention_check_s, self._retention.schedule_all, "applying local retention")
+        self._tasks.every(self._retention.check_s, self._retention.schedule_all, "applying local retention")
         for kind in KINDS:
             self._tasks.every(self.sweeper.interval_s, partial(self.sweeper.sweep, [kind]), "sweeping the object store")
         self._periodic_snapshots.every(self.snapshots.check_s, self.snapshots.store_if_due, "storing a snapshot")
@@ -154,16 +136,6 @@ class ObjectStore:
         self._tasks.every(self._repairs.scrub_pause_s, self._repairs.scrub, "scrubbing the object store")
         self._tasks.every(self.backlog.check_s, self.backlog.check, "checking the backlog")
         self._scans.schedule()
-
-    def _is_down(self) -> bool:
-        """Whether this node has failed to use the store for a while, and no other node has uploaded in its place."""
-        failing_s = max(self.health.failing_for_s(OPERATION), self.health.failing_for_s(uploads.OPERATION))
-        quiet_s = self._parts.clock.monotonic() - self._last_upload_s
-        return failing_s >= DOWN_AFTER_S and quiet_s >= min(failing_s - DOWN_AFTER_S, STAND_IN_S)
-
-    def _found(self, found: LocalSegment) -> None:
-        self._uploads.found(found)
-        self.backlog.found(found)
 
     async def store_all(self) -> None:
         """Before a clean shutdown, upload this node's records, and then a snapshot of the metadata."""
@@ -191,7 +163,9 @@ class ObjectStore:
 
     async def stop(self) -> None:
         """Abandon all work."""
-        self._parts.image.unsubscribe(self._follow)
+        for subscriber in self._subscribers:
+            self._parts.image.unsubscribe(subscriber)
+
         await self._tasks.end()
         await self._periodic_snapshots.end()
 
@@ -200,69 +174,10 @@ class ObjectStore:
             await part.stop()
         await self.bucket.close()
 
-    def _retention_check_s(self) -> float:
-        wanted_s = self._parts.settings.log_retention_check_interval_ms / 1000
-        return min(max(wanted_s, SHORTEST_CHECK_S), RETENTION_CHECK_S)
-
-    def _follow(self, change: MetadataChange) -> None:
-        command = change.command
-        self._follow_rewrites(change)
-        self._uploads.follow(change)
-        self.backlog.follow(change)
-
-        match command:
-            case SetHolders() if command.stored_key:
-                self._last_upload_s = self._parts.clock.monotonic()
-                self.claim.record_created(command.stored_key)
-            case RecordTails():
-                for recorded in command.tails:
-                    self.claim.record_created(recorded.tail.stored_key)
-                if change.result:  # the newest snapshot names a tail that is lost
-                    self.snapshots.store_soon()
-            case _ if change.affects_everything or isinstance(command, RegisterNode | EndSession):
-                self._scans.schedule()
-            case SetConfigs() if any(STORE_CONFIGS in config.name for config in command.configs):
-                self._scans.schedule(command.name if command.resource_type == ResourceType.TOPIC else None)
-            case ClaimStore() if command.folder:
-                self._scans.schedule()
-                self.snapshots.store_soon()
-            case SetCredentials() | DeleteCredential() | ChangeAcls():
-                self.snapshots.store_soon()
-
-        if isinstance(command, RolloverSegment) or (isinstance(command, SetHolders) and command.stored_key):
-            self._retention.schedule_check((command.topic_id, command.partition))
-
-    def _follow_rewrites(self, change: MetadataChange) -> None:
-        match command := change.command:
-            case RolloverSegment():
-                self._rewrites.sealed((command.topic_id, command.partition), change.result_as(RolledOver).sealed)
-            case SetHolders():
-                key = command.topic_id, command.partition
-                self._rewrites.changed(key, change.result_as(HoldersChanged), is_compaction=command.is_compaction)
-            case MoveLogStart():
-                self._rewrites.trimmed((command.topic_id, command.partition))
-            case RegisterNode() | EndSession():
-                self._rewrites.end_deferrals()
-            case ClaimStore() if command.folder:
-                self._rewrites.end_deferrals()
-            case _ if change.affects_everything or isinstance(command, CompactSegment):
-                self._rewrites.forget()
-
     def _reupload_missing(self) -> None:
         self._rewrites.end_deferrals()
         self._tasks.run(self.sweeper.sweep_here(), "looking for missing objects")
         self.snapshots.store_soon()
-
-    async def _keep_checking(self) -> None:
-        while True:
-            try:
-                await self.claim.watch()
-            except StoreError as error:
-                self.health.failed(OPERATION, error)
-                await asyncio.sleep(FAILING_CHECK_S)
-            else:
-                self.health.worked(OPERATION)
-                await asyncio.sleep(CHECK_S)
 
 
 def _refuse_store_in(data_dir: str, url: str) -> None:

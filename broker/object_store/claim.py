@@ -12,6 +12,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.commands import RecordTails, SetHolders
 from walrusmq.broker.metadata.store_claim import SEGMENTS, ClaimStore, MissFolder, is_in_folder
 from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Refused, StoreError
 from walrusmq.broker.object_store.scans import sealed_segments, segment_at
@@ -22,6 +23,7 @@ from walrusmq.runtime.shell_commands import backticked, quote
 from walrusmq.runtime.tasks import SharedWork, all_of
 
 if TYPE_CHECKING:
+    from walrusmq.broker.metadata.changes import MetadataChange
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.health import Health
 
@@ -64,6 +66,15 @@ class Claim:
 
     async def stop(self) -> None:
         await self._work.end()
+
+    def follow(self, change: MetadataChange) -> None:
+        """Remember the objects that any node of this cluster has stored."""
+        match command := change.command:
+            case SetHolders() if command.stored_key:
+                self.record_created(command.stored_key)
+            case RecordTails():
+                for recorded in command.tails:
+                    self.record_created(recorded.tail.stored_key)
 
     async def folder(self) -> str:
         """The cluster's folder, which is made if there is none. Raises StoreError unless this node may write there."""

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.commands import RolloverSegment, SetHolders
 from walrusmq.broker.metadata.reserve_shares import Share
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.object_store.bucket import StoreError
@@ -24,6 +25,7 @@ from walrusmq.segments.log.producer_files import save_producers
 from walrusmq.segments.segment import PartitionKey, SealedSegment
 
 if TYPE_CHECKING:
+    from walrusmq.broker.metadata.changes import MetadataChange
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.downloads import Downloads
@@ -36,6 +38,9 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.store")
 
 MAX_CONCURRENT_DROPS = 4
+LONGEST_CHECK_S = 30.0
+SHORTEST_CHECK_S = 0.05
+"""Between these limits, local retention is checked every ``log.retention.check.interval.ms``."""
 OPERATION = "replace local copies"  # in reports, this follows "the object store can't"
 
 Due = tuple[SegmentName, str]
@@ -87,7 +92,18 @@ class LocalRetention:
         await self._drops.stop()
         await self._saves.stop()
 
-    def schedule_check(self, key: PartitionKey) -> None:
+    def follow(self, change: MetadataChange) -> None:
+        """Check a partition when one of its segments has been sealed or stored."""
+        command = change.command
+        if isinstance(command, RolloverSegment) or (isinstance(command, SetHolders) and command.stored_key):
+            self._schedule_check((command.topic_id, command.partition))
+
+    def check_s(self) -> float:
+        """How often to call `schedule_all`."""
+        wanted_s = self._parts.settings.log_retention_check_interval_ms / 1000
+        return min(max(wanted_s, SHORTEST_CHECK_S), LONGEST_CHECK_S)
+
+    def _schedule_check(self, key: PartitionKey) -> None:
         """Check a partition soon, if this node leads it."""
         partition = self._led.by_id.get(key[0], {}).get(key[1])
         if partition is not None and partition.chain.sealed and partition.config.has_local_retention:
@@ -95,7 +111,7 @@ class LocalRetention:
 
     async def schedule_all(self) -> None:
         async for partition in self._parts.slicer.each(self._led):
-            self.schedule_check((partition.topic_id, partition.index))
+            self._schedule_check((partition.topic_id, partition.index))
 
     async def _check(self, key: PartitionKey) -> None:
         partition = self._led.by_id.get(key[0], {}).get(key[1])

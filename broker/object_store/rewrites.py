@@ -23,13 +23,23 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.compaction.store_limit import NO_LIMIT, STORE_IS_BEHIND, StoreLimit
+from walrusmq.broker.metadata.commands import (
+    CompactSegment,
+    EndSession,
+    MoveLogStart,
+    RegisterNode,
+    RolloverSegment,
+    SetHolders,
+)
+from walrusmq.broker.metadata.image_parts import HoldersChanged, RolledOver
+from walrusmq.broker.metadata.store_claim import ClaimStore
 from walrusmq.broker.repair.transfers import SegmentName
 from walrusmq.protocol.features import Feature
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
+    from walrusmq.broker.metadata.changes import MetadataChange
     from walrusmq.broker.metadata.image import PartitionImage, TopicImage
-    from walrusmq.broker.metadata.image_parts import HoldersChanged
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.segments.log_config import LogConfig
     from walrusmq.segments.sealed.local_segments import LocalSegment
@@ -108,13 +118,28 @@ class Rewrites:
         self._is_store_down = is_store_down
         self._progress: dict[PartitionKey, _Progress] = {}
 
-    def sealed(self, key: PartitionKey, segment: SealedSegment) -> None:
-        """Call this for each rollover."""
+    def follow(self, change: MetadataChange) -> None:
+        """Keep track of the segments that an applied command has sealed, stored, rewritten or dropped."""
+        match command := change.command:
+            case RolloverSegment():
+                self._add_sealed((command.topic_id, command.partition), change.result_as(RolledOver).sealed)
+            case SetHolders():
+                key = command.topic_id, command.partition
+                self._replace_segment(key, change.result_as(HoldersChanged), is_compaction=command.is_compaction)
+            case MoveLogStart():
+                self._drop_expired((command.topic_id, command.partition))
+            case RegisterNode() | EndSession():
+                self.end_deferrals()
+            case ClaimStore() if command.folder:
+                self.end_deferrals()
+            case _ if change.affects_everything or isinstance(command, CompactSegment):
+                self.forget()
+
+    def _add_sealed(self, key: PartitionKey, segment: SealedSegment) -> None:
         if progress := self._progress_of(key, changed_id=segment.id):
             progress.update(segment.id, segment)
 
-    def changed(self, key: PartitionKey, change: HoldersChanged, *, is_compaction: bool) -> None:
-        """Call this for each SetHolders."""
+    def _replace_segment(self, key: PartitionKey, change: HoldersChanged, *, is_compaction: bool) -> None:
         progress = self._progress_of(key, changed_id=change.old.id)
         if progress is None:
             return
@@ -135,8 +160,7 @@ class Rewrites:
 
         self._settle(key)
 
-    def trimmed(self, key: PartitionKey) -> None:
-        """Call this when retention has dropped segments."""
+    def _drop_expired(self, key: PartitionKey) -> None:
         if progress := self._progress.get(key):
             partition = self._image.partition(*key)
             first_id = partition.sealed[0].id if partition.sealed else partition.open.id
@@ -144,7 +168,7 @@ class Rewrites:
             self._settle(key)
 
     def forget(self) -> None:
-        """Call this when segments may have changed in any other way, or the originals' objects may be gone."""
+        """Start over, because segments may have changed in unknown ways, or the originals' objects may be gone."""
         self._progress = {}
 
     def end_deferrals(self) -> None:

@@ -8,12 +8,14 @@ from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.store_claim import segment_in
+from walrusmq.broker.metadata.commands import EndSession, RegisterNode, ResourceType, SetConfigs
+from walrusmq.broker.metadata.store_claim import ClaimStore, segment_in
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
+    from walrusmq.broker.metadata.changes import MetadataChange
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.runtime.time_slicer import Steps
@@ -22,6 +24,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.store")
 
 SEGMENTS_PER_STEP = 500
+STORE_CONFIGS = "remote."
+"""Every config that decides whether a topic is stored has this in its name."""
 
 
 def pages_of(partition: PartitionImage) -> Iterator[list[SealedSegment]]:
@@ -83,7 +87,7 @@ def segment_at(image: ClusterImage, key: str) -> Steps[LocalSegment | None]:
 class Scans:
     """Looks in the background for sealed segments that have no object in the cluster's folder, and reports each."""
 
-    def __init__(self, parts: NodeParts, on_found: Callable[[LocalSegment], None]) -> None:
+    def __init__(self, parts: NodeParts, *on_found: Callable[[LocalSegment], None]) -> None:
         self._parts = parts
         self._on_found = on_found
         self._queue: WorkQueue[str | None] = WorkQueue(self._scan, 1, logger, "looking for segments to store")
@@ -91,9 +95,23 @@ class Scans:
     async def stop(self) -> None:
         await self._queue.stop()
 
+    def follow(self, change: MetadataChange) -> None:
+        """Scan again if a command may have changed which segments need an upload, or which node must do it."""
+        match command := change.command:
+            case _ if change.affects_everything or isinstance(command, RegisterNode | EndSession):
+                self.schedule()
+            case SetConfigs() if any(STORE_CONFIGS in config.name for config in command.configs):
+                self.schedule(command.name if command.resource_type == ResourceType.TOPIC else None)
+            case ClaimStore() if command.folder:
+                self.schedule()
+
     def schedule(self, topic_name: str | None = None) -> None:
         """Scan one topic, or else all."""
         self._queue.add(topic_name)
+
+    def _report(self, found: LocalSegment) -> None:
+        for callback in self._on_found:
+            callback(found)
 
     async def _scan(self, topic_name: str | None) -> None:
         await self._parts.slicer.run(self._steps(topic_name))
@@ -107,6 +125,6 @@ class Scans:
                 for segment in [
                     sealed for sealed in page if sealed.size_bytes and not sealed.stored_key.startswith(own)
                 ]:
-                    self._on_found(LocalSegment(topic.name, topic.id, index, segment))
+                    self._report(LocalSegment(topic.name, topic.id, index, segment))
                     yield
                 yield

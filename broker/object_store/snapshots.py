@@ -20,12 +20,14 @@ from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import RecordSnapshot
+from walrusmq.broker.metadata.acls import ChangeAcls
+from walrusmq.broker.metadata.commands import RecordSnapshot, RecordTails
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
-from walrusmq.broker.metadata.store_claim import is_in_folder
+from walrusmq.broker.metadata.store_claim import ClaimStore, is_in_folder
 from walrusmq.broker.metadata.tails import of_segment
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, SCHEMAS_TOPIC
+from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
 from walrusmq.broker.object_store.lineage import Description, StalePartition, decode_origins
 from walrusmq.broker.object_store.objects import CorruptObject
@@ -48,6 +50,7 @@ from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:
+    from walrusmq.broker.metadata.changes import MetadataChange
     from walrusmq.broker.metadata.image import PartitionImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.claim import Claim
@@ -139,8 +142,18 @@ class Snapshots:
         """A snapshot is taken early unless the newest snapshot includes this index of the metadata log."""
         self._taking = asyncio.Lock()
 
+    def follow(self, change: MetadataChange) -> None:
+        """Request an early snapshot if a restore from the newest one would be wrong in a way that matters."""
+        match command := change.command:
+            case RecordTails() if change.result:  # the newest snapshot names a tail that is lost
+                self.store_soon()
+            case ClaimStore() if command.folder:  # the new folder has no snapshot
+                self.store_soon()
+            case SetCredentials() | DeleteCredential() | ChangeAcls():
+                self.store_soon()
+
     def store_soon(self) -> None:
-        """Request an early snapshot, because users or ACLs have changed, or the cluster's folder has no snapshot."""
+        """Request a snapshot within `EARLY_MS`."""
         self._wanted_index = self._image.applied_index
         self._due_ms = min(self._due_ms, self._parts.clock.now_ms() + EARLY_MS)
 

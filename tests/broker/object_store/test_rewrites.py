@@ -14,7 +14,7 @@ from support.waiting import until
 from support.wire.producing import put_batch
 from support.wire.reading import read_compacted
 
-from walrusmq.broker.object_store import assembly, rewrites, snapshots
+from walrusmq.broker.object_store import availability, rewrites, snapshots
 from walrusmq.broker.object_store.lineage import Description
 from walrusmq.broker.restore.check import check_store
 from walrusmq.broker.settings.store_settings import RestoreUrl
@@ -160,7 +160,7 @@ async def test_a_restore_finds_a_stale_partition_that_its_snapshot_does_not_list
 
 
 async def test_while_the_store_is_down_later_segments_are_compacted_and_keep_their_tombstones(tmp_path, monkeypatch):
-    monkeypatch.setattr(assembly, "DOWN_AFTER_S", 0.01)
+    monkeypatch.setattr(availability, "DOWN_AFTER_S", 0.01)
     bucket = MemoryBucket()
     async with table_node(tmp_path, bucket=bucket, remote_storage_upload_ms=20) as node:
         await write(node, gone=b"1")

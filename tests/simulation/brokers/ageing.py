@@ -25,7 +25,7 @@ from simulation.events import US_PER_MS, US_PER_S
 from walrusmq.broker.groups import rebalances
 from walrusmq.broker.handlers.records import fetch_sessions
 from walrusmq.broker.metadata import appliers, first_epochs
-from walrusmq.broker.object_store import assembly, snapshots
+from walrusmq.broker.object_store import availability, snapshots
 from walrusmq.broker.server import listener
 from walrusmq.client import Admin, Consumer, Producer, TopicPartition
 from walrusmq.segments.log import expected_files
@@ -40,7 +40,7 @@ KEYS = 1_500
 REMEMBERED = 10
 """In place of the limits on what a node remembers of topics, groups and clients that are gone. They take years."""
 SHORTENED = (
-    (assembly, "CHECK_S", 0.5),
+    (availability, "CHECK_S", 0.5),
     (snapshots, "EARLY_MS", 300),
     (appliers, "MAX_DELETED_TOPICS", REMEMBERED),
     (first_epochs, "MAX_DELETED_NAMES", REMEMBERED),

@@ -30,7 +30,7 @@ from simulation.violations import Violation
 from support.external.buckets import MemoryBucket
 from support.nodes.restores import decoded_snapshot
 
-from walrusmq.broker.object_store import assembly, backlog, repairs, rewrites, snapshots
+from walrusmq.broker.object_store import availability, backlog, repairs, rewrites, snapshots
 from walrusmq.broker.object_store.bucket import StoreError
 
 KEPT = "no record is lost while an intact copy exists"
@@ -50,7 +50,7 @@ STORED_S = 8
 PROMISED_S = 12
 """With tails, a restore has each record that is this old, unless an object was harmed."""
 QUICKER = (
-    (assembly, "CHECK_S", 0.5),
+    (availability, "CHECK_S", 0.5),
     (backlog, "GRACE_MS", GRACE_MS),
     (backlog, "SEALED_BYTES", 2_000),
     (rewrites, "DEFERRED_BYTES", 200),
