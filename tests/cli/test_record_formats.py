@@ -56,6 +56,22 @@ def test_saved_tables_give_the_same_records(data: bytes, size: int) -> None:
     assert parse(data, CSV, size) == ROWS
 
 
+@pytest.mark.parametrize(
+    ("syntax", "data", "cells"),
+    [
+        (CSV, b"id,a,b\n1,x,y\n2,,\n", ["x", ""]),
+        (CSV, b"id,a\nAnn,x\nBob,\n", ["x", ""]),
+        (CSV, b"id,a,b\nAnn,x,y\nBob,,\nEve,z,\nTom,,\n", ["x", "", "z", ""]),
+        (CSV._replace(header_line=1), b"id,a\n1,x\nTotal,\n", ["x", ""]),
+        (CSV, b'id\ta\n1\t"two\nlines"\n', ["two\nlines"]),
+        (CSV._replace(has_quotes=False), b'id\ta\n1\t"big\n2\t5"\n', ['"big', '5"']),
+        (CSV._replace(has_quotes=True), b'id\ta\n1\t"big\n2\t5"\n', ["big\n2\t5"]),
+    ],
+)
+def test_sparse_rows_and_quotes_are_kept(syntax: Syntax, data: bytes, cells: list[str]) -> None:
+    assert [json.loads(sent.value)["a"] for sent in parse(data, syntax)] == cells
+
+
 def test_decimal_commas_are_no_delimiter() -> None:
     assert parse(b"id;price\n1;2,5\n2;3,5\n", CSV)[0].value == b'{"id": "1", "price": "2,5"}'
 
@@ -68,6 +84,21 @@ def test_decimal_commas_are_no_delimiter() -> None:
         (CSV._replace(key_field=None), b"tags\na|b\nc|d\ne|f\n", "line 1 could be a title, or the header"),
         (CSV, b"1,tea\n2,milk\n", "looks like data"),
         (CSV, b"id,a\n1,2\nTotal,2\n\n", "line 3 looks like a row of totals"),
+        (CSV, b"id,a,b\n1,2,3\nTotal: 1 row,,\n", "line 3 looks like a row of totals or a footer"),
+        (CSV, b"id,a,b\n1,2,3\nAverage,,3\n\nSource: shop,,\n", "line 3 looks like a row of totals"),
+        (CSV, b"id,a,b\nx y,2,3\nSaved by Ann,,\n", "line 3 looks like .* a footer: .*--header-line 1"),
+        (CSV, b",name\nx,Ann\ny,Bob\n", "no name for column 1: .*pandas"),
+        (CSV, b"full name\nLee, Ann\nRay, Bob\n", "line 1 could be a title, or the header"),
+        (CSV, b"full name\nAnn\nLee,Ann\nRay,Bob\n", "line 1 could be a title, or the header"),
+        (CSV, b"1,1\n2,milk\n", "add a first line that names the columns"),
+        (CSV, b"Our orders,,\nSaved,2024-01-31,\nid,a,b\n1,2,3\n", "line 2 looks like a title: add --header-line 3"),
+        (CSV, b"Orders, May\nby Ann\nid,a,b\n1,2,3\n", "if line 1 is a title, add --header-line 3"),
+        (CSV, b"Report,Orders\nid,a\n1,x\n2,y\n", "--header-line 2 if it is the header"),
+        (CSV, b"id,a\n,kg\n1,2\n2,3\n", "line 2 has text above a column of numbers, as units"),
+        (CSV, b'id\ta\n1\t"big\n2\t5"\n', "line 2 has a quote that joins .*--no-quotes"),
+        (JSON, b'{"a": 1}\n{"a":\n{"a": 3}\n{"a": 4}\n', "line 2 begins a value that is cut off"),
+        (JSON, b'{"a": 1}\n{"a": 2\n\n', "line 2 begins a value that is cut off"),
+        (JSON, b'{"a": "b\n{"a": 2}\n', "line 1 is cut off"),
         (CSV, b"id,a,a\n1,2,3\n", "'a' twice"),
         (CSV, b"id,a\n1,2\nid,a\n", "repeats the header"),
         (CSV, b'id,a\n1,"2\n3,4\n', "line 2 has a quote that is never closed"),
@@ -88,6 +119,7 @@ def test_decimal_commas_are_no_delimiter() -> None:
         (JSON, b"[1]\n[2]", "--format jsonl"),
         (JSON, b"2024-01-31", "isn't valid JSON"),
         (JSON, b'{"a": NaN}', "NaN"),
+        (JSON, b"// orders\n[1]", "no comments"),
         (JSON, b'"caf\xe9"', "isn't UTF-8"),
         (JSON, b'{"topic": "t", "partition": 0, "offset": 0, "value": "v"}', "add --json"),
         (JSON._replace(key_field="id"), b'[{"id": 1}, {}]', r"line 1 \(item 2\) has no field 'id'"),
@@ -257,3 +289,25 @@ def test_a_schema_gives_cells_their_types(run, name: str) -> None:
     first, second = map(json.loads, run("consume orders").out.splitlines())
     assert first == {"id": "007", "n": 3, "paid": True, "tip": 1.5}
     assert second.get("tip") is None
+
+
+@pytest.mark.parametrize(
+    ("name", "schema"),
+    [
+        ("n.json", '{"type": "object", "properties": {"n": {"type": "number"}}}'),
+        (
+            "n.avsc",
+            '{"type": "record", "name": "N", "fields": [{"name": "n", "type": '
+            '{"type": "bytes", "logicalType": "decimal", "precision": 30, "scale": 12}}]}',
+        ),
+    ],
+)
+def test_a_long_decimal_keeps_its_digits(run, name: str, schema: str) -> None:
+    number = "1234567890.123456789012"
+    Path(name).write_text(schema)
+    run(f"schemas register {name} --subject n")
+    Path("rows.csv").write_text(f"n\n{number}\n")
+
+    run("produce sums -i rows.csv --schema n")
+    run(f'produce sums {{"n":{number}}} --schema n')
+    assert run("consume sums").out.count(number) == 2

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 import re
+import sys
 from decimal import Decimal
 from typing import Any
 
@@ -66,6 +67,40 @@ def read(text: str, parse_float: Any = None, make_object: Any = None) -> Any:
         raise ValueError(f"it nests more than {MAX_DEPTH} levels deep") from None
     _check_values(document)
     return document
+
+
+def read_exactly(text: str) -> Any:
+    """Like `read`, but a number that a float would round is an int or a `Fraction`."""
+    return read(text, parse_float=_exact_number)
+
+
+def _exact_number(spelling: str) -> float:
+    if len(spelling) <= sys.float_info.dig and "e" not in spelling.lower():
+        return float(spelling)
+
+    number = _fraction(spelling)
+    exact = Decimal(spelling)
+    if not math.isfinite(number) or exact == Decimal(repr(number)):
+        return float(number)
+    return int(exact) if exact == exact.to_integral_value() else number
+
+
+def write_exactly(value: Any, comma: str = ", ", colon: str = ": ") -> str:
+    """Like ``json.dumps``, but a `Fraction` keeps its digits."""
+    if not _has_fraction(value):
+        return json.dumps(value, separators=(comma, colon), ensure_ascii=False)
+    if isinstance(value, dict):
+        pairs = (write_exactly(key) + colon + write_exactly(item, comma, colon) for key, item in value.items())
+        return "{" + comma.join(pairs) + "}"
+    if isinstance(value, list):
+        return "[" + comma.join(write_exactly(item, comma, colon) for item in value) + "]"
+    return str(value.spelling)
+
+
+def _has_fraction(value: Any) -> bool:
+    if isinstance(value, dict | list):
+        return any(map(_has_fraction, value.values() if isinstance(value, dict) else value))
+    return isinstance(value, Fraction)
 
 
 def _check_values(document: Any) -> None:

@@ -80,7 +80,11 @@ def json_line(record: Record) -> bytes:
 
 def json_text(value: object) -> bytes:
     """JSON on one line, which is safe for a terminal."""
-    line = json.dumps(value, ensure_ascii=False)
+    return escape_json(json.dumps(value, ensure_ascii=False))
+
+
+def escape_json(line: str) -> bytes:
+    """Make a line of JSON safe for a terminal."""
     if not line.isascii() or "\x7f" in line:
         line = _LEFT_BY_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
     return line.encode(errors="backslashreplace")

@@ -81,6 +81,7 @@ def _delimiter(_: click.Context, __: click.Parameter, text: str | None) -> str |
 @click.option("--key-field", "--key-column", metavar="NAME", help="The JSON field or CSV column with the key.")
 @click.option("--delimiter", callback=_delimiter, metavar="CHARACTER", help="For CSV. Default: found in the file.")
 @click.option("--header-line", type=click.IntRange(1), metavar="N", help="For CSV. Default: the first after any title.")
+@click.option("--quotes/--no-quotes", "has_quotes", default=None, help="For CSV: whether quotes enclose cells.")
 @click.option("--file", type=ExpandedFile("rb"), help="Send this file as one record.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
 @click.option("--json", "as_json", is_flag=True, help="Read a dump of a topic, unless --format is given. Print JSON.")
@@ -113,6 +114,7 @@ async def produce(
     key_field: str | None,
     delimiter: str | None,
     header_line: int | None,
+    has_quotes: bool | None,
     file: BinaryIO | None,
     tombstone: bool,
     as_json: bool,
@@ -153,6 +155,7 @@ async def produce(
         key_field=key_field,
         delimiter=delimiter,
         header_line=header_line,
+        has_quotes=has_quotes,
     )
 
     _check_format(syntax, has_input=has_input, has_key=key is not None)
@@ -208,8 +211,8 @@ def _check_format(syntax: Syntax, *, has_input: bool, has_key: bool) -> None:
         raise click.UsageError("--format is for --input or standard input")
     if syntax.key_field is not None and (has_key or syntax.as_json or syntax.format == "lines"):
         raise click.UsageError("--key-field needs --format json, jsonl or csv, and can't be combined with --key")
-    if (syntax.delimiter or syntax.header_line) and syntax.format != "csv":
-        raise click.UsageError("--delimiter and --header-line need --format csv")
+    if (syntax.delimiter or syntax.header_line or syntax.has_quotes is not None) and syntax.format != "csv":
+        raise click.UsageError("--delimiter, --header-line and --quotes need --format csv")
 
 
 def _from_argument(text: str, separator: str) -> InputRecord:

@@ -1,4 +1,4 @@
-"""Turns the lines of a CSV file into rows by column name. It finds the delimiter and the header. No I/O."""
+"""Turns the lines of a CSV file into rows by column name. It refuses a file that could be misread. No I/O."""
 
 from __future__ import annotations
 
@@ -7,26 +7,25 @@ import json
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 
+from walrusmq.cli.produce.csv_layout import DELIMITERS, Footers, Kind, Quoting, Sample, classify, find_delimiter
 from walrusmq.runtime.saved_text import UnreadableText
-from walrusmq.schemas.json_text import read, shown
+from walrusmq.schemas.json_text import read_exactly, shown
 from walrusmq.schemas.schema import FieldForm
 
-DELIMITERS = ",;\t|"
 SAMPLE_LINES = 30
 """How many lines with text are held back to find the delimiter and the header."""
 MAX_ROW_CHARACTERS = 8 << 20
 """A quote that is never closed makes one row of all the rest."""
+MAX_FOOTER_ROWS = 10
+"""More rows that look like a footer are taken for data."""
 EXPORTS = {
     "Redpanda Console": {"partitionID", "offset", "keySize"},
     "Kafka UI": {"Value", "Offset", "Partition", "Key"},
 }
 """The columns that show a topic's export. Such CSV files don't have the records' bytes."""
 
-_NUMBER_OR_DATE = re.compile(r"[-+]?[0-9][0-9.,:/ TZ+-]*")
 _DECLARED_DELIMITER = re.compile(r'"?sep=(.)"?')
-_TOTAL = re.compile(r"(?:grand )?totals?:?|sum:?", re.IGNORECASE)
 _INTEGER = re.compile(r"[-+]?[0-9]{1,40}")
 
 Row = dict[str, str]
@@ -35,12 +34,16 @@ Row = dict[str, str]
 class CsvReader:
     """Reads rows. ``header_line`` and ``delimiter`` are found unless they are given. ``note`` hears of a title."""
 
-    def __init__(self, delimiter: str | None, header_line: int | None, note: Callable[[str], None]) -> None:
+    def __init__(
+        self, delimiter: str | None, header_line: int | None, note: Callable[[str], None], *, has_quotes: bool | None
+    ) -> None:
         self.line = 0
         """Where the latest row begins."""
         self._delimiter = delimiter
         self._header_line = header_line
         self._note = note
+        self._has_quotes = has_quotes
+        self._quoting: Quoting = csv.QUOTE_NONE if has_quotes is False else csv.QUOTE_MINIMAL
 
         self._sample: list[tuple[int, str]] | None = []
         self._sampled_lines = 0
@@ -48,14 +51,19 @@ class CsvReader:
         self._begun: list[str] = []
         self._begun_characters = 0
 
-        self._is_table = False
-        """Whether the rows have several columns, so that a line with one cell is a title."""
+        self._start = Sample([], 1, ",", self._quoting)
+        self._follows_gap = False
         self._title_line = 0
-        self._may_title_be_name = False
-        self._has_spaces = False
+        self._title: list[str] = []
+        """The cells of the title's last line."""
+
         self._names: list[str] = []
-        self._last_row: list[str] = []
-        self._last_row_line = 0
+        self._names_line = 0
+        self._has_spaces = False
+        self._has_rows = False
+        self._footers = Footers()
+        self._footer: list[tuple[int, list[str]]] = []
+        """The rows that are held back, with their lines."""
         csv.field_size_limit(MAX_ROW_CHARACTERS)
 
     def parse(self, number: int, content: bytes) -> Iterator[Row]:
@@ -83,47 +91,74 @@ class CsvReader:
         yield from self._read_sample()
 
         if self._begun:
-            raise UnreadableText(f"line {self.line} has a quote that is never closed")
-        if self._title_line and not self._last_row:
+            raise UnreadableText(f"line {self.line} has a quote that is never closed{self._advise_on_quotes()}")
+        if self._title_line and not self._has_rows:
             raise UnreadableText(f"line {self._title_line} looks like a title, and no rows follow: add --header-line")
         if self._header_line and not self._names:
             raise UnreadableText(f"there is no header in line {self._header_line}")
 
-        label = next(filter(None, map(str.strip, self._last_row)), "")
-        if self._header_line is None and _TOTAL.fullmatch(label):
-            advice = "remove it, or add --header-line to send every row below the header"
-            raise UnreadableText(f"line {self._last_row_line} looks like a row of totals: {advice}")
+        if self._footer:
+            advice = f"remove it, or add --header-line {self._names_line} to send every row below the header"
+            raise UnreadableText(f"line {self._footer[0][0]} looks like a row of totals or a footer: {advice}")
 
     def _read_sample(self) -> Iterator[Row]:
-        sample = self._sample or []
+        if self._sample is None:
+            return
+
+        sample = self._sample
         self._sample = None
-        self._delimiter = self._delimiter or _find_delimiter([line for _, line in sample])
-        self._is_table = _shape([line for _, line in sample], self._delimiter or ",")[1] > 1
+        lines = [line for _, line in sample]
+        self._delimiter = self._delimiter or find_delimiter(lines, self._quoting)
+        self._start = Sample(lines, sample[0][0] if sample else 1, self._delimiter, self._quoting)
 
         for number, line in sample:
             yield from self._rows(number, line)
 
     def _rows(self, number: int, line: str) -> Iterator[Row]:
         cells = self._cells(number, line)
-        if cells is None or not any(map(str.strip, cells)):
+        if cells is None:
             return
 
-        if not self._names:
+        has_text = any(map(str.strip, cells))
+        if has_text and not self._names:
             self._take_header(cells)
-            return
+        elif has_text:
+            self._check_row(cells)
+            self._has_rows = True
+            yield from self._hold_footer(cells[: len(self._names)])
+        self._follows_gap = not has_text
 
+    def _check_row(self, cells: list[str]) -> None:
         width = len(self._names)
+        may_be_header = not self._has_rows and self._header_line is None
         if len(cells) < width or any(map(str.strip, cells[width:])):
-            advice = (
-                "check its quotes and delimiters" if self._last_row else "if a title is above it, add --header-line"
-            )
+            advice = f"check its quotes and delimiters{self._advise_on_quotes()}"
+            if may_be_header:
+                below = self._start.find_names_below(self._names_line) or "N"
+                advice = f"if line {self._names_line} is a title, add --header-line {below}"
             raise UnreadableText(f"line {self.line} has {len(cells)} cells, but the header has {width}: {advice}")
+
         if cells[0].strip("\ufeff ") == self._names[0] and [cell.strip() for cell in cells[1:width]] == self._names[1:]:
             raise UnreadableText(f"line {self.line} repeats the header: remove it")
+        if may_be_header and self._start.count_numbered(self.line) > 1:
+            raise UnreadableText(
+                f"line {self.line} has text above a column of numbers, as units or a header have: remove it, "
+                f"or add --header-line {self.line} if it is the header, "
+                f"or --header-line {self._names_line} if it is data"
+            )
 
-        self._last_row = cells
-        self._last_row_line = self.line
-        yield dict(zip(self._names, cells, strict=False))
+    def _hold_footer(self, cells: list[str]) -> Iterator[Row]:
+        """Yield this row and those held back, unless they could all be the file's footer."""
+        self._footer.append((self.line, cells))
+        is_guessing = self._header_line is None and len(self._footer) <= MAX_FOOTER_ROWS
+        if is_guessing and self._footers.could_be_one(cells, follows_gap=self._follows_gap):
+            return
+
+        for line, held in self._footer:
+            self.line = line
+            self._footers.learn(held)
+            yield dict(zip(self._names, held, strict=True))
+        self._footer.clear()
 
     def _cells(self, number: int, line: str) -> list[str] | None:
         """None while a quoted cell goes on."""
@@ -140,86 +175,106 @@ class CsvReader:
         if cells is None:
             self._begun.append(line)
         elif self._begun:
+            self._check_joined_lines(line)
             cells = self._split("\n".join([*self._begun, line]))
             self._begun.clear()
         return cells
 
     def _split(self, text: str) -> list[str] | None:
         try:
-            rows = csv.reader([text], delimiter=self._delimiter or ",", skipinitialspace=self._has_spaces, strict=True)
+            rows = csv.reader(
+                [text],
+                delimiter=self._delimiter or ",",
+                quoting=self._quoting,
+                skipinitialspace=self._has_spaces,
+                strict=True,
+            )
             return next(rows, [])
         except csv.Error as error:
             if str(error) == "unexpected end of data":
                 return None
             cause = "a CR within it" if "new-line" in str(error) else "text after a closing quote"
-            raise UnreadableText(f"line {self.line} isn't valid CSV: it has {cause}") from None
+            advice = self._advise_on_quotes()
+            raise UnreadableText(f"line {self.line} isn't valid CSV: it has {cause}{advice}") from None
+
+    def _check_joined_lines(self, last: str) -> None:
+        """Many programs write TSV without quotes. A cell that happens to begin with one would swallow rows."""
+        tabs = len(self._names) - 1
+        if self._advise_on_quotes() and self._begun[0].count("\t") == last.count("\t") == tabs:
+            raise UnreadableText(
+                f"line {self.line} has a quote that joins it with the next rows: "
+                "add --no-quotes if quotes are just text, or --quotes if a cell has several lines"
+            )
+
+    def _advise_on_quotes(self) -> str:
+        may_lack_quotes = self._delimiter == "\t" and self._has_quotes is None
+        return ". If quotes are just text, add --no-quotes" if may_lack_quotes else ""
 
     def _take_header(self, cells: list[str]) -> None:
         names = [cell.strip() for cell in cells]
         while not names[-1]:
             names.pop()
 
-        if self._header_line is None and self._is_table and sum(map(bool, names)) == 1:
+        if self._header_line is None and self._start.shape[1] > 1 and len(names) == 1:
             self._title_line = self._title_line or self.line
-            self._may_title_be_name = len(cells) == 1 and " " not in names[0]
+            self._title = cells
             return
 
-        if self._may_title_be_name and self.line == self._title_line + 1:
+        self._has_spaces = len(names) > 1 and all(cell.startswith(" ") for cell in cells[1 : len(names)])
+        if self._has_spaces and self._has_quotes is not False:
+            names = [name.removeprefix('"').removesuffix('"') for name in names]
+        if self._may_title_be_header():
             raise UnreadableText(
                 f"line {self._title_line} could be a title, or the header of one column whose cells contain "
-                f"{self._delimiter!r}: add --header-line {self.line}, or a --delimiter that the cells don't contain"
+                f"{self._delimiter!r}: add --header-line {self._start.find_names_below(self.line) or self.line}, "
+                "or a --delimiter that the cells don't contain"
             )
-
-        self._has_spaces = len(names) > 1 and all(cell.startswith(" ") for cell in cells[1 : len(names)])
-        if self._has_spaces:
-            names = [name.removeprefix('"').removesuffix('"') for name in names]
+        if self._header_line is None:
+            self._check_is_header(names)
         self._check_names(names)
 
         self._names = names
+        self._names_line = self.line
         if self._title_line:
             self._note(f"Line {self.line} is the header. The text above it isn't sent.")
 
-    def _check_names(self, names: list[str]) -> None:
+    def _may_title_be_header(self) -> bool:
+        """Whether the line above could name the only column, so that this one would be a row."""
+        is_padded = len(self._title) > 1
+        if not self._title or self._delimiter == "\t" or (is_padded and self._start.shape[1] > 2):
+            return False
+
+        if self._start.count_numbered(self.line) and not self._has_spaces:
+            is_one_word = classify(self._title[0]) is Kind.WORD and self.line == self._title_line + 1
+            return is_one_word and not is_padded
+        return not self._follows_gap or self._has_spaces
+
+    def _check_is_header(self, names: list[str]) -> None:
         place = f"line {self.line}"
-        if "" in names:
-            advice = "name it, or add --header-line if this is a title"
-            raise UnreadableText(f"{place} has no name for column {names.index('') + 1}: {advice}")
-
-        name, times = Counter(names).most_common(1)[0]
-        if times > 1:
-            raise UnreadableText(f"{place} has the column {shown(name)} twice: the header needs different names")
-
-        if self._header_line is not None:
-            return
-
         anyway = f"If it is the header, add --header-line {self.line}"
-        if number := next(filter(_NUMBER_OR_DATE.fullmatch, names), None):
-            raise UnreadableText(f"{place} looks like data or a title, since it has {shown(number)}. {anyway}")
         if names[0].startswith(("{", "[")):
             raise UnreadableText(f"{place} looks like JSON: add --format json. {anyway}")
         for tool, columns in EXPORTS.items():
             if columns.issubset(names):
                 raise UnreadableText(f"this is a CSV export of {tool}: export JSON, and add --json. {anyway}")
 
+        number = next((name for name in names if classify(name) is Kind.NUMBER), None)
+        below = self._start.find_names_below(self.line)
+        if below and (number or "" in names):
+            raise UnreadableText(f"{place} looks like a title: add --header-line {below} if that line is the header")
+        if number:
+            advice = "add a first line that names the columns, or send each line as it is with --format lines"
+            raise UnreadableText(f"{place} looks like data, since it has {shown(number)}: {advice}. {anyway}")
 
-def _shape(lines: list[str], delimiter: str) -> tuple[int, int]:
-    """How many rows have the most usual number of cells above one, and that number. Without such rows, (0, 1)."""
-    widths: Counter[int] = Counter()
-    with suppress(csv.Error):  # the reader reports it, with its line
-        for cells in csv.reader(lines, delimiter=delimiter):
-            widths[len(cells)] += any(map(str.strip, cells))
+    def _check_names(self, names: list[str]) -> None:
+        place = f"line {self.line}"
+        if "" in names:
+            advice = "name or remove that column (in pandas, with index=False), or add --header-line if this is a title"
+            raise UnreadableText(f"{place} has no name for column {names.index('') + 1}: {advice}")
 
-    rows, width = max(((rows, width) for width, rows in widths.items() if width > 1), default=(0, 1))
-    return (rows, width) if rows > 1 or rows >= max(widths[1], 1) else (0, 1)
-
-
-def _find_delimiter(lines: list[str]) -> str:
-    """The delimiter that gives the most rows of one width. Raises UnreadableText if two are equally good."""
-    shapes = {delimiter: _shape(lines, delimiter) for delimiter in DELIMITERS}
-    best, *others = (delimiter for delimiter in DELIMITERS if shapes[delimiter] == max(shapes.values()))
-    if others and shapes[best][0]:
-        raise UnreadableText(f"the delimiter could be {best!r} or {others[0]!r}: add --delimiter")
-    return best
+        name, times = Counter(names).most_common(1)[0]
+        if times > 1:
+            raise UnreadableText(f"{place} has the column {shown(name)} twice: the header needs different names")
 
 
 def with_types(row: Row, forms: Mapping[str, FieldForm]) -> dict[str, object]:
@@ -244,6 +299,6 @@ def _value_of(cell: str) -> object:
         return json.loads(cell.lower())
 
     try:
-        return read(cell)
+        return read_exactly(cell)
     except ValueError:
         return cell

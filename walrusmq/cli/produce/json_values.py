@@ -55,6 +55,16 @@ def on_one_line(text: str) -> str:
     return _STRING_OR_BLANKS.sub(r"\1", text) if "\n" in text or "\r" in text else text
 
 
+def _name_cause(error: json.JSONDecodeError) -> str:
+    if error.doc.startswith(("//", "/*", "#"), error.pos):
+        return "JSON has no comments"
+    if error.doc.startswith("```", error.pos):
+        return "remove the code fence"
+    if error.doc.startswith(("]", "}"), error.pos) and error.doc[: error.pos].rstrip().endswith(","):
+        return "a comma after the last item"
+    return error.msg.removesuffix(" at").lower()
+
+
 class JsonSplitter:
     """Takes UTF-8 in chunks. With ``opens_array``, a stream that is one array gives its items."""
 
@@ -122,6 +132,18 @@ class JsonSplitter:
                     return at
             at += 1
 
+    def _describe(self, error: json.JSONDecodeError, at: int) -> str:
+        """If a line is cut off, the parser notices only in a later one. So name where the value begins too."""
+        cause = _name_cause(error)
+        line = self.line + error.doc.count("\n", at, error.pos)
+        if error.pos == len(error.doc):
+            return f"line {self.line} begins a value that is cut off"
+        if line > self.line:
+            return f"line {self.line} begins a value that is cut off or isn't valid JSON ({cause} in line {line})"
+        if error.doc[error.pos] in "\r\n":
+            return f"line {line} is cut off within a string"
+        return f"line {line} isn't valid JSON ({cause})"
+
     def _end_of_value(self, text: str, at: int, *, is_last: bool) -> int | None:
         """None if the value may go on in the next chunk."""
         if at == 0 and has_too_many_parts(text[: self._wanted]):
@@ -133,8 +155,7 @@ class JsonSplitter:
             is_cut = error.msg.startswith("Unterminated") or len(text) - error.pos <= CUT_TOKEN_CHARACTERS
             if is_cut and not is_last:
                 return None
-            line = self.line + text.count("\n", at, error.pos)
-            raise UnreadableText(f"line {line} isn't valid JSON ({error.msg.removesuffix(' at').lower()})") from None
+            raise UnreadableText(self._describe(error, at)) from None
         except ValueError as error:
             raise UnreadableText(f"line {self.line} isn't valid JSON ({error})") from None
         except RecursionError:

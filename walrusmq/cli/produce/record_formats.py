@@ -47,6 +47,8 @@ class Syntax(NamedTuple):
     key_field: str | None = None
     delimiter: str | None = None
     header_line: int | None = None
+    has_quotes: bool | None = None
+    """Whether quotes enclose the cells of a CSV file. None if the user hasn't said."""
     field_forms: Mapping[str, FieldForm] | None = None
     """The schema's fields, which give a CSV file's cells their types."""
 
@@ -77,7 +79,7 @@ class RecordReader:
         elif self._dump is None and syntax.format == "csv":
             from walrusmq.cli.produce import csv_rows
 
-            self._table = csv_rows.CsvReader(syntax.delimiter, syntax.header_line, note)
+            self._table = csv_rows.CsvReader(syntax.delimiter, syntax.header_line, note, has_quotes=syntax.has_quotes)
 
     @property
     def unit(self) -> str:
@@ -188,13 +190,14 @@ class RecordReader:
 
     def _from_row(self, row: Row) -> InputRecord:
         from walrusmq.cli.produce.csv_rows import with_types
+        from walrusmq.schemas.json_text import write_exactly
 
         key = None if self._syntax.key_field is None else self._key_in(row, "column").encode()
         if key is not None and not key.strip():
             raise BadRecord(f"has no key: its {self._syntax.key_field!r} is empty")
 
         forms = self._syntax.field_forms
-        value = json.dumps(row if forms is None else with_types(row, forms), ensure_ascii=False)
+        value = json.dumps(row, ensure_ascii=False) if forms is None else write_exactly(with_types(row, forms))
         return InputRecord(key, self._encoded(value.encode()))
 
     def _key_in(self, fields: Mapping[str, str], kind: str) -> str:

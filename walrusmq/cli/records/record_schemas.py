@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.connecting.registries import needed_registry, own_registry, schema_errors
-from walrusmq.cli.consume.record_lines import Line, json_line, json_text
+from walrusmq.cli.consume.record_lines import Line, escape_json, json_line
 from walrusmq.cli.parsing.commands import Failed, tell
 from walrusmq.schemas.framing import unframe
 
@@ -89,6 +89,8 @@ class DecodingLine:
 
     def decoded_parts(self, record: Record) -> dict[str, Any]:
         """The JSON text of a prepared record's ``key`` and ``value``, as far as they can be decoded."""
+        from walrusmq.schemas.json_text import write_exactly
+
         decoded: dict[str, Any] = {}
         for part, data, named in _framed(record):
             if self._deserializer is None or named not in self._loaded:
@@ -99,7 +101,7 @@ class DecodingLine:
             except ValueError as error:
                 self._warn_once(named, record, f"its {part} seems to name schema {named}, but: {error}")
             else:
-                decoded[part] = json_text(value)
+                decoded[part] = escape_json(write_exactly(value))
 
         return decoded
 
@@ -136,10 +138,10 @@ class JsonEncoder:
 
     def __call__(self, text: bytes) -> bytes:
         """Raises ValueError, with the name of the invalid field."""
-        from walrusmq.schemas.json_text import read
+        from walrusmq.schemas.json_text import read_exactly
 
         try:
-            value = read(text.decode())
+            value = read_exactly(text.decode())
         except (ValueError, RecursionError) as error:
             raise ValueError(f"it isn't JSON ({getattr(error, 'msg', error)})") from None
         return self._serializer(value, as_json=True)

@@ -11,7 +11,7 @@ from typing import Any
 from uuid import UUID
 
 from walrusmq.schemas.avro.model import Type, TypeMismatch
-from walrusmq.schemas.json_text import shown
+from walrusmq.schemas.json_text import Fraction, shown
 
 MAX_PRECISION = 1000
 """The most digits that a decimal may have, because converting it takes quadratic time."""
@@ -62,6 +62,8 @@ def python_class(name: str) -> str:
 
 def from_json(name: str, value: Any) -> Any:
     """Parse a value from JSON into a Python object. A number stays as it is, unless the type is decimal."""
+    if name == "decimal" and isinstance(value, Fraction):
+        return Decimal(value.spelling)
     if name == "decimal" and isinstance(value, int | float) and not isinstance(value, bool):
         return Decimal(str(value) if isinstance(value, float) else value)
     if not isinstance(value, str):

@@ -20,7 +20,7 @@ from walrusmq.schemas.schema import DoesNotFit, FieldForm, InvalidSchema, Proble
 
 
 class JsonSchema(Schema):
-    """A JSON Schema. Its values are JSON already, so ``as_json`` changes nothing."""
+    """A JSON Schema. Its values are JSON already, so ``as_json`` only keeps the digits that a float would lose."""
 
     def __init__(self, text: str, references: Mapping[str, Self], *, is_strict: bool) -> None:
         self._content = content = json_text.read_schema(text)
@@ -79,7 +79,10 @@ class JsonSchema(Schema):
         try:
             value = self._with_objects_as_json(value)
             _check_is_json(value, self._path, 0)
-            data = json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
+            if as_json:
+                data = json_text.write_exactly(value, ",", ":").encode()
+            else:
+                data = json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
         except DoesNotFit:
             raise
         except (ValueError, LimitExceeded) as error:
@@ -96,7 +99,8 @@ class JsonSchema(Schema):
 
     def decode(self, data: bytes, *, as_json: bool = False) -> Any:
         try:
-            value = json_text.read(data.decode("utf-8-sig"))
+            read = json_text.read_exactly if as_json else json_text.read
+            value = read(data.decode("utf-8-sig"))
         except ValueError as error:
             raise DoesNotFit(f"{self._path} is not valid JSON: {error}.") from None
         try:

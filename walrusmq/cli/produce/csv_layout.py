@@ -1,0 +1,116 @@
+"""Tells a CSV file's delimiter, header and footer from the look of its cells. No I/O."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections import Counter
+from contextlib import suppress
+from enum import Enum, auto
+from typing import Literal
+
+from walrusmq.runtime.saved_text import UnreadableText
+
+DELIMITERS = ",;\t|"
+
+_NUMBER_OR_DATE = re.compile(r"[-+]?[0-9][0-9.,:/ TZ+-]*")
+_TOTAL = re.compile(r"(?:(?:grand |sub-?)?totals?|sum)\b:?", re.IGNORECASE)
+
+Quoting = Literal[0, 3]
+"""``csv.QUOTE_MINIMAL`` or ``csv.QUOTE_NONE``."""
+
+
+class Kind(Enum):
+    """What a cell looks like. Dates count as numbers."""
+
+    EMPTY = auto()
+    NUMBER = auto()
+    WORD = auto()
+    PHRASE = auto()
+
+
+def classify(cell: str) -> Kind:
+    """What a cell looks like."""
+    text = cell.strip()
+    if not text:
+        return Kind.EMPTY
+    if _NUMBER_OR_DATE.fullmatch(text):
+        return Kind.NUMBER
+    return Kind.PHRASE if " " in text else Kind.WORD
+
+
+class Sample:
+    """The first rows of a file, split at one delimiter. Its first line has the number ``start``."""
+
+    def __init__(self, lines: list[str], start: int, delimiter: str, quoting: Quoting) -> None:
+        self._rows: dict[int, list[Kind]] = {}
+        """The cells of each row with text, by the line where it begins."""
+        reader = csv.reader(lines, delimiter=delimiter, quoting=quoting)
+        line = start
+        with suppress(csv.Error):  # reading the file reports it, with its line
+            for cells in reader:
+                if any(map(str.strip, cells)):
+                    self._rows[line] = [*map(classify, cells)]
+                line = start + reader.line_num
+
+        widths = Counter(map(len, self._rows.values()))
+        rows, width = max(((rows, width) for width, rows in widths.items() if width > 1), default=(0, 1))
+        self.shape = (rows, width) if rows > 1 or rows >= max(widths[1], 1) else (0, 1)
+        """How many rows have the most usual number of cells above one, and that number. Without such rows, (0, 1)."""
+
+    def find_names_below(self, line: int) -> int | None:
+        """The first row below this line that could be the header, and is followed by rows with numbers."""
+        return next((at for at in self._rows if at > line and self._has_names(at) and self.count_numbered(at)), None)
+
+    def _has_names(self, line: int) -> bool:
+        """Whether this row has text, and no number, in each column."""
+        kinds = self._rows.get(line, [])
+        return len(kinds) == self.shape[1] and Kind.EMPTY not in kinds and Kind.NUMBER not in kinds
+
+    def count_numbered(self, line: int) -> int:
+        """The length of the longest column of numbers that this row gives a name to. 0 if it has a number itself."""
+        below = [kinds for at, kinds in self._rows.items() if at > line and len(kinds) == self.shape[1]]
+        own = self._rows.get(line, [])
+        if Kind.NUMBER in own:
+            return 0
+
+        named = [column for kind, column in zip(own, zip(*below, strict=True), strict=False) if kind is not Kind.EMPTY]
+        columns = [column for column in named if {*column} <= {Kind.NUMBER, Kind.EMPTY}]
+        return max((column.count(Kind.NUMBER) for column in columns), default=0)
+
+
+def find_delimiter(lines: list[str], quoting: Quoting) -> str:
+    """The delimiter that gives the most rows of one width. Raises UnreadableText if two are equally good."""
+    shapes = {delimiter: Sample(lines, 1, delimiter, quoting).shape for delimiter in DELIMITERS}
+    best, *others = (delimiter for delimiter in DELIMITERS if shapes[delimiter] == max(shapes.values()))
+    if others and shapes[best][0]:
+        raise UnreadableText(f"the delimiter could be {best!r} or {others[0]!r}: add --delimiter")
+    return best
+
+
+class Footers:
+    """Tells totals and notes from the rows that came before them."""
+
+    def __init__(self) -> None:
+        self._first_kinds: set[Kind] = set()
+        self._has_lone_cells = False
+
+    def learn(self, cells: list[str]) -> None:
+        """Note a row that is data."""
+        self._first_kinds.add(classify(cells[0]))
+        self._has_lone_cells = self._has_lone_cells or not any(map(str.strip, cells[1:]))
+
+    def could_be_one(self, cells: list[str], *, follows_gap: bool) -> bool:
+        """Whether a row that isn't empty looks like a footer, should it be the last."""
+        texts = [*filter(None, map(str.strip, cells))]
+        if len(texts) == len(cells):
+            return bool(_TOTAL.fullmatch(texts[0]))
+        if _TOTAL.match(texts[0]):
+            return True
+
+        kind = classify(cells[0])
+        if kind is Kind.NUMBER or not self._first_kinds:
+            return False
+        if len(texts) > 1:
+            return self._first_kinds == {Kind.NUMBER} and kind is not Kind.EMPTY
+        return follows_gap or kind not in self._first_kinds or (len(cells) > 2 and not self._has_lone_cells)
