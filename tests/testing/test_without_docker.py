@@ -194,6 +194,16 @@ def test_kafka_topics_reaches_the_broker_at_the_containers_own_port():
         assert "orders" in admin_of(container).list_topics(timeout=LIMIT_S).topics
 
 
+@pytest.mark.slow
+def test_exec_runs_the_other_console_tools_and_moves_only_their_addresses():
+    with KafkaContainer() as container:
+        produce = "echo 'a|b:9092' | kafka-console-producer --broker-list localhost:9092 --topic orders"
+        assert container.exec(["bash", "-c", produce]) == (0, b"")
+
+        offsets = "kafka-get-offsets.sh --bootstrap-server=localhost:9092 --topic-partitions orders:0"
+        assert container.exec(offsets) == (0, b"orders:0:1\n")
+
+
 @pytest.mark.parametrize(
     ("build", "message"),
     [
@@ -216,6 +226,7 @@ def test_a_call_that_needs_docker_is_refused():
         for call in (
             lambda: container.exec("ls /"),
             lambda: container.exec("kafka-topics --bootstrap-server localhost --help"),
+            lambda: container.exec(["sh", "-c", "echo $HOME | kafka-console-producer --bootstrap-server kafka:9092"]),
             lambda: container.get_wrapped_container().kill("SIGSTOP"),
             lambda: container.get_exposed_port(2181),
             lambda: container.get_docker_client().client,

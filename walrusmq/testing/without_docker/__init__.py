@@ -5,7 +5,7 @@ Docker is replaced.
 
 - ``library`` puts that layer between a container's class and ``DockerContainer``.
 - ``docker_checks`` lets a suite's check for Docker pass, and ``summary`` says at the end what was served.
-- ``local_container`` stands for Docker's container object, and owns the broker.
+- ``local_container`` stands for Docker's container object, and owns the broker. ``exec_tools`` runs its tools.
 - ``start_script``, ``ports`` and ``files`` turn a container's set-up into variables that fit this machine.
 """
 

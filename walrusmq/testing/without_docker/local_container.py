@@ -4,14 +4,10 @@ from __future__ import annotations
 
 import io
 import posixpath
-import re
 import secrets
-import shlex
-import subprocess
-import sys
 import tarfile
 from collections.abc import Callable, Mapping, Sequence
-from typing import IO, Any, NamedTuple
+from typing import IO, Any
 
 from walrusmq import __version__
 from walrusmq.kafka_images.settings import awaited_lines
@@ -19,13 +15,11 @@ from walrusmq.runtime.address import REGISTRY_PORT
 from walrusmq.schemas.formats import require
 from walrusmq.testing.broker import Broker, stand_in
 from walrusmq.testing.without_docker import COUNTS, needs_docker
+from walrusmq.testing.without_docker.exec_tools import ExecResult, run_tool
 from walrusmq.testing.without_docker.files import Files
 from walrusmq.testing.without_docker.ports import LOOPBACK, Ports, port_number, with_listeners
 from walrusmq.testing.without_docker.start_script import variables_of
 
-#: The Kafka tools that ``exec_run`` imitates. They are safe to run here, because they only talk to the broker.
-TOOLS = ("kafka-topics", "kafka-broker-api-versions", "kafka-cluster", "kafka-metadata-quorum")
-TOOL_TIMEOUT_S = 90.0  # kafka-topics waits a minute for a broker
 #: The values of ``kill``'s argument that end a server.
 ENDING_SIGNALS = ("NONE", "KILL", "9", "TERM", "15", "INT", "2")
 #: Tests wait for one of these lines before they connect.
@@ -36,13 +30,6 @@ READY_LINES = (
 )
 #: As in Docker, a container keeps its ports and files until it is removed, even if a test has kept only its address.
 UNREMOVED: set[LocalContainer] = set()
-
-
-class ExecResult(NamedTuple):
-    """The outcome of a command, with Docker's field names."""
-
-    exit_code: int
-    output: bytes
 
 
 class LocalContainer:
@@ -130,21 +117,8 @@ class LocalContainer:
         return True
 
     def exec_run(self, cmd: str | Sequence[str], **_: object) -> ExecResult:
-        """Run one of `TOOLS`. Any other command is refused, because it would run on this machine."""
-        words = shlex.split(cmd) if isinstance(cmd, str) else list(cmd)
-        if len(words) == 3 and words[0].endswith("sh") and words[1] == "-c" and not re.search(r"[|&;<>$`]", words[2]):
-            words = shlex.split(words[2])
-        if not words or posixpath.basename(words[0]).removesuffix(".sh") not in TOOLS:
-            raise needs_docker(f"run {cmd!r}", f"it has only {', '.join(TOOLS)}")
-
-        moved = [self._ports.move_addresses(word) for word in words]
-        # Without this flag, the tool's default address might reach an unrelated broker.
-        if not re.search(r"--bootstrap-server[= ]\S*:[0-9]", " ".join(words)):
-            raise needs_docker(f"run {cmd!r}", "add --bootstrap-server with a host and a port")
-
-        command = [sys.executable, "-m", "walrusmq.kafka_images.commands.kafka_tools", *moved]
-        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=TOOL_TIMEOUT_S)
-        return ExecResult(done.returncode, done.stdout)
+        """Run one of Kafka's tools. Any other command is refused, because it would run on this machine."""
+        return run_tool(cmd, self._ports)
 
     def logs(self, stdout: bool = True, **_: object) -> bytes:
         """`READY_LINES`, once for each start."""
