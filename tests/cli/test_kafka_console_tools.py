@@ -20,7 +20,7 @@ from walrusmq.certificates import make_certificates
 from walrusmq.cli import main
 from walrusmq.cli.kafka_tools import NAMES
 from walrusmq.cli.kafka_tools.record_formats import RecordFormatter
-from walrusmq.client import Record, TopicPartition
+from walrusmq.client import Consumer, Record, TopicPartition
 from walrusmq.testing import Broker
 
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
@@ -123,7 +123,7 @@ def test_an_empty_value_doesnt_swallow_the_address(broker: Broker) -> None:
         ("kafka-topics --delete --topic a -b 127.0.0.1:1", "--bootstrap-server may be given only once"),
         ("kafka-console-consumer --topic a --property a=b --formatter-property c=d", "can't be used with --property"),
         ("kafka-topics --delete --topic '[a-z&&[^b]]'", "invalid regex"),
-        ("kafka-console-producer --topic a --line-reader Mine", "--line-reader isn't supported"),
+        ("kafka-console-producer --topic a --line-reader Mine", "--line-reader Mine isn't supported"),
         ("kafka-console-producer --topic a --command-property transactional.id=t", "transactional.id isn't"),
         ("kafka-console-producer --topic a --compression-codec rar", "rar"),
         ("kafka-console-consumer --topic a --formatter io.Mine", "--formatter io.Mine isn't supported"),
@@ -186,6 +186,34 @@ def test_ctrl_c_commits_what_was_printed(broker: Broker) -> None:
     assert consumer.returncode == 130
     with Admin(address) as admin:
         assert admin.group_offsets("watchers") == {TopicPartition("watched", 0): 2}
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows shows a closed pipe only at the next write")
+def test_what_was_written_is_committed_although_the_reader_has_left(broker: Broker) -> None:
+    address = broker.bootstrap_servers
+    run("kafka-console-producer --topic piped", address, "a\nb\n")
+
+    with start("kafka-console-consumer --topic piped --group head --from-beginning", address) as consumer:
+        assert consumer.stdout.readline() == "a\n"
+        consumer.stdout.close()
+
+    with Admin(address) as admin:
+        assert admin.group_offsets("head") == {TopicPartition("piped", 0): 2}
+
+
+def test_the_consumers_properties_reach_the_client(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    given = {}
+
+    class Watched(Consumer):
+        def __init__(self, *arguments: str, **settings: object) -> None:
+            given.update(settings)
+            super().__init__(*arguments, **settings)
+
+    monkeypatch.setattr("walrusmq.client.Consumer", Watched)
+    pairs = ("client.rack=east", "heartbeat.interval.ms=700", "max.poll.interval.ms=9000")
+    line = "kafka-console-consumer --topic racked --timeout-ms 0" + "".join(f" --command-property {p}" for p in pairs)
+    assert run(line, broker.bootstrap_servers) == (0, "")
+    assert (given["rack"], given["heartbeat_interval_ms"], given["rebalance_timeout_ms"]) == ("east", 700, 9000)
 
 
 def test_a_tool_waits_for_a_broker_that_starts_later() -> None:

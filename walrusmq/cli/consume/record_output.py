@@ -130,9 +130,11 @@ class Printer:
     """Prints a consumer's records. With a ``group``, it commits the records that reach the output's reader.
 
     Auto-commit could skip records: a batch may be only half written, and lines in a pipe may never be read.
+    With ``commits_unread``, the last commit includes all lines that were written, as that of Kafka's tool does.
     """
 
-    def __init__(self, line: Line, group: str | None, ending: bytes = b"\n") -> None:
+    def __init__(self, line: Line, group: str | None, ending: bytes = b"\n", *, commits_unread: bool = False) -> None:
+        self._commits_unread = commits_unread
         self.output = Output()
         self._format_line = line
         self._ending = ending
@@ -159,7 +161,8 @@ class Printer:
             try:
                 yield consumer
             except BrokenPipeError:
-                self._consumer = None
+                if not self._commits_unread:
+                    self._consumer = None
                 raise
             finally:
                 await self._commit_last()
@@ -194,9 +197,9 @@ class Printer:
         from walrusmq.client import ClientError
 
         try:
-            if self._consumer is not None:
+            if self._consumer is not None and not self._commits_unread:
                 await self.output.wait_for_reader()
-                await self._commit(self.output.written_bytes)
+            await self._commit(self.output.written_bytes)
         except ClientError as error:
             if self.output.written_bytes:
                 raise Failed(self._not_committed(error)) from None

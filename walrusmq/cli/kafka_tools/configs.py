@@ -25,9 +25,10 @@ Entity = dict[str, str | None]
 Changes = dict[str, str | None]
 """The new value of each setting. None deletes it."""
 
-#: Short for --entity-type and --entity-name. Adding an s to the flag's name gives the type.
-NAMING_FLAGS = ("--topic", "--client", "--user", "--broker", "--broker-logger", "--ip", "--group")
+#: Short for --entity-type and --entity-name.
+NAMING_FLAGS = ("--topic", "--client", "--user", "--broker", "--broker-logger", "--ip", "--group", "--client-metrics")
 DEFAULT_FLAGS = ("--client-defaults", "--user-defaults", "--broker-defaults", "--ip-defaults")
+TYPE_OF = {flag: re.sub(r"(?:-defaults|s)?\Z", "s", flag[2:], count=1) for flag in (*NAMING_FLAGS, *DEFAULT_FLAGS)}
 FLAGS = {
     "--describe": "Print settings.",
     "--alter": "Change settings.",
@@ -38,8 +39,8 @@ FLAGS = {
     "--add-config NAME=VALUE,...": "Settings to set. Put a value that has commas in square brackets.",
     "--add-config-file FILE": "A properties file with settings to set.",
     "--delete-config NAME,...": "Settings to reset.",
-    **{f"{flag} NAME": f"Short for --entity-type {flag[2:]}s --entity-name NAME." for flag in NAMING_FLAGS},
-    **{flag: f"Short for --entity-type {flag.split('-')[2]}s --entity-default." for flag in DEFAULT_FLAGS},
+    **{f"{flag} NAME": f"Short for --entity-type {TYPE_OF[flag]} --entity-name NAME." for flag in NAMING_FLAGS},
+    **{flag: f"Short for --entity-type {TYPE_OF[flag]} --entity-default." for flag in DEFAULT_FLAGS},
 }
 
 
@@ -112,8 +113,8 @@ def _parse_entity(flags: Flags) -> Entity:
 
     kinds = flags.texts("--entity-type")
     names = [name for _, name in flags.in_order("--entity-name", "--entity-default")]
-    for flag in filter(flags.has, (*NAMING_FLAGS, *DEFAULT_FLAGS)):
-        kinds.append(f"{flag[2:].removesuffix('-defaults')}s")
+    for flag in filter(flags.has, TYPE_OF):
+        kinds.append(TYPE_OF[flag])
         names.append(flags.text(flag) or "")
 
     if not kinds or not set(kinds) <= {*RESOURCES, *QUOTA_TYPES}:

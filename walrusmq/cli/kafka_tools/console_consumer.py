@@ -42,7 +42,7 @@ FLAGS = {
     "--isolation-level LEVEL": "read_uncommitted (the default) or read_committed.",
     "--formatter-property NAME=VALUE": "How to print records, such as print.key=true or key.separator=:.",
     "--formatter-config FILE": "A file with such properties.",
-    "--formatter CLASS": "Kafka's DefaultMessageFormatter (the default) or NoOpMessageFormatter.",
+    "--formatter CLASS": "Kafka's DefaultMessageFormatter, LoggingMessageFormatter or NoOpMessageFormatter.",
     "--key-deserializer CLASS": "One of Kafka's deserializers for text and numbers.",
     "--value-deserializer CLASS": "The same for values.",
     "--skip-message-on-error": "Go on if a record doesn't fit its deserializer.",
@@ -56,6 +56,7 @@ ALIASES = {
 }
 #: The formatters' packages in Kafka 4 and Kafka 3.
 FORMATTER_PACKAGES = ("org.apache.kafka.tools.consumer", "kafka.tools")
+FORMATTERS = ("DefaultMessageFormatter", "LoggingMessageFormatter", "NoOpMessageFormatter")
 ASSIGNORS = {
     "RangeAssignor": "range",
     "RoundRobinAssignor": "roundrobin",
@@ -121,21 +122,30 @@ class ConsoleRun:
         properties = Properties(flags)
         group, commits = _read_group(flags, properties)
         self._settings = _read_settings(flags, properties)
-        self._commit_interval_s = (properties.take_number("auto.commit.interval.ms", 0) or COMMIT_INTERVAL_MS) / 1000
+        self._may_create = properties.take_choice("allow.auto.create.topics", "true", "false") != "false"
+        self._poll_records = properties.take_number("max.poll.records") or MAX_POLL_RECORDS
+
+        interval_ms = properties.take_number("auto.commit.interval.ms", 0) if commits else None
+        self._commit_interval_s = (COMMIT_INTERVAL_MS if interval_ms is None else interval_ms) / 1000
         if group is not None:
             self._settings |= _read_group_settings(properties) | {"group": group, "enable_auto_commit": False}
         properties.report_rest()
 
-        self._printer = Printer(self._formatter, group if commits else None, self._formatter.ending)
+        self._printer = Printer(
+            self._formatter, group if commits else None, self._formatter.ending, commits_unread=True
+        )
 
     async def print_records(self) -> None:
         """Print records until there are enough. Raises TimeoutError if none arrives in time."""
+        if self._maximum <= 0:
+            return  # Kafka's tool doesn't join the group then
+
         async with contextlib.AsyncExitStack() as stack:
             consumer = await wait_for_broker(lambda: self._start(stack), self._timeout_s)
             loop = asyncio.get_running_loop()
             deadline = loop.time() + max(self._timeout_s, POLL_S)
             commit_at = loop.time() + self._commit_interval_s
-            at_once = 1 if self._formatter.may_fail else MAX_POLL_RECORDS  # print all records before a bad one
+            at_once = 1 if self._formatter.may_fail else self._poll_records  # print all records before a bad one
 
             while self.count < self._maximum:
                 wait_s = min(max(deadline - loop.time(), 0), POLL_S)
@@ -172,6 +182,9 @@ class ConsoleRun:
             await asyncio.sleep(CONNECT_AGAIN_S)
 
     async def _open(self, stack: contextlib.AsyncExitStack) -> Consumer:
+        if self._topic is not None and not self._may_create:
+            await self._require_topic(self._topic)
+
         topics = [self._topic] if self._topic is not None and self._partition is None else []
         try:
             consumer = await stack.enter_async_context(
@@ -188,6 +201,13 @@ class ConsoleRun:
             else:
                 await consumer.seek_to(self._offset)
         return consumer
+
+    async def _require_topic(self, name: str) -> None:
+        """Raise BrokerError if the topic doesn't exist. A consumer would create it."""
+        from walrusmq.client import Admin
+
+        async with Admin(self._servers, client_id=self._settings["client_id"]) as admin:
+            await admin.describe_topics(name)
 
     async def _print(self, records: list[Record]) -> None:
         await self._printer.print([*filter(self._fits, records)] if self._skips_errors else records)
@@ -210,8 +230,8 @@ def _parse_offset(flags: Flags) -> str | int:
 def _make_formatter(flags: Flags) -> RecordFormatter:
     name = flags.text("--formatter") or "kafka.tools.DefaultMessageFormatter"
     package, _, kind = name.rpartition(".")
-    if package not in FORMATTER_PACKAGES or kind not in ("DefaultMessageFormatter", "NoOpMessageFormatter"):
-        raise Refused(f"--formatter {name} isn't supported: use DefaultMessageFormatter or NoOpMessageFormatter")
+    if package not in FORMATTER_PACKAGES or kind not in FORMATTERS:
+        raise Refused(f"--formatter {name} isn't supported: use Kafka's {', '.join(FORMATTERS)}")
     if kind == "NoOpMessageFormatter":
         return RecordFormatter({"print.value": "false"}, is_for_terminal=False)
 
@@ -230,19 +250,18 @@ def _read_group(flags: Flags, properties: Properties) -> tuple[str | None, bool]
     if names and "--partition" in flags:
         raise Refused("--partition can't be used with a group")
 
+    if "--partition" in flags:
+        return None, False
+
     commits = properties.take_choice("enable.auto.commit", "true", "false")
     if names:
         return names.pop(), commits != "false"
-    if "--partition" in flags:
-        return None, False
     return f"console-consumer-{random.randrange(100_000)}", commits == "true"
 
 
 def _read_settings(flags: Flags, properties: Properties) -> dict[str, Any]:
     """The arguments for `Consumer`, except those for a group."""
     properties.refuse("interceptor.classes")
-    properties.take("key.deserializer")  # Kafka's tool replaces both
-    properties.take("value.deserializer")
 
     isolation = properties.take("isolation.level") or "read_uncommitted"
     settings: dict[str, Any] = {
@@ -251,6 +270,7 @@ def _read_settings(flags: Flags, properties: Properties) -> dict[str, Any]:
         "client_id": properties.take("client.id") or "console-consumer",
         "request_timeout_ms": properties.take_number("request.timeout.ms") or 30_000,
         "unreachable_timeout_ms": None,
+        "rack": properties.take("client.rack") or None,
     }
 
     if (text := flags.text("--include")) is not None:
@@ -278,6 +298,8 @@ def _read_reset(flags: Flags, properties: Properties) -> str | int:
 def _read_group_settings(properties: Properties) -> dict[str, Any]:
     protocol = properties.take_choice("group.protocol", "classic", "consumer") or "classic"
     settings: dict[str, Any] = {"group_protocol": protocol, "group_instance_id": properties.take("group.instance.id")}
+    if poll_interval_ms := properties.take_number("max.poll.interval.ms"):
+        settings["rebalance_timeout_ms"] = poll_interval_ms
     if protocol == "consumer":
         assignor = properties.take("group.remote.assignor")
         return settings | ({"assignors": [assignor]} if assignor else {})
@@ -289,4 +311,6 @@ def _read_group_settings(properties: Properties) -> dict[str, Any]:
 
     settings["assignors"] = [ASSIGNORS[name] for name in names]
     settings["session_timeout_ms"] = properties.take_number("session.timeout.ms") or SESSION_TIMEOUT_MS
+    if heartbeat_ms := properties.take_number("heartbeat.interval.ms"):
+        settings["heartbeat_interval_ms"] = heartbeat_ms
     return settings

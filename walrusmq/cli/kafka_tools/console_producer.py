@@ -11,7 +11,7 @@ import click
 
 from walrusmq.cli.kafka_tools.clients import API_TIMEOUT_MS, Properties, find_servers, wait_for_broker
 from walrusmq.cli.kafka_tools.flags import MAX_LONG, Flags, Refused, tool, warn
-from walrusmq.cli.kafka_tools.java import ToolError, explain, print_line
+from walrusmq.cli.kafka_tools.java import ERRORS_PACKAGE, ToolError, explain, print_line
 from walrusmq.cli.kafka_tools.record_formats import LineParser
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.produce.record_input import Input
@@ -34,6 +34,12 @@ FLAGS = {
     "--request-timeout-ms MS": "How long a request may make no progress.",
     "--max-block-ms MS": "How long to wait for a broker and the topic. Default: 60000.",
     "--max-memory-bytes BYTES": "The limit for records that aren't delivered yet.",
+    "--max-partition-memory-bytes BYTES": "Overrides --batch-size.",
+    "--line-reader CLASS": "Only Kafka's LineMessageReader, which is the default.",
+    **{
+        f"{flag} N": "Has no effect."
+        for flag in ("--message-send-max-retries", "--retry-backoff-ms", "--metadata-expiry-ms", "--socket-buffer-size")
+    },
 }
 ALIASES = {
     "--broker-list": "--bootstrap-server",
@@ -41,9 +47,14 @@ ALIASES = {
     "--producer-property": "--command-property",
     "--producer.config": "--command-config",
 }
+ACKS = ("all", "-1", "1", "0")
 BATCH_BYTES = 16_384
 DELIVERY_TIMEOUT_MS = 120_000
 ROUND_ROBIN = "org.apache.kafka.clients.producer.RoundRobinPartitioner"
+#: The default reader's names in Kafka 4 and Kafka 3.
+LINE_READERS = ("org.apache.kafka.tools.LineMessageReader", "kafka.tools.ConsoleProducer$LineMessageReader")
+LONE_RECORD_OVERHEAD_BYTES = 88
+"""About how much Java's producer adds to a record's content before it compares that with ``max.request.size``."""
 RECORD_OVERHEAD_BYTES = 8
 """About how much a short record takes in a batch, besides its content."""
 
@@ -91,6 +102,11 @@ async def kafka_console_producer(flags: Flags) -> None:
     for flag in ("--command-property", "--command-config", "--reader-property"):
         if (old := flags.spelling(flag)) not in (None, flag):
             print_line(f"Warning: {old} is deprecated and will be removed in a future version. Use {flag} instead.")
+    if "--max-partition-memory-bytes" in flags:
+        ending = "will be removed in Apache Kafka 5.0. Use --batch-size instead."
+        print_line(f"Warning: --max-partition-memory-bytes is deprecated and {ending}")
+    if (reader := flags.text("--line-reader")) not in (None, *LINE_READERS):
+        raise Refused(f"--line-reader {reader} isn't supported: use {LINE_READERS[0]}")
 
     topic = flags.text("--topic") or ""
     is_sync = flags.has("--sync")
@@ -101,12 +117,13 @@ async def kafka_console_producer(flags: Flags) -> None:
     settings = _read_settings(flags, properties)
     partitioner = Partitioner(properties, settings["batch_bytes"])
     block_s = _read_number(flags, "--max-block-ms", properties, "max.block.ms", API_TIMEOUT_MS) / 1000
+    most_bytes = properties.take_number("max.request.size") or MAX_LONG
     properties.report_rest()
 
     try:
         producer = await wait_for_broker(lambda: _start(servers, settings), block_s)
         try:
-            await _send_lines(producer, topic, parser, partitioner, block_s, is_sync=is_sync)
+            await _send_lines(producer, topic, parser, partitioner, block_s, most_bytes, is_sync=is_sync)
         finally:
             await producer.close()
     except ClientError as error:
@@ -121,19 +138,28 @@ def _read_number(flags: Flags, flag: str, properties: Properties, name: str, def
     return next(number for number in numbers if number is not None)
 
 
+def _read_acks(flags: Flags, properties: Properties) -> str:
+    acks = properties.take_choice("acks", *ACKS) or "all"
+    acks = (flags.text("--request-required-acks") or acks).lower()
+    if acks not in ACKS:
+        raise Refused(f"acks must be all, -1, 1 or 0, not {acks!r}")
+
+    is_idempotent = acks in ("all", "-1")
+    wanted = properties.take_choice("enable.idempotence", "true", "false")
+    if wanted == "true" and not is_idempotent:
+        raise Refused("enable.idempotence=true needs acks=all")
+    if wanted == "false" and is_idempotent:
+        warn("enable.idempotence=false has no effect with acks=all")
+    return acks
+
+
 def _read_settings(flags: Flags, properties: Properties) -> dict[str, Any]:
     """The arguments for `Producer`."""
     from walrusmq.client.producer.producer import MAX_BATCH_BYTES, codec_named
     from walrusmq.protocol.records.compression import CodecMissing
 
     properties.refuse("transactional.id", "interceptor.classes")
-    properties.take("key.serializer")  # Kafka's tool replaces both
-    properties.take("value.serializer")
-
-    acks = properties.take("acks") or "all"
-    acks = (flags.text("--request-required-acks") or acks).lower()
-    if acks not in ("all", "-1", "1", "0"):
-        raise Refused(f"acks must be all, -1, 1 or 0, not {acks!r}")
+    acks = _read_acks(flags, properties)
 
     codec = properties.take("compression.type") or "none"
     if flags.has("--compression-codec"):
@@ -143,7 +169,8 @@ def _read_settings(flags: Flags, properties: Properties) -> dict[str, Any]:
     except (CodecMissing, ValueError) as error:
         raise Failed(str(error)) from None
 
-    batch_bytes = _read_number(flags, "--batch-size", properties, "batch.size", BATCH_BYTES)
+    batch_flag = "--max-partition-memory-bytes" if "--max-partition-memory-bytes" in flags else "--batch-size"
+    batch_bytes = _read_number(flags, batch_flag, properties, "batch.size", BATCH_BYTES)
     return {
         "acks": acks if acks == "all" else int(acks),
         "compression_type": None if codec == "none" else codec,
@@ -169,7 +196,14 @@ async def _start(servers: str, settings: dict[str, Any]) -> Producer:
 
 
 async def _send_lines(
-    producer: Producer, topic: str, parser: LineParser, partitioner: Partitioner, block_s: float, *, is_sync: bool
+    producer: Producer,
+    topic: str,
+    parser: LineParser,
+    partitioner: Partitioner,
+    block_s: float,
+    most_bytes: int,
+    *,
+    is_sync: bool,
 ) -> None:
     """Send all lines. The producer logs each record that fails, and raises the first error when it is closed."""
     number = 0
@@ -179,6 +213,14 @@ async def _send_lines(
             key, value, headers = parser.parse(line)
         except ToolError as error:
             raise Failed(f"line {number} {error}. The lines before it were sent.") from None
+
+        parts = [key, value, *(part for header in headers or () for part in header)]
+        if sum(map(len, filter(None, parts))) + LONE_RECORD_OVERHEAD_BYTES > most_bytes:
+            problem = f"line {number} is larger than max.request.size [{ERRORS_PACKAGE}.RecordTooLargeException]"
+            if is_sync:
+                raise Failed(problem)
+            warn(problem)
+            continue
 
         leaders = (await producer._cluster.topic(topic, block_s, create=True)).leaders
         partition = partitioner.choose(key, value, leaders)

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from walrusmq.cli.kafka_tools.flags import MAX_LONG, Flags, Refused, parse_number, warn
-from walrusmq.cli.kafka_tools.java import ToolError, in_map_order, parse_duration_ms, print_line
+from walrusmq.cli.kafka_tools.java import ToolError, format_exception, in_map_order, parse_duration_ms, print_line
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.committed import by_topic
@@ -35,7 +35,7 @@ SCENARIOS = {
     "--from-file FILE": "Reset to the offsets in a CSV file.",
 }
 
-_DATETIME = re.compile(r"(?a)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{3})?(?:Z|[+-]\d\d(?::?\d\d)?)?")
+_DATETIME = re.compile(r"(?a)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.(\d{1,3}))?(?:Z|[+-]\d\d(?::?\d\d)?)?")
 
 
 def print_error(message: str) -> None:
@@ -61,6 +61,9 @@ def parse_partitions(text: str) -> list[TopicPartition]:
 
 async def describe_consumer_group(admin: Admin, name: str) -> GroupDescription:
     """Describe a group. Raises BrokerError if there is none, and ToolError if it is a share group."""
+    if not name:  # `Admin` would say that it doesn't exist, and a reset would then create it
+        raise BrokerError(ErrorCode.INVALID_GROUP_ID, "describing a group", "a group's id can't be empty")
+
     try:
         group = await admin.describe_group(name)
     except BrokerError as error:
@@ -107,7 +110,7 @@ async def _is_inactive(admin: Admin, group: str) -> bool:
         state = (await describe_consumer_group(admin, group)).state
     except BrokerError as error:
         if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
-            raise
+            raise ToolError(f"java.util.concurrent.ExecutionException: {format_exception(error)}") from None
         return True
 
     if state != "Empty":
@@ -195,8 +198,11 @@ def _parse_time_ms(flag: str, text: str) -> int:
         return int(time.time() * 1000) - duration_ms
 
     problem = ToolError(f"{flag} takes a time such as 2025-01-31T08:00:00.000, not {text!r}")
-    if not _DATETIME.fullmatch(text):
+    if (match := _DATETIME.fullmatch(text)) is None:
         raise problem
+    if match[1]:
+        text = text.replace(f".{match[1]}", f".{match[1]:0>3}")  # Java reads .5 as 5 ms
+
     try:
         moment = datetime.datetime.fromisoformat(text)
     except ValueError:

@@ -46,6 +46,7 @@ FLAGS = {
     "--under-min-isr-partitions": "Describe only partitions with fewer in-sync replicas than they need.",
     "--at-min-isr-partitions": "Describe only partitions with just as many in-sync replicas as they need.",
     "--unavailable-partitions": "Describe only partitions without a leader.",
+    "--partition-size-limit-per-response N": "How many partitions to ask for at a time. Default: 2000.",
     **{f"{flag} {details.get('metavar', '')}".strip(): details["help"] for flag, details in LOGIN_FLAGS.items()},
 }
 ALIASES = {"-b": "--bootstrap-server", "--bootstrap": "--bootstrap-server", "-c": "--config"}
@@ -186,7 +187,7 @@ async def _create_assigned(admin: Admin, name: str, assignment: list[list[int]],
 
 
 def _parse_configs(texts: list[str]) -> dict[str, str]:
-    pairs = [[part.strip() for part in text.split("=", 1)] for text in texts]
+    pairs = [[part.strip() for part in text.split("=")] for text in texts]
     if any(len(pair) != 2 for pair in pairs):
         raise ToolError(
             'requirement failed: Invalid topic config: all configs to be added must be in the format "key=val".'
@@ -266,6 +267,7 @@ async def _delete(admin: Admin, flags: Flags) -> None:
 async def _describe(admin: Admin, flags: Flags) -> None:
     reports = [flag for flag in REPORTS if flags.has(flag)]
     only_overrides = flags.has("--topics-with-overrides")
+    page_size = flags.number("--partition-size-limit-per-response", 1)
     topics = await _find_described(admin, flags)
     names = in_map_order(in_map_order(topics, is_presized=True), is_presized=True)
     moves = await _list_reassignments(admin)
@@ -273,7 +275,7 @@ async def _describe(admin: Admin, flags: Flags) -> None:
     for start in range(0, len(names), TOPICS_PER_REQUEST):
         some = {name: topics[name] for name in names[start : start + TOPICS_PER_REQUEST]}
         configs = await _describe_configs(admin, some, are_needed=bool(reports) or only_overrides)
-        partitions = await _describe_partitions(admin, some)
+        partitions = await _describe_partitions(admin, some, page_size)
 
         for name, topic in some.items():
             rows = [Partition(name, found, moves.get((name, found.partition_index))) for found in partitions[name]]
@@ -365,13 +367,14 @@ async def _describe_configs(admin: Admin, names: Iterable[str], *, are_needed: b
     return {result.resource_name: {config.name: config for config in result.configs} for result in response.results}
 
 
-async def _describe_partitions(admin: Admin, topics: dict[str, Any]) -> dict[str, list[Any]]:
+async def _describe_partitions(admin: Admin, topics: dict[str, Any], page_size: int | None) -> dict[str, list[Any]]:
     """The partitions of each topic, in their order. Brokers before Kafka 3.8 only have the topics' metadata."""
     from walrusmq.client.offsets.topic_pages import pages
     from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
 
     what = "describing topics"
     request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in topics])
+    request.response_partition_limit = page_size or request.response_partition_limit
     partitions: dict[str, list[Any]] = {name: [] for name in topics}
     try:
         async for topic in pages(request, lambda page: ask(admin, what, page)):
