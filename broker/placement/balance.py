@@ -80,23 +80,29 @@ class Balance:
         self._state: object = None
         """The feature level, and the nodes that accept segments with their incarnations, as of the last check."""
         self._staying: list[int] = []
+        """The nodes of the layout at that check."""
         self._pending_index = 0
-        self._has_new_layout = False
-        """Whether the pools that take their data along are being evened out thoroughly."""
-        self._refused: set[int] = set()
-        self._kept_leaders: set[PartitionKey] = set()
+        self._balanced_index: int | None = None
+        """The index of the metadata log at which a check has found nothing to do."""
+
         self._checks_left: int | None = 0
         """For the rotating pool. None until the number of checks has been calculated."""
         self._uneven_pools: set[str] = set()
         """The other pools that are being evened out."""
+        self._has_new_layout = False
+        """Whether the pools that take their data along are being evened out thoroughly."""
+        self._moving_bytes = 0
+
+        self._refused: set[int] = set()
+        """The nodes that have refused a segment."""
+        self._kept_leaders: set[PartitionKey] = set()
+        """The partitions that won't change their leader for now."""
+
         self._roomy: set[tuple[int, int]] = set()
         """The nodes with room for a move, with the least that such a move brings."""
         self._filling: set[int] = set()
         self._shedding: set[int] = set()
         """The filling nodes that have given up whole partitions. They would otherwise get them back."""
-        self._moving_bytes = 0
-        self._balanced_index: int | None = None
-        """The index of the metadata log at which a check has found nothing to do."""
 
     def plan(self, image: ClusterImage, settings: Settings, disks: Disks, *, may_relieve: bool = True) -> Steps[Plan]:
         """Plan the next moves: for racks and filling disks first, and then for even loads."""
