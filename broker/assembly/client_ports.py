@@ -53,6 +53,7 @@ class ClientPorts:
             slicer=services.slicer,
             awake=services.awake,
             logins=services.logins,
+            refused=services.refused_clients,
             on_closed=self._forget_reads,
         )
         self.gateway: Gateway | None = None

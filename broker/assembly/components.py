@@ -17,6 +17,7 @@ from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.monitoring.node_metrics import new_metrics
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.server.encryption import Encryption
+from walrusmq.broker.server.refused_clients import RefusedClients
 from walrusmq.runtime.awake_clock import AwakeClock
 from walrusmq.runtime.disk_health import DiskHealth
 from walrusmq.runtime.lifecycle import Lifecycle
@@ -103,6 +104,7 @@ def build_services(
     authorizer: Authorizer | None,
 ) -> Services:
     """Gather the parts that handlers use, and build those that only they need."""
+    refused_clients = RefusedClients(parts.clock.monotonic)
     services = Services(
         me=parts.me,
         settings=parts.settings,
@@ -129,7 +131,8 @@ def build_services(
         transaction_peers=coordinators.transaction_peers,
         share_store=coordinators.share_store,
         shares=coordinators.deliveries,
-        logins=new_logins(parts.settings, parts.image, parts.metrics),
+        logins=new_logins(parts.settings, parts.image, parts.metrics, refused_clients),
+        refused_clients=refused_clients,
         authorizer=authorizer,
     )
 

@@ -31,6 +31,7 @@ from walrusmq.runtime.saved_text import UnreadableText, read_password
 if TYPE_CHECKING:
     from walrusmq.broker.server.login_rules import LoginRules
     from walrusmq.broker.server.logins import Logins
+    from walrusmq.broker.server.refused_clients import RefusedClients
 
 logger = logging.getLogger("walrusmq.logins")
 
@@ -38,13 +39,13 @@ logger = logging.getLogger("walrusmq.logins")
 LEAST_FRAME_BYTES = 1024
 
 
-def new_logins(settings: Settings, image: ClusterImage, metrics: Metrics) -> Logins | None:
+def new_logins(settings: Settings, image: ClusterImage, metrics: Metrics, refused: RefusedClients) -> Logins | None:
     """Build the component that authenticates clients. Returns None if no port uses SASL."""
     if not settings.has_logins:
         return None
     from walrusmq.broker.server.logins import Logins
 
-    return Logins(login_rules(settings), lambda: image.users, metrics)
+    return Logins(login_rules(settings), lambda: image.users, metrics, refused)
 
 
 def login_rules(settings: Settings) -> LoginRules:

@@ -141,6 +141,7 @@ class Gateway(Listener):
             slicer=node.slicer,
             awake=node.awake,
             logins=node.logins,
+            refused=node.refused_clients,
         )
 
     async def accept(self) -> None:

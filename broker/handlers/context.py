@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.handling import FastPath
     from walrusmq.broker.server.logins import Logins
+    from walrusmq.broker.server.refused_clients import RefusedClients
     from walrusmq.broker.shares.deliveries import Deliveries
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.broker.transactions.traffic import TransactionPeers
@@ -170,6 +171,7 @@ class Services:
 
     logins: Logins | None
     """None unless some port needs a login."""
+    refused_clients: RefusedClients
     authorizer: Authorizer | None
     audit_log: LogBudget = field(default_factory=new_audit_log)
     meters: Meters = field(default_factory=Meters)

@@ -118,7 +118,6 @@ class NodeDiagnostics:
             partitions=self._partitions,
             encryption=self._parts.encryption,
             object_store=self._object_store,
-            listeners=self._ports.listeners,
         )
         return own_health(subject)
 

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.object_store.assembly import ObjectStore
     from walrusmq.broker.partition_services import PartitionServices
-    from walrusmq.broker.server.listener import Listener
 
 MAX_STALE_PARTITIONS = 5
 MAX_REFUSED_CLIENTS = 5
@@ -37,7 +36,6 @@ class Subject:
     partitions: PartitionServices
     encryption: Encryption
     object_store: ObjectStore | None
-    listeners: list[Listener]
 
 
 def certificates(node: Subject) -> Iterator[Finding]:
@@ -107,10 +105,7 @@ def stale_partitions(node: Subject) -> Iterator[Finding]:
 
 def refused_clients(node: Subject) -> Iterator[Finding]:
     """Report the clients that can't get in. Those with the most attempts come first."""
-    refused = [client for port in node.listeners for client in port.refused.find_lasting(port.clock.monotonic())]
-    for logins in {listener.logins for listener in node.listeners if listener.logins is not None}:
-        refused += logins.refused.find_lasting(time.perf_counter())
-
+    refused = node.services.refused_clients.find_lasting()
     refused.sort(key=lambda client: (client.attempts, -client.count))
     for client in refused[:MAX_REFUSED_CLIENTS]:
         what = f"node {node.node_id} refuses a client at {client.host} ({count(client.count, 'time')}): {client.why}"

@@ -27,7 +27,7 @@ from walrusmq.broker.server.client_activity import OneRecordConnection
 from walrusmq.broker.server.client_socket import ClientSocket
 from walrusmq.broker.server.handling import PRODUCE_KEY, FastPath, RequestContext
 from walrusmq.broker.server.ports import Port
-from walrusmq.broker.server.refused_clients import RefusedClients
+from walrusmq.broker.server.refused_clients import USUAL_ATTEMPTS, RefusedClients
 from walrusmq.broker.server.request_memory import (
     FIRST_BUFFER_BYTES,
     LARGEST_POOLED_BYTES,
@@ -220,7 +220,7 @@ class Connection(ClientSocket):
                 self.principal = self.port.principal_of(transport)
             except ValueError as error:
                 self._metrics.count_refusal("tls")
-                self._listener.refused.add(self.peer_host, str(error), self.opened_at)
+                self._listener.refused.add(self.peer_host, str(error))
                 self.cut_off(str(error))
 
     def admit(self, principal: str) -> None:
@@ -602,19 +602,18 @@ class Connection(ClientSocket):
     def refuse(self, why: str, slot: Slot | None = None) -> None:
         """Log ``why`` this request can't be served, and close the connection without a response."""
         self._log_close(logging.WARNING, "closed", why)
-        self._metrics.count_refusal("bad_request")
-        self._listener.refused.add(self.client_host, why, self._clock.monotonic())
-        self.close_in_order(slot)
+        self._close_refused(why, slot, attempts=USUAL_ATTEMPTS)
 
     def refuse_version(self, why: str) -> None:
         """Like `refuse`, for a request's version. One is enough for a warning, since some clients hide the failure."""
-        now_s = self._clock.monotonic()
-        if self._listener.outdated_lines.admit(now_s, (self.client_host, why)):
+        if self._listener.outdated_lines.admit(self._clock.monotonic(), (self.client_host, why)):
             self._log_close(logging.WARNING, "closed", why)
+        self._close_refused(why, None, attempts=1)
 
+    def _close_refused(self, why: str, slot: Slot | None, *, attempts: int) -> None:
         self._metrics.count_refusal("bad_request")
-        self._listener.refused.add(self.client_host, why, now_s, attempts=1)
-        self.close_in_order(None)
+        self._listener.refused.add(self.client_host, why, attempts=attempts)
+        self.close_in_order(slot)
 
     def cut_off(self, why: str) -> None:
         """Close the connection at once, to protect other clients, and log ``why``."""

@@ -74,6 +74,7 @@ class Listener:
         slicer: TimeSlicer,
         awake: AwakeClock,
         logins: Logins | None,
+        refused: RefusedClients,
         on_closed: Callable[[Connection], None] = lambda _: None,
     ) -> None:
         """Create a listener without ports.
@@ -127,7 +128,7 @@ class Listener:
 
         self._refusal_lines = LogBudget(REFUSAL_LINES_PER_S)
         self.closing_lines = LogBudget(CLOSING_LINES_PER_S)
-        self.refused = RefusedClients()
+        self.refused = refused
         self.outdated_lines = LogInterval(OUTDATED_LINE_S)
 
     def change_limits(self, limits: ConnectionLimits) -> None:
@@ -172,7 +173,7 @@ class Listener:
     def _handshake_failed(self, peer: str, why: str) -> None:
         self.metrics.count_refusal("tls")
         host = peer.rpartition(":")[0].strip("[]")
-        self.refused.add(host, why, self.clock.monotonic())
+        self.refused.add(host, why)
 
         more = self._refusal_lines.admit(self.clock.monotonic())
         if more is not None:
@@ -376,7 +377,7 @@ class Listener:
 
     def _reject(self, connection: Connection, reason: str, reported: str) -> None:
         self.metrics.count_refusal(reason)
-        self.refused.add(connection.peer_host, reported, self.clock.monotonic())
+        self.refused.add(connection.peer_host, reported)
         more = self._refusal_lines.admit(self.clock.monotonic())
         if more is not None:
             logger.warning("refused the connection from %s: %s%s", connection.peer, reported, more)

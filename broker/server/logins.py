@@ -94,10 +94,13 @@ class LoginSession(Protocol):
 class Logins:
     """Checks passwords and tokens for all ports. A session is revoked once its credential is removed or replaced."""
 
-    def __init__(self, rules: LoginRules, users: Callable[[], KnownUsers], metrics: Metrics) -> None:
+    def __init__(
+        self, rules: LoginRules, users: Callable[[], KnownUsers], metrics: Metrics, refused: RefusedClients
+    ) -> None:
         self.rules = rules
         self._users = users
         self.metrics = metrics
+        self._refused = refused
 
         self._thread = FairThreads("walrus-logins", 1)
         self._queued = FairBudget(MAX_QUEUED)
@@ -115,7 +118,6 @@ class Logins:
         self._recognized: dict[str, tuple[Credential, bytes]] = {}
         self._recognizing_key = secrets.token_bytes(32)
         self._lines = LogBudget(LINES_PER_S)
-        self.refused = RefusedClients()
         #: By user: the one kind of credential that has just been changed, and the timer that warns about the other
         #: kind.
         self._half_changed: dict[str, tuple[int, asyncio.TimerHandle]] = {}
@@ -195,7 +197,7 @@ class Logins:
     def report_failure(self, mechanism: str, host: str, why: str) -> None:
         """Count and log a failed login. ``mechanism`` is one of a fixed set of words."""
         self.metrics.failed_logins[mechanism,] += 1
-        self.refused.add(host, f"its login failed ({mechanism}): {why}", perf_counter())
+        self._refused.add(host, f"its login failed ({mechanism}): {why}")
         self.log(f"a login from {host} failed ({mechanism}): {why}")
 
     def log(self, line: str) -> None:

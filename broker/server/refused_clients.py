@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 MAX_CLIENTS = 100
@@ -27,14 +28,16 @@ class RefusedClient:
 
 
 class RefusedClients:
-    """The recent refusals. All times are monotonic."""
+    """The recent refusals of all of a node's ports."""
 
-    def __init__(self) -> None:
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self._monotonic = monotonic
         self._clients: dict[tuple[str, str], RefusedClient] = {}
         """By host and reason. The one that was refused longest ago comes first."""
 
-    def add(self, host: str, why: str, now_s: float, *, attempts: int = USUAL_ATTEMPTS) -> None:
+    def add(self, host: str, why: str, *, attempts: int = USUAL_ATTEMPTS) -> None:
         """Count a refusal."""
+        now_s = self._monotonic()
         key = host, why[:MAX_REASON_LENGTH]
         client = self._clients.pop(key, None)
         if client is None or now_s - client.last_s > REMEMBERED_S:
@@ -47,7 +50,8 @@ class RefusedClients:
         if len(self._clients) > MAX_CLIENTS:
             del self._clients[next(iter(self._clients))]
 
-    def find_lasting(self, now_s: float) -> list[RefusedClient]:
+    def find_lasting(self) -> list[RefusedClient]:
         """The clients that seem unable to get in."""
+        now_s = self._monotonic()
         recent = (client for client in self._clients.values() if now_s - client.last_s <= REMEMBERED_S)
         return [client for client in recent if client.count >= client.attempts]

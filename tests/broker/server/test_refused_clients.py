@@ -75,9 +75,12 @@ def test_the_answer_to_a_failed_login_comes_before_the_close_and_nothing_more_is
 
 
 def test_a_client_is_forgotten_after_a_while_and_beyond_the_limit():
-    refused = RefusedClients()
+    now_s = 0.0
+    refused = RefusedClients(lambda: now_s)
     for number in range(MAX_CLIENTS + 1):
-        refused.add(f"host-{number}", "too old", now_s=number, attempts=1)
+        now_s = number
+        refused.add(f"host-{number}", "too old", attempts=1)
+    assert [client.host for client in refused.find_lasting()][:1] == ["host-1"]
 
-    assert [client.host for client in refused.find_lasting(MAX_CLIENTS)][:1] == ["host-1"]
-    assert [client.host for client in refused.find_lasting(MAX_CLIENTS + REMEMBERED_S)] == [f"host-{MAX_CLIENTS}"]
+    now_s += REMEMBERED_S
+    assert [client.host for client in refused.find_lasting()] == [f"host-{MAX_CLIENTS}"]
