@@ -231,7 +231,8 @@ class CommitThread:
             sync = LogSync(log, handle, done, needs_file or log.needs_own_sync)
             if log.recent and self._recent_bytes < MAX_RECENT_BYTES:
                 sync.recent = log.recent
-                self._recent_bytes += len(log.recent)
+                sync.recent_bytes = len(log.recent)
+                self._recent_bytes += sync.recent_bytes
             log.recent = None if sync.needs_file else bytearray()
             syncs.append(sync)
 
@@ -249,8 +250,7 @@ class CommitThread:
             if sync.handle is not None:
                 sync.handle.unpin()
                 self._pinned -= 1
-            if sync.recent is not None:
-                self._recent_bytes -= len(sync.recent)
+            self._recent_bytes -= sync.recent_bytes
 
         if self._counters.recent_syncs is not None:
             _count(self._counters.recent_syncs, finished, journal_s)

@@ -51,6 +51,7 @@ class LogSync:
         "needs_file",
         "position",
         "recent",
+        "recent_bytes",
         "seconds",
     )
 
@@ -67,6 +68,8 @@ class LogSync:
         self.folders = log.folders_to_sync
         self.recent: bytearray | None = None
         """A copy of the bytes appended since the last sync. If the copy is incomplete, they are read from the file."""
+        self.recent_bytes = 0
+        """The size that was counted for the copy, which a shutdown may drop."""
 
         self.error: OSError | None = None
         self.seconds = 0.0

@@ -131,6 +131,18 @@ async def test_a_clean_stop_leaves_everything_in_the_logs_and_no_journal(node):
     assert node[0].recovery.was_clean
 
 
+async def test_a_stop_with_unsynced_appends_to_many_logs_is_clean(node):
+    await node.write(*range(40))
+    for index in range(40):
+        append(node[index], b"last")
+
+    await node.store.stop()
+
+    node.start()
+    assert node[0].recovery.was_clean
+    assert [node.stored(index)[-1] for index in range(40)] == [b"last"] * 40
+
+
 async def test_the_logs_are_synced_some_time_after_the_last_append(node, monkeypatch):
     monkeypatch.setattr(commit, "FLUSH_S", 0.01)
     await node.write(0, 1)
