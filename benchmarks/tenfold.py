@@ -1,7 +1,11 @@
 """How the commands and the clients grow with their job: ``python -m benchmarks.tenfold [NAME...]``.
 
 Each job runs in a process of its own, at one and at ten times the groups, members, partitions or records. The figures
-are those of that process. Its CPU and memory include Python's start. It needs Linux.
+are those of that process. Its CPU and memory include Python's start. It needs Linux. A name chooses a dimension, or the
+jobs that contain it. ``records:produce`` chooses both.
+
+Left out are the commands whose work doesn't depend on these four, such as ``users``, and those that only ask the
+cluster to do something and wait for it, such as ``node drain``.
 """
 
 from __future__ import annotations
@@ -16,13 +20,17 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
+from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from walrusmq import Admin, Consumer, Producer, ShareConsumer, TopicPartition, blocking
 from walrusmq.cli import main as run_command
 from walrusmq.client.network.connection import Connection
+from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
+from walrusmq.runtime.shell_commands import CLUSTER_COMMANDS
 from walrusmq.testing import Broker
 
 VALUE = bytes(range(65, 115)) * 2
@@ -37,41 +45,85 @@ class Size(NamedTuple):
 
 SIZES = {"groups": 30, "members": 3, "partitions": 20, "records": 5000}
 """The small size of each dimension."""
+COPY = "copy orders --from SOURCE --to TARGET"
 JOBS = {
-    "groups": ["groups list", "doctor"],
-    "members": ["groups describe running", "clients", "doctor"],
+    "groups": [
+        "groups list",
+        "groups describe job-0",
+        "kafka-consumer-groups --bootstrap-server SOURCE --describe --all-groups",
+        "doctor",
+        COPY,
+        "redrive dlq.orders",
+        "groups delete ALL_GROUPS --yes",
+        "topics delete orders --yes",
+    ],
+    "members": ["groups list", "groups describe running", "clients", "doctor", "Consumer.join", "ShareConsumer.join"],
     "partitions": [
+        "topics list",
         "topics describe orders",
+        "kafka-topics --bootstrap-server SOURCE --describe",
+        "kafka-get-offsets --bootstrap-server SOURCE --topic orders",
+        "state orders --all",
         "nodes",
         "doctor",
+        "dump FOLDER",
         "groups list",
         "groups describe job-0",
         "groups skip job-0",
         "groups reset job-1 --to earliest",
+        "groups delete-offsets job-1 --topic orders --yes",
         "consume orders",
         "consume orders --last 1",
+        "consume orders --group printing",
+        "get orders",
         "Consumer.seek",
         "Consumer.read",
-        "ShareConsumer",
-        "copy orders --from SOURCE --to TARGET",
+        "Consumer.process",
+        "Consumer.lag",
+        "ShareConsumer.getone",
+        "ShareConsumer.getmany",
+        "ShareConsumer.process",
+        COPY,
+        "redrive orders --to quiet",
         "redrive dlq.orders",
+        "produce orders --json",
         "Producer.enqueue",
+        "Producer.transaction",
+        "transactions list --all",
+        "transactions describe tenfold",
+        "topics alter orders --config retention.ms=30d",
         "rollover orders",
+        "balance orders",
+        "topics create wide --partitions PARTITIONS",
+        "topics delete orders --yes",
     ],
     "records": [
+        "groups describe job-0",
+        "dump FOLDER --records",
         "consume orders",
         "consume orders --key 1",
+        "consume orders --share-group printing --from-beginning",
+        "kafka-console-consumer --bootstrap-server SOURCE --topic orders --from-beginning --max-messages RECORDS",
         "Consumer.read",
         "Consumer.process",
-        "ShareConsumer",
-        "copy orders --from SOURCE --to TARGET",
+        "blocking.Consumer",
+        "ShareConsumer.getone",
+        "ShareConsumer.getmany",
+        "ShareConsumer.process",
+        COPY,
         "redrive dlq.orders",
         "groups skip job-0 --partition 0 --offset LAST --wait 0",
+        "produce lines",
         "produce new --json",
+        "kafka-console-producer --bootstrap-server SOURCE --topic lines",
         "Producer.enqueue",
+        "Producer.transaction",
+        "blocking.Producer",
     ],
 }
-"""Those that change the topic come last."""
+"""Those that change the topic come last. `measure` fills in the words in capitals. The commands are `Admin`'s jobs."""
+TAKEN_ONE_BY_ONE = 10
+"""``getone`` makes a request for each record, so it takes only one in this many."""
 
 
 async def enqueue(address: str, size: Size) -> None:
@@ -101,10 +153,26 @@ async def seek(address: str, size: Size) -> None:
             await consumer.getone()
 
 
-async def share(address: str, size: Size) -> None:
-    async with Admin(address) as admin:
-        await admin.reset_share_group("sharing", "earliest", "orders")
-    async with ShareConsumer(address, "orders", group="sharing") as consumer:
+async def measure_lag(address: str, size: Size) -> None:
+    async with Consumer(address, "orders") as consumer:
+        assert sum((await consumer.lag()).values()) == size.records
+
+
+async def join(address: str, size: Size, kind: type[Consumer | ShareConsumer]) -> None:
+    async with contextlib.AsyncExitStack() as members:
+        await asyncio.gather(
+            *(members.enter_async_context(kind(address, "quiet", group=kind.__name__)) for _ in range(size.members))
+        )
+
+
+async def share_one(address: str, size: Size) -> None:
+    async with ShareConsumer(address, "orders", group="one", auto_offset_reset="earliest") as consumer:
+        for _ in range(size.records // TAKEN_ONE_BY_ONE):
+            consumer.accept(await consumer.getone())
+
+
+async def share_many(address: str, size: Size) -> None:
+    async with ShareConsumer(address, "orders", group="many", auto_offset_reset="earliest") as consumer:
         left = size.records
         while left:
             for records in (await consumer.getmany(timeout_ms=1000)).values():
@@ -113,12 +181,48 @@ async def share(address: str, size: Size) -> None:
                     consumer.accept(record)
 
 
-CLIENT_JOBS: dict[str, Callable[[str, Size], Awaitable[None]]] = {
+async def share_work(address: str, size: Size) -> None:
+    handled = count(1)
+
+    async def handle(record: object) -> None:
+        if next(handled) == size.records:
+            consumer.stop_processing()
+
+    async with ShareConsumer(address, "orders", group="work", auto_offset_reset="earliest") as consumer:
+        await consumer.process(handle, concurrency=100)
+
+
+async def transact(address: str, size: Size) -> None:
+    async with Producer(address, transactional_id="tenfold") as producer, producer.transaction():
+        for number in range(size.records):
+            await producer.enqueue("orders", VALUE, key=b"%d" % number)
+
+
+def enqueue_blocking(address: str, size: Size) -> None:
+    with blocking.Producer(address) as producer:
+        for number in range(size.records):
+            producer.enqueue("orders", VALUE, key=b"%d" % number)
+
+
+def read_blocking(address: str, size: Size) -> None:
+    with blocking.Consumer(address, "orders") as consumer:
+        assert sum(1 for _ in consumer.read(until="end")) == size.records
+
+
+CLIENT_JOBS: dict[str, Callable[[str, Size], Coroutine[Any, Any, None] | None]] = {
     "Producer.enqueue": enqueue,
+    "Producer.transaction": transact,
     "Consumer.read": read,
     "Consumer.process": process,
     "Consumer.seek": seek,
-    "ShareConsumer": share,
+    "Consumer.lag": measure_lag,
+    "Consumer.join": partial(join, kind=Consumer),
+    "ShareConsumer.join": partial(join, kind=ShareConsumer),
+    "ShareConsumer.getone": share_one,
+    "ShareConsumer.getmany": share_many,
+    "ShareConsumer.process": share_work,
+    "blocking.Producer": enqueue_blocking,
+    "blocking.Consumer": read_blocking,
 }
 
 
@@ -161,8 +265,9 @@ def run_job(job: str, address: str, size: Size, report: Path) -> None:
 
     began_s = time.perf_counter()
     if job in CLIENT_JOBS:
-        asyncio.run(CLIENT_JOBS[job](address, size))
-    elif status := run_command(job.split() + ([] if job.startswith("copy") else ["-b", address])):
+        if work := CLIENT_JOBS[job](address, size):
+            asyncio.run(work)
+    elif status := run_command(job.split() + (["-b", address] if CLUSTER_COMMANDS.match(f"walrusmq {job}") else [])):
         sys.exit(status)
 
     usage = resource.getrusage(resource.RUSAGE_SELF)
@@ -198,6 +303,11 @@ def filled_broker(size: Size) -> Iterator[str]:
         yield address
 
 
+async def find_data_folder(address: str) -> str:
+    async with Admin(address) as admin:
+        return (await admin.ask(DescribeLogDirsRequest(topics=[]))).results[0].log_dir
+
+
 def measure(dimension: str, factor: int, jobs: list[str], folder: Path) -> dict[str, dict[str, float]]:
     size = Size()._replace(**{dimension: SIZES[dimension] * factor})
     if dimension == "partitions":
@@ -208,9 +318,18 @@ def measure(dimension: str, factor: int, jobs: list[str], folder: Path) -> dict[
 
     found = {}
     with filled_broker(size) as address, Broker() as target:
+        blanks = {
+            "SOURCE": address,
+            "TARGET": target.bootstrap_servers,
+            "FOLDER": asyncio.run(find_data_folder(address)),
+            "ALL_GROUPS": " ".join(f"job-{group}" for group in range(size.groups)),
+            "PARTITIONS": size.partitions,
+            "RECORDS": size.records,
+            "LAST": size.records // size.partitions - 1,
+        }
+
         for job in jobs:
-            words = job.replace("SOURCE", address).replace("TARGET", target.bootstrap_servers)
-            words = words.replace("LAST", str(size.records // size.partitions - 1))
+            words = " ".join(str(blanks.get(word, word)) for word in job.split())
             child = [sys.executable, "-m", __spec__.name, "--job", words, address, json.dumps(size), folder / "report"]
             with dump.open() as lines, open(os.devnull, "w") as nowhere:
                 done = subprocess.run(
@@ -218,8 +337,16 @@ def measure(dimension: str, factor: int, jobs: list[str], folder: Path) -> dict[
                 )
             if done.returncode:
                 sys.exit(f"{job} has failed: {done.stderr}")
-            found[job] = json.loads((folder / "report").read_text())
+            found[job] = Counter(json.loads((folder / "report").read_text()))
     return found
+
+
+def is_chosen(name: str, dimension: str, job: str) -> bool:
+    if name in JOBS:
+        return name == dimension
+
+    its_dimension, _, part = name.rpartition(":")
+    return its_dimension in ("", dimension) and part in job
 
 
 def main(names: list[str]) -> None:
@@ -229,7 +356,7 @@ def main(names: list[str]) -> None:
     print("| --- " * (len(columns) + 2) + "|")
 
     for dimension, known in JOBS.items():
-        jobs = [job for job in known if not names or dimension in names or any(name in job for name in names)]
+        jobs = [job for job in known if not names or any(is_chosen(name, dimension, job) for name in names)]
         if not jobs:
             continue
 
