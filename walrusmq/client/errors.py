@@ -201,7 +201,10 @@ class NotAcknowledged(ClientError):
 
 FORKED = "the client was started before the process forked: create a new one in each process"
 
+TOPIC_NAME_RULE = 'a name has 1 to 249 ASCII letters, digits, dots, underscores or hyphens, and isn\'t "." or ".."'
+
 _HINTS = {
+    ErrorCode.INVALID_TOPIC_EXCEPTION: TOPIC_NAME_RULE,
     ErrorCode.LEADER_NOT_AVAILABLE: "the node that leads it is down or still starting",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "create it with Admin.create_topic",
     ErrorCode.NON_EMPTY_GROUP: "stop the group's members first",

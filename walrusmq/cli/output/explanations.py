@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.errors import TOPIC_NAME_RULE, BrokerError, ClientError
 from walrusmq.protocol.error_codes import ErrorCode
 
 SAYS_ENOUGH = frozenset(
@@ -23,7 +23,7 @@ SAYS_ENOUGH = frozenset(
 )
 """For these common errors, the message alone is shown. Other errors also show Kafka's name, which is searchable."""
 WITHOUT_MESSAGE = {
-    ErrorCode.INVALID_TOPIC_EXCEPTION: "a name has 1 to 249 letters, digits, dots, underscores or hyphens",
+    ErrorCode.INVALID_TOPIC_EXCEPTION: TOPIC_NAME_RULE,
     ErrorCode.GROUP_ID_NOT_FOUND: "there is no such group: `walrusmq groups list` shows them",
     ErrorCode.NON_EMPTY_GROUP: "stop the group's members first",
     ErrorCode.TRANSACTIONAL_ID_NOT_FOUND: "there is no such id: `walrusmq transactions list --all` shows them",
