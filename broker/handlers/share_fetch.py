@@ -110,8 +110,15 @@ class _Fetch:
 
     def _find_queues(self) -> Steps[list[LedQueue]]:
         """Find the queue of each partition in the session. Returns the queues whose state is still loading."""
+        keys = self._session.in_turn()
+        known = map(self._session.own.queues.get, keys)
+        ready = [queue for queue in known if queue is not None and queue.error is None and queue.state is not None]
+        if len(ready) == len(keys):  # the usual case, which needs no step for each partition
+            self._queues = ready
+            return []
+
         loading = []
-        for key in self._session.in_turn():
+        for key in keys:
             try:
                 check_readable(key, self._context)
                 queue = self._deliveries.queue(self._session, key)
@@ -137,6 +144,8 @@ class _Fetch:
         for queue in self._queues:
             if may_overtake or queue.error is not None or not (queue.is_due and queue.waiters):
                 self._acquire(queue)
+            if self._has_records and self._left_records <= 0:
+                return
             yield
 
     def _acquire(self, queue: LedQueue) -> bool:

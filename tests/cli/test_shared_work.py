@@ -1,5 +1,6 @@
 """The work of a command grows no faster than its job. These tests count requests and bytes."""
 
+import asyncio
 import json
 import os
 import random
@@ -8,12 +9,17 @@ import time
 from collections import Counter
 
 import pytest
+from support.timing.counted_work import CountedFiles, counted
+from support.waiting import until
 
-from walrusmq import TopicPartition
+from walrusmq import TopicPartition, client
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.cli import main
+from walrusmq.client.consumer.fetch_session import BUSY_WAIT_MS
 from walrusmq.client.network.connection import Connection
+from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from walrusmq.protocol.messages.fetch import FetchRequest
+from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
 
 
 @pytest.fixture
@@ -22,16 +28,25 @@ def traffic(monkeypatch):
     counts = Counter()
     send = Connection.send
     receive = Connection.buffer_updated
+    made = Connection.connection_made
 
     def counted_send(connection, request, *arguments, **named):
         counts["requests"] += 1
         counts["fetches"] += isinstance(request, FetchRequest)
+        counts[type(request).__name__] += 1
+        if isinstance(request, ShareFetchRequest):
+            counts["shared partitions"] += sum(len(topic.partitions) for topic in request.topics)
         return send(connection, request, *arguments, **named)
 
     def counted_receive(connection, nbytes):
         counts["bytes"] += nbytes
         receive(connection, nbytes)
 
+    def counted_made(connection, transport):
+        counts["connections"] += 1
+        made(connection, transport)
+
+    monkeypatch.setattr(Connection, "connection_made", counted_made)
     monkeypatch.setattr(Connection, "send", counted_send)
     monkeypatch.setattr(Connection, "buffer_updated", counted_receive)
     return counts
@@ -42,6 +57,11 @@ def endless_fetches(monkeypatch):
     """Whoever waits for a fetch that finds nothing now waits for longer than a test may take."""
     monkeypatch.setattr("walrusmq.client.consumer.fetch_session.MAX_WAIT_MS", 600_000)
     monkeypatch.setattr("walrusmq.client.consumer.fetcher.MAX_WAIT_MS", 600_000)
+
+
+async def ask(walrus, request):
+    async with client.Admin(walrus.bootstrap_servers) as admin:
+        return await admin.ask(request)
 
 
 def listed_groups(walrus, capsys):
@@ -106,7 +126,7 @@ def test_shared_reads_give_each_group_its_own_lag_and_age_among_transactions(wal
 
 
 @pytest.mark.timeout(60)
-def test_a_seek_or_an_assignment_does_not_wait_for_the_pending_fetch(walrus, endless_fetches):
+def test_a_seek_or_an_assignment_does_not_wait_for_the_pending_fetch(walrus, traffic, endless_fetches):
     partitions = [TopicPartition("orders", index) for index in range(8)]
     walrus.create_topic("orders", partitions=len(partitions))
     with Producer(walrus.bootstrap_servers) as producer:
@@ -119,24 +139,128 @@ def test_a_seek_or_an_assignment_does_not_wait_for_the_pending_fetch(walrus, end
             assert consumer.getone().value == str(where).encode()
             consumer.seek(where, 0)
             assert consumer.getone().value == str(where).encode()
+            if where == partitions[0]:
+                traffic.clear()
+
+    assert traffic["MetadataRequest"] == 0, "a lookup lists every partition"
+
+
+async def test_seeks_on_an_idle_consumer_open_only_one_more_connection(walrus, traffic, monkeypatch):
+    monkeypatch.setattr("walrusmq.client.consumer.fetch_session.MAX_WAIT_MS", 100)
+    where = TopicPartition("orders", 0)
+    walrus.send("orders", "tea")
+
+    async with client.Consumer(walrus.bootstrap_servers, "orders") as consumer:
+        await consumer.getone()
+        (session,) = consumer._reader.fetcher._sessions.values()
+        traffic.clear()
+
+        for _ in range(4):
+            await until(lambda: session.is_asking and session._pending_wait_ms > BUSY_WAIT_MS)
+            consumer.seek(where, 0)
+            assert (await consumer.getone()).value == b"tea"
+
+    assert traffic["connections"] == 1
+
+
+async def test_a_share_consumers_work_for_one_record_does_not_grow_with_the_partitions(walrus, traffic):
+    async def count_calls(partitions):
+        topic = f"jobs-{partitions}"
+        walrus.create_topic(topic, partitions=partitions)
+        async with client.Producer(walrus.bootstrap_servers) as producer:
+            for number in range(records + 1):
+                await producer.enqueue(topic, b"job", partition=number % partitions)
+
+        consumer = client.ShareConsumer(walrus.bootstrap_servers, topic, group=topic, auto_offset_reset="earliest")
+        async with consumer:
+            consumer.accept(await consumer.getone())
+            traffic.clear()
+            with counted(CountedFiles()) as work:
+                for _ in range(records):
+                    consumer.accept(await consumer.getone())
+
+        assert traffic["shared partitions"] <= records + 1, "only those with an acknowledgement"
+        return work.calls
+
+    records = 30
+    assert await count_calls(40) < 1.5 * await count_calls(4)
 
 
 @pytest.mark.timeout(60)
-def test_redrive_reads_each_partition_once_for_letters_that_take_turns(walrus, traffic, endless_fetches):
-    partitions, letters = 4, 200
+@pytest.mark.parametrize("are_deleted", [False, True])
+def test_redrive_shares_its_lookups_and_reads_among_partitions(walrus, traffic, endless_fetches, are_deleted):
+    partitions, letters = 32, 96
     walrus.create_topic("jobs", partitions=partitions)
     with Producer(walrus.bootstrap_servers, linger_ms=60_000) as producer:
         for number in range(letters):
             origin = {"topic": "jobs", "partition": number % partitions, "offset": number // partitions}
             headers = {f"__dlq.errors.{name}": str(value) for name, value in origin.items()}
             producer.enqueue("jobs", f"job {number}", partition=number % partitions)
-            producer.enqueue("dlq.jobs", None, headers=headers)
+            producer.enqueue("dlq.jobs", f"job {number}" if are_deleted else None, headers=headers)
+    if are_deleted:
+        doomed = [DeleteRecordsPartition(partition_index=index, offset=-1) for index in range(partitions)]
+        request = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name="jobs", partitions=doomed)], timeout_ms=30_000)
+        asyncio.run(ask(walrus, request))
 
     traffic.clear()
     assert main(["redrive", "dlq.jobs", "-b", walrus.bootstrap_servers]) == 0
 
-    assert len(walrus.records("jobs")) == 2 * letters
-    assert traffic["requests"] < letters
+    assert traffic["ListOffsetsRequest"] < partitions
+    assert traffic["MetadataRequest"] < partitions
+    assert traffic["bytes"] < 1000 * letters
+
+    values = Counter(record.value for record in walrus.records("jobs"))
+    assert values == {b"job %d" % number: 1 if are_deleted else 2 for number in range(letters)}
+
+
+def test_a_partition_that_cannot_be_read_together_with_others_stops_only_its_own_letters(walrus, capsys):
+    walrus.create_topic("jobs", partitions=3)
+    with (
+        Producer(walrus.bootstrap_servers) as producer,
+        Producer(walrus.bootstrap_servers, transactional_id="t") as open_,
+    ):
+        open_.begin_transaction()
+        for index, sender in enumerate((producer, producer, open_)):
+            sender.send("jobs", f"job {index}", partition=index)
+            origin = {"topic": "jobs", "partition": index, "offset": 0}
+            producer.send("dlq.jobs", None, headers={f"__dlq.errors.{key}": str(at) for key, at in origin.items()})
+
+        assert main(["redrive", "dlq.jobs", "-b", walrus.bootstrap_servers]) == 1
+        open_.abort_transaction()
+
+    printed = capsys.readouterr()
+    assert "sent 2 letters to jobs" in printed.out
+    assert "an open transaction hides offset 0 of jobs-2" in printed.err
+
+
+def test_produce_and_skip_yield_to_the_event_loop_between_few_records(walrus, tmp_path, monkeypatch):
+    def counted_accept(*arguments):
+        accepted[steps] += 1
+        return accept(*arguments)
+
+    def counted_step(handle):
+        nonlocal steps
+        steps += 1
+        run(handle)
+
+    steps, records = 0, 1500
+    accepted = Counter()
+    accept, run = client.Producer._accept, asyncio.Handle._run
+    monkeypatch.setattr(client.Producer, "_accept", counted_accept)
+    monkeypatch.setattr(asyncio.Handle, "_run", counted_step)
+
+    lines = tmp_path / "lines"
+    lines.write_text("tea\n" * records)
+    assert main(["produce", "orders", "--key", "k", "--input", str(lines), "-b", walrus.bootstrap_servers]) == 0
+
+    with Admin(walrus.bootstrap_servers) as admin:
+        admin.reset_group("billing", "earliest", "orders")
+    assert (
+        main(["groups", "skip", "billing", "-o", str(records - 1), "--wait", "0", "-b", walrus.bootstrap_servers]) == 0
+    )
+
+    assert accepted.total() == 2 * records
+    assert max(accepted.values()) <= 250
 
 
 @pytest.mark.parametrize(

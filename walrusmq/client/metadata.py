@@ -80,9 +80,12 @@ class Metadata:
         self.controller_id = NOBODY
         self.nodes: dict[int, Node] = {}
         self.topics: dict[str, Topic] = {}
+        self.changes = 0
+        """Grows whenever a topic, a leader or a node may have changed."""
 
     def apply(self, response: MetadataResponse) -> None:
         """Apply a response. Topics that it reports an error for are forgotten."""
+        self.changes += 1
         self.cluster_id = response.cluster_id
         self.controller_id = response.controller_id
         self.nodes = {
@@ -118,6 +121,7 @@ class Metadata:
 
     def forget(self, name: str) -> None:
         """Forget a topic that may have been deleted."""
+        self.changes += 1
         self.topics.pop(name, None)
 
     def leader(self, topic: str, partition: int) -> int | None:
@@ -130,6 +134,7 @@ class Metadata:
 
     def follow(self, topic: str, partition: int, hint: Any, endpoints: Iterable[Endpoint]) -> bool:
         """Follow the leader hint in an error response. Returns False unless it names a new, reachable leader."""
+        self.changes += 1
         for endpoint in endpoints:
             self.nodes[endpoint.node_id] = Node(endpoint.node_id, endpoint.host, endpoint.port, endpoint.rack)
         known = self.topics.get(topic)
@@ -143,10 +148,12 @@ class Metadata:
 
     def lose_leader(self, topic: str, partition: int) -> None:
         """Forget a partition's leader, because that node says it no longer leads."""
+        self.changes += 1
         known = self.topics.get(topic)
         if known is not None and partition < len(known.leaders):
             known.leaders[partition] = NOBODY
 
     def forget_node(self, node_id: int) -> None:
         """Forget a node that can't be reached. The next response lists it again if it is still a member."""
+        self.changes += 1
         self.nodes.pop(node_id, None)

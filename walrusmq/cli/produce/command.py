@@ -20,7 +20,7 @@ from walrusmq.cli.produce.deliveries import Deliveries, sending
 from walrusmq.cli.produce.named_files import open_named_dump, warn_of_named_files
 from walrusmq.cli.produce.record_dumps import MAX_RECORD_BYTES, Headers, InputRecord
 from walrusmq.cli.produce.record_formats import FORMATS, RecordReader, Syntax, format_of
-from walrusmq.cli.produce.record_input import PAUSE_S, Input
+from walrusmq.cli.produce.record_input import PAUSE_S, RECORDS_PER_STEP, Input
 from walrusmq.cli.produce.record_sizes import LargestRecord
 from walrusmq.cli.records.record_schemas import json_encoder
 from walrusmq.findings import wording
@@ -265,6 +265,8 @@ async def _send_input(
                     await largest.check(target.admin, syntax.topic)
             await deliveries.send(number, target.placed(sent))
             records += 1
+            if records % RECORDS_PER_STEP == 0:
+                await asyncio.sleep(0)
 
         if not chunk:
             return

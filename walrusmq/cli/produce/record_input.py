@@ -21,8 +21,8 @@ MAX_AHEAD_S = 2.0
 """The longest time that a pipe's input is buffered for validation, since its writer may never stop."""
 PAUSE_S = 0.25
 """If a pipe is idle for this long, it is probably a live stream, so the buffered input is sent."""
-RECORDS_PER_STEP = 1000
-"""A check lets signals in this often. One chunk of gzip can hold millions of records."""
+RECORDS_PER_STEP = 250
+"""Checking and sending yield to the event loop this often. One chunk of gzip can hold millions of records."""
 
 
 class Input:

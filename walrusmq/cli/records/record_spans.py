@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
@@ -13,7 +14,8 @@ if TYPE_CHECKING:
     from walrusmq.client import Consumer, Record, TopicPartition
 
 POLL_MS = 500
-MAX_BATCH_RECORDS = 1000
+MAX_BATCH_RECORDS = 250
+"""The caller works on a batch without yielding to the event loop."""
 MAX_STALL_S = 30
 """How long to wait for a record that is behind an open transaction, or on a node that is down."""
 
@@ -32,6 +34,7 @@ async def read_span(consumer: Consumer, where: TopicPartition, start: int, end: 
         fetched = await consumer.getmany(timeout_ms=POLL_MS, max_records=MAX_BATCH_RECORDS)
         if records := [record for record in fetched.get(where, ()) if record.offset < end]:
             yield records
+            await asyncio.sleep(0)
 
         reached = consumer.position(where) or position
         if reached > position:

@@ -13,7 +13,8 @@ from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.consume.command import UNREACHABLE_TIMEOUT_MS
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed, command, count, json_option, report, show_result, tell
-from walrusmq.cli.redrive.dead_letters import CODEC, WAIT_MS, Origins, TemporarilyUndeliverable, Undeliverable
+from walrusmq.cli.redrive.dead_letters import CODEC, Origins, TemporarilyUndeliverable, Undeliverable
+from walrusmq.cli.redrive.original_records import WAIT_MS
 from walrusmq.cli.redrive.topic_readers import TopicReaders
 from walrusmq.cli.topics.command import existing
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition
@@ -173,6 +174,8 @@ class Redrive:
         self._can_commit = True
 
     async def _send(self, where: TopicPartition, dead_letters: list[Record]) -> None:
+        self._origins.expect(dead_letters)
+
         under_way: list[tuple[Record, str, Delivery | None]] = []
         for dead_letter in dead_letters:
             try:

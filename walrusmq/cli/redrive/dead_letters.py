@@ -7,15 +7,14 @@ is read again from the topic.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-from collections import OrderedDict
 from typing import NamedTuple
 
 from walrusmq.cli.parsing.commands import tell
 from walrusmq.cli.redrive.latest_values import LatestValues
+from walrusmq.cli.redrive.original_records import HiddenRecord, OriginalRecords
 from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
-from walrusmq.client import Admin, BrokerError, Consumer, Record, TopicPartition, Unreadable
+from walrusmq.client import Admin, BrokerError, Consumer, Record, TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
 
 
@@ -51,12 +50,7 @@ CODEC = "gzip"
 """Every client reads gzip. Our usual lz4 would stop kafkajs, and the Python clients that lack their extra."""
 MAX_CLOCK_LEAD_MS = 60_000
 """A record that is later than its dead letter by more than this belongs to a new topic of the same name."""
-MAX_KEPT_BYTES = 64 << 20
-"""Limits the records that are kept from earlier reads. Dead letters of many partitions come interleaved."""
-MAX_READ_BYTES = 8 << 20
-RECORD_OBJECT_BYTES = 400
 MAX_DIGITS = 19
-WAIT_MS = 500
 NO_TOPIC = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION)
 
 
@@ -79,13 +73,22 @@ class Origins:
         self._latest = LatestValues(admin, consumer)
         self._compacted: dict[str, bool] = {}
         self._partition_counts: dict[str, int] = {}
-        self._read: OrderedDict[tuple[str, int, int], Record] = OrderedDict()
-        """The records of the last reads, by topic, partition and offset. The next dead letters probably name them."""
-        self._read_bytes = 0
+        self._originals = OriginalRecords(admin, consumer)
+
+    def expect(self, dead_letters: list[Record]) -> None:
+        """Name the dead letters that come next."""
+        places = []
+        for dead_letter in dead_letters:
+            if _find_format(dead_letter) == OF_SHARE_GROUP:
+                with contextlib.suppress(Undeliverable):  # `record_of` raises it when it is the dead letter's turn
+                    copy = _copy_in(dead_letter, OF_SHARE_GROUP)
+                    places.append((TopicPartition(copy.topic, copy.partition), copy.offset))
+
+        self._originals.expect(places)
 
     async def record_of(self, dead_letter: Record) -> Record:
         """The record to send, with its topic and its partition or `ANY_PARTITION`. Raises Undeliverable."""
-        record = await self._original(dead_letter)
+        record = await self._find_original(dead_letter)
         if self._to is not None and self._to != record.topic:
             record = record._replace(topic=self._to, partition=ANY_PARTITION)
 
@@ -98,24 +101,25 @@ class Origins:
             await self._check_is_latest(record)
         return record
 
-    async def _original(self, dead_letter: Record) -> Record:
-        kinds = [KINDS[name] for name, _ in dead_letter.headers if name in KINDS]
-        if not kinds and self._to is not None:
+    async def _find_original(self, dead_letter: Record) -> Record:
+        kind = _find_format(dead_letter)
+        if kind is None and self._to is not None:
             return dead_letter
-        if not kinds:
+        if kind is None:
             raise Undeliverable(
                 f"no header says where it came from, so {dead_letter.topic} may be no dead-letter topic (see --to)"
             )
 
-        # If a record was dead-lettered more than once, only the last set of headers counts.
-        kind = kinds[-1]
         copy = _copy_in(dead_letter, kind)
         if kind != OF_SHARE_GROUP:
             return copy
 
         where = TopicPartition(copy.topic, copy.partition)
-        exists = where.partition < await self._partition_count(where.topic)
-        found = await self._find(where, copy.offset) if exists else None
+        partitions = await self._partition_count(where.topic)
+        try:
+            found = await self._originals.find(where, copy.offset, partitions) if where.partition < partitions else None
+        except HiddenRecord as error:
+            raise TemporarilyUndeliverable(str(error)) from None
 
         if dead_letter.key is not None or dead_letter.value is not None:
             return found if found and (found.key, found.value) == (dead_letter.key, dead_letter.value) else copy
@@ -155,47 +159,10 @@ class Origins:
             self._partition_counts[topic] = len(found.partitions)
         return self._partition_counts[topic]
 
-    async def _find(self, where: TopicPartition, offset: int) -> Record | None:
-        if (*where, offset) not in self._read:
-            while self._read_bytes > MAX_KEPT_BYTES:
-                self._read_bytes -= _memory_bytes(self._read.popitem(last=False)[1])
 
-            for record in await self._read_from(where, offset):
-                if self._read.setdefault((*where, record.offset), record) is record:
-                    self._read_bytes += _memory_bytes(record)
-
-        return self._read.get((*where, offset))
-
-    async def _read_from(self, where: TopicPartition, offset: int) -> list[Record]:
-        consumer = self._consumer
-        first = await self._admin.find_offsets(where.topic, "earliest", partitions=[where.partition])
-        end = await self._admin.find_offsets(where.topic, partitions=[where.partition])
-        if not first[where] <= offset < end[where]:
-            return []
-        if offset >= (await consumer.end_offsets([where]))[where]:
-            raise TemporarilyUndeliverable(f"an open transaction hides offset {offset} of {where}")
-        await consumer.assign([where])
-        consumer.seek(where, offset)
-
-        records: list[Record] = []
-        while not records and consumer.position(where) in (None, offset):
-            found = await consumer.getmany(timeout_ms=WAIT_MS)
-            records += found.get(where, ())
-
-        # Keep the rest of the fetch too, or the next dead letters would fetch it again.
-        size_bytes = sum(map(_memory_bytes, records))
-        with contextlib.suppress(Unreadable):  # that is raised again if a dead letter needs the record
-            while size_bytes < MAX_READ_BYTES and (found := await consumer.getmany()):
-                records += found[where]
-                size_bytes += sum(map(_memory_bytes, found[where]))
-                await asyncio.sleep(0)
-
-        return records
-
-
-def _memory_bytes(record: Record) -> int:
-    header_bytes = sum(len(name) + len(value or b"") for name, value in record.headers)
-    return RECORD_OBJECT_BYTES + len(record.key or b"") + len(record.value or b"") + header_bytes
+def _find_format(dead_letter: Record) -> DeadLetterFormat | None:
+    """If a record was dead-lettered more than once, only the last set of headers counts."""
+    return next((KINDS[name] for name, _ in reversed(dead_letter.headers) if name in KINDS), None)
 
 
 def _copy_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.records.record_spans import read_span
 from walrusmq.client import Admin, Consumer, Record, TopicPartition
+from walrusmq.client.admin.offset_queries import find_bounds
 
 MAX_KEYS = 2_000_000
 """Limits the memory: each key takes two digests and an entry in a dict."""
@@ -55,18 +56,17 @@ class LatestValues:
 
     async def _extend(self, where: TopicPartition, scan: Scan) -> None:
         """Read up to the high watermark, and so wait for the transactions that are open."""
-        firsts = await self._admin.find_offsets(where.topic, "earliest", partitions=[where.partition])
-        ends = await self._admin.find_offsets(where.topic, partitions=[where.partition])
-        if scan.start >= ends[where]:  # the topic has been created again
+        bounds = (await find_bounds(self._admin, [where]))[where]
+        if scan.start >= bounds.stop:  # the topic has been created again
             scan.start = 0
             scan.end = 0
 
-        async for records in read_span(self._consumer, where, max(scan.end, firsts[where]), ends[where]):
+        async for records in read_span(self._consumer, where, max(scan.end, bounds.start), bounds.stop):
             scan.values.update((_digest(record.key), _digest(record.value)) for record in records)
             if sum(len(other.values) for other in self._scans.values()) > MAX_KEYS:
                 raise Failed(f"{where.topic} is compacted, and has too many newer keys to check: see --overwrite")
 
-        scan.end = ends[where]
+        scan.end = bounds.stop
         scan.fresh_until_s = time.monotonic() + FRESH_S
 
 

@@ -22,7 +22,7 @@ from walrusmq.protocol.messages.fetch import (
 MAX_WAIT_MS = 500
 """How long a node may wait for new records before it answers."""
 BUSY_WAIT_MS = 20
-"""The wait while some partitions are left out because they still have unread records."""
+"""The wait while some partitions are left out because they still have unread records, or a request is abandoned."""
 FIRST_WAIT_MS = 1
 """The wait just after a seek."""
 MAX_RESPONSE_BYTES = 16 << 20
@@ -47,6 +47,10 @@ class FetchSession:
         self._rack = rack or ""
         self.is_asking = False
         """Whether a request is in flight."""
+        self.abandoned = 0
+        """How many requests were abandoned. Each time, the session changes to the other of two connections."""
+        self.is_other_busy = False
+        """Whether the other connection still waits for the answer to an abandoned request."""
 
         self.members: dict[Position, int] = {}
         """The partitions to fetch, with the offset last sent to the node."""
@@ -115,6 +119,8 @@ class FetchSession:
             return False
 
         self.is_asking = False
+        self.abandoned += 1
+        self.is_other_busy = True
         self._epoch = FULL  # the node may or may not have counted the request
         return True
 
@@ -147,7 +153,8 @@ class FetchSession:
         self._changed = {}
         self._forgotten = {}
 
-        self._pending_wait_ms = min(self._next_wait_ms, BUSY_WAIT_MS if self._left_out else MAX_WAIT_MS)
+        is_brief = self._left_out or self.is_other_busy
+        self._pending_wait_ms = min(self._next_wait_ms, BUSY_WAIT_MS if is_brief else MAX_WAIT_MS)
         self._next_wait_ms = min(2 * self._next_wait_ms, MAX_WAIT_MS)
 
         return FetchRequest(

@@ -30,8 +30,10 @@ LEADERS = -1
 OFFSETS = -2
 """Keys for `BackgroundJobs`. Looking up offsets at node N has the key ``OFFSETS - N``, and connecting to it has N."""
 FETCH = 1
-FETCHING = "fetch"
-"""Fetches wait at the broker, so they use a separate connection to each leader."""
+FETCHING = ("fetch", "fetch after a seek")
+"""Fetches wait at the broker, so they use a separate connection to each leader. A seek may open a second one."""
+MAX_SPARE_S = 60.0
+"""If the other connection was unused for longer, it is replaced, because a NAT may have forgotten it."""
 MAX_BUFFERED_BYTES = 64 << 20
 """Fetching pauses while this much is unread."""
 BEFORE_ASKING_S = 0.02
@@ -209,11 +211,18 @@ class Fetcher:
                 session.leave_out(position)
 
     def _hurry(self, position: Position, session: FetchSession) -> None:
-        """A node answers in order, so only closing the connection ends a fetch that waits there."""
+        """A node answers in order, so a fetch that waits there is left behind on its connection."""
         if position in self._hurried:
             self._hurried.remove(position)
             if session.hurry(position):
-                self._pending.pop(session).close()
+                del self._pending[session]
+                self._close_stale_spare(session)
+
+    def _close_stale_spare(self, session: FetchSession) -> None:
+        for node_id, its in self._sessions.items():
+            spare = self._cluster.open_connection(node_id, _purpose_of(session)) if its is session else None
+            if spare is not None and spare.is_unused_since(self._loop.time() - MAX_SPARE_S):
+                spare.close()
 
     def _leave_session(self, position: Position) -> None:
         if (session := self._session_of.pop(position, None)) is not None:
@@ -379,9 +388,9 @@ class Fetcher:
         self._schedule_pass()
 
     def _send_fetch(self, node_id: int, session: FetchSession) -> None:
-        connection = self._cluster.open_connection(node_id, FETCHING)
+        connection = self._cluster.open_connection(node_id, _purpose_of(session))
         if connection is None:
-            self._jobs.run(node_id, lambda: self._connect(node_id))
+            self._jobs.run(node_id, lambda: self._connect(node_id, _purpose_of(session)))
             return
         session.is_asking = True
         self._pending[session] = connection
@@ -391,9 +400,9 @@ class Fetcher:
         settle = guarded(lambda: self._handle_response(node_id, connection, session, response), "consumer", self.end)
         response.add_done_callback(lambda _: settle())
 
-    async def _connect(self, node_id: int) -> None:
+    async def _connect(self, node_id: int, purpose: str) -> None:
         try:
-            await self._cluster.connection(node_id, FETCHING)
+            await self._cluster.connection(node_id, purpose)
         except ClientError as error:
             self._give_up(node_id, error)
             raise
@@ -407,8 +416,10 @@ class Fetcher:
     def _handle_response(
         self, node_id: int, connection: Connection, session: FetchSession, answer: asyncio.Future[FetchResponse]
     ) -> None:
-        is_abandoned = self._pending.get(session) is not connection
-        if self.failure is not None or is_abandoned:
+        if self.failure is not None:
+            return
+        if self._pending.get(session) is not connection:  # it was abandoned
+            session.is_other_busy = False
             return
 
         del self._pending[session]
@@ -465,6 +476,10 @@ class Fetcher:
         problem.is_retriable |= bool(response.error_code)  # a new session clears any error of the whole request
         self._leave_session(position)
         self._fail([position], problem)
+
+
+def _purpose_of(session: FetchSession) -> str:
+    return FETCHING[session.abandoned % len(FETCHING)]
 
 
 def _is_retriable(problem: ClientError) -> bool:

@@ -264,7 +264,7 @@ class Reader:
         """Read exactly these partitions from now on."""
         positions = self.fetcher.positions
         new = requested - positions.keys()
-        topics = await self.subscribe({where.topic for where in new})
+        topics = await self._find_topics(new)
         for where in new:
             count = len(topics[where.topic].leaders)
             if not 0 <= where.partition < count:
@@ -276,6 +276,16 @@ class Reader:
 
         ids = {name: topic.topic_id for name, topic in topics.items()}
         await self.located(self.add(dict.fromkeys(sorted(new - positions.keys())), ids))
+
+    async def _find_topics(self, partitions: Collection[TopicPartition]) -> dict[str, Topic]:
+        """A lookup lists all of a topic's partitions. One that is being read needs none: its fetches notice changes."""
+        metadata = self._cluster.metadata
+        read = {where.topic for where, position in self.fetcher.positions.items() if not position.holds}
+        unknown = {where.topic for where in partitions if where.topic not in read or metadata.leader(*where) is None}
+
+        known = {name: metadata.topics[name] for name, _ in partitions if name not in unknown}
+        self._remember(known.values())
+        return known | await self.subscribe(unknown)
 
     def follow(self) -> None:
         """Read all partitions of the subscription, as they come and go."""

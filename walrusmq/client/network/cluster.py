@@ -508,7 +508,8 @@ class Cluster:
         for connection in self._connections.values():
             connection.close(why)
         self._connections.clear()
-        self.metadata.nodes.clear()
+        for node_id in list(self.metadata.nodes):
+            self.metadata.forget_node(node_id)
 
     def _name_first_connection(self) -> None:
         """Store the bootstrap connection under its node id, now that the nodes are known."""

@@ -12,9 +12,9 @@ import contextlib
 import logging
 import math
 from collections import deque
-from collections.abc import Awaitable, Callable, Container, Mapping
+from collections.abc import Awaitable, Callable, Container
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
@@ -51,7 +51,16 @@ MAX_ACQUIRED = 1_000_000
 
 log = logging.getLogger("walrusmq.client")
 
-Leaders = dict[int, dict[Assigned, TopicPartition]]
+Leaders = dict[int, "Fetchable"]
+
+
+class Fetchable(dict[Assigned, TopicPartition]):
+    """The partitions to fetch from one leader. It is never changed once it is in use."""
+
+    @cached_property
+    def assigned(self) -> frozenset[Assigned]:
+        """The same object each time, by which the session sees at once that nothing has changed."""
+        return frozenset(self)
 
 
 @dataclass(slots=True, eq=False)
@@ -102,6 +111,9 @@ class ShareFetcher:
         self._failing: set[Assigned] = set()
         """The partitions that have an outage."""
         self._retry_at: dict[Assigned, float] = {}
+        self._grouped: Leaders = {}
+        self._grouped_for: object = None
+        """The assignment and the metadata for which `_grouped` holds. None if a partition was left out."""
 
         self._jobs = BackgroundJobs("consumer", self.notify, self.end)
         self._tasks: set[asyncio.Task[None]] = set()
@@ -145,7 +157,7 @@ class ShareFetcher:
     async def begin(self, begun: Container[TopicPartition]) -> None:
         """Fetch once from the partitions that have no start offset yet, because Kafka sets it only in a real fetch."""
         for node_id, partitions in self._leaders().items():
-            new = {assigned: where for assigned, where in partitions.items() if where not in begun}
+            new = Fetchable({assigned: where for assigned, where in partitions.items() if where not in begun})
             if new and (link := self._links.get(node_id)) is not None:
                 await asyncio.wait([self._spawn(self._fetch(link, new, 1, MAX_WAIT_S))])
         self._check()
@@ -181,7 +193,7 @@ class ShareFetcher:
             leaders = self._leaders()
             left_s = began + timeout_s - perf_counter()
             if only is not None:
-                leaders = {node_id: {only: own[only]} for node_id, own in leaders.items() if only in own}
+                leaders = {node_id: Fetchable({only: own[only]}) for node_id, own in leaders.items() if only in own}
             links = [self._links[node_id] for node_id in leaders if node_id in self._links]
             link = min(links, key=lambda link: link.fetched_at, default=None)
 
@@ -226,6 +238,22 @@ class ShareFetcher:
 
     def _leaders(self) -> Leaders:
         """Group the fetchable partitions by leader, and start looking up or connecting to any missing leader."""
+        basis = self._member.assigned, self._cluster.metadata.changes
+        if self._failing or basis != self._grouped_for:
+            self._grouped = self._group_by_leader()
+            is_complete = sum(map(len, self._grouped.values())) == len(self._member.assigned)
+            self._grouped_for = basis if is_complete else None
+
+        for node_id in self._grouped:
+            link = self._links.get(node_id)
+            if link is not None and (lost := link.session.connection.lost) is not None:
+                self._drop(link, lost)
+            if node_id not in self._links:
+                self.idle_s = 0
+                self._jobs.run(node_id, partial(self._connect, node_id))
+        return self._grouped
+
+    def _group_by_leader(self) -> Leaders:
         leaders: Leaders = {}
         partitions = self._member.partitions()
         now = perf_counter()
@@ -239,15 +267,8 @@ class ShareFetcher:
                 self.idle_s = 0
                 self._jobs.run(LEADERS, self._find_leaders)
             elif now >= self._retry_at.get(assigned, now):
-                leaders.setdefault(leader, {})[assigned] = where
+                leaders.setdefault(leader, Fetchable())[assigned] = where
 
-        for node_id in leaders:
-            link = self._links.get(node_id)
-            if link is not None and (lost := link.session.connection.lost) is not None:
-                self._drop(link, lost)
-            if node_id not in self._links:
-                self.idle_s = 0
-                self._jobs.run(node_id, partial(self._connect, node_id))
         return leaders
 
     async def _find_leaders(self) -> None:
@@ -301,14 +322,14 @@ class ShareFetcher:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def _fetch(self, link: Link, partitions: Mapping[Assigned, TopicPartition], most: int, wait_s: float) -> None:
+    async def _fetch(self, link: Link, partitions: Fetchable, most: int, wait_s: float) -> None:
         async with link.lock:
             if self.failure is not None or self._links.get(link.node_id) is not link:
                 return
 
             link.fetched_at = perf_counter()
             link.had_records = False
-            request, sent = link.session.fetch_request(partitions, most, math.ceil(wait_s * 1000))
+            request, sent = link.session.fetch_request(partitions.assigned, most, math.ceil(wait_s * 1000))
             try:
                 response, parts = await self._exchange(link, request, sent, wait_s)
             except ClientError as error:
@@ -321,7 +342,8 @@ class ShareFetcher:
             told = [acquired.delivery_limit for part in parts.values() for acquired in part.acquired_records[:1]]
             limit = Limit(told[0], is_known=True, can_put_back=True) if told and told[0] > 0 else None
 
-            for assigned, where in partitions.items():
+            for assigned in partitions.assigned.intersection([*parts, *self._failing]):
+                where = partitions[assigned]
                 part = parts.get(assigned)
                 if part is not None and part.error_code:
                     if not self._cluster.metadata.follow(*where, part.current_leader, response.node_endpoints):

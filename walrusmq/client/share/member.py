@@ -120,7 +120,9 @@ class ShareMember:
         self._interval_s = max(response.heartbeat_interval_ms, MIN_INTERVAL_MS) / 1000
         if response.assignment is not None:
             topics = response.assignment.topic_partitions
-            self.assigned = frozenset((topic.topic_id, number) for topic in topics for number in topic.partitions)
+            assigned = frozenset((topic.topic_id, number) for topic in topics for number in topic.partitions)
+            if assigned != self.assigned:  # the fetcher compares it for each fetch, which is quick for the same object
+                self.assigned = assigned
 
     async def _send(self, epoch: int) -> ShareGroupHeartbeatResponse:
         """Send a heartbeat.

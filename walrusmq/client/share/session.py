@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any, NamedTuple
 
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
@@ -66,7 +66,7 @@ class ShareSession:
         self.member_id = member_id
         self._report = report
 
-        self._partitions: frozenset[Assigned] = frozenset()
+        self._partitions: Set[Assigned] = frozenset()
         """The partitions that the leader remembers."""
         self._queued: dict[AcquisitionLock, None] = {}
         self._suspects: dict[Assigned, deque[list[Acknowledgement]]] = {}
@@ -182,11 +182,16 @@ class ShareSession:
 
         return {assigned: own for assigned, own in sent.items() if own}
 
-    def fetch_request(
-        self, partitions: Collection[Assigned], max_records: int, wait_ms: int
-    ) -> tuple[ShareFetchRequest, Sent]:
-        """A fetch from exactly these partitions. It carries the acknowledgements, if it can."""
-        wanted = frozenset(partitions)
+    def fetch_request(self, wanted: Set[Assigned], max_records: int, wait_ms: int) -> tuple[ShareFetchRequest, Sent]:
+        """A fetch from exactly these partitions. It carries the acknowledgements, if it can.
+
+        The leader remembers the partitions, so only changes are listed. ``wanted`` must never be changed.
+        """
+        is_same = wanted is self._partitions
+        added = () if is_same else wanted - self._partitions
+        removed = () if is_same else self._partitions - wanted
+        self._partitions = wanted
+
         can_carry = not self._suspects and all(
             hold.answer is not None and hold.assigned in wanted for hold in self._queued
         )
@@ -203,14 +208,13 @@ class ShareSession:
                     for number in numbers
                 ],
             )
-            for topic_id, numbers in _by_topic(wanted).items()
+            for topic_id, numbers in _by_topic({*added, *sent}).items()
         ]
 
         forgotten = [
             share_fetch.ForgottenTopic(topic_id=topic_id, partitions=numbers)
-            for topic_id, numbers in _by_topic(self._partitions - wanted).items()
+            for topic_id, numbers in _by_topic(removed).items()
         ]
-        self._partitions = wanted
 
         request = ShareFetchRequest(
             group_id=self._group,
