@@ -48,7 +48,7 @@ class HistoryGuard:
         self._sync_at_s = -inf
         self._has_failed = False
 
-    def stamped(self, message: Message) -> Message:
+    def attach_ranges(self, message: Message) -> Message:
         """An outgoing message, with this member's ranges if the receiver has to check them."""
         core = self._core
         if isinstance(message, VoteRequest):

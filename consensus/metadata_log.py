@@ -144,7 +144,7 @@ class MetadataLog:
         self._monotonic = monotonic
         self._proposals = Proposals()
         self._slicer = slicer or TimeSlicer(monotonic)
-        self._machine = StateMachine(apply, take_snapshot, restore, self._proposals.decided, self._slicer)
+        self._machine = StateMachine(apply, take_snapshot, restore, self._proposals.report_outcome, self._slicer)
         """Its applied index never passes the core's commit index."""
 
         self._inbox: list[Message] = []
@@ -526,7 +526,7 @@ class MetadataLog:
 
     def _send(self, message: Message) -> None:
         if self._peers is not None:
-            self._peers.send(message.to, self._guard.stamped(message))
+            self._peers.send(message.to, self._guard.attach_ranges(message))
 
     def _finish_write(self, written: WriteResult, now_s: float) -> None:
         """Tell the core what is synced, and send the votes and acknowledgements that had to wait for the sync."""
@@ -545,7 +545,7 @@ class MetadataLog:
         if batch.snapshot is not None:
             self._machine.restore(batch.snapshot)
             # The snapshot doesn't tell which commands it contains, so their proposers get no result.
-            self._proposals.passed(
+            self._proposals.fail_up_to(
                 batch.snapshot.last_index,
                 lambda: ProposalUncertain("a snapshot replaced the command's entry: the outcome is unknown"),
             )

@@ -106,7 +106,7 @@ class Proposals:
         index, term = place
         undecided = _Undecided(term, answer, until_s, self._undecided.get(index))
         if index > self._decided_index and term < self._decided_term:
-            fail(answer, _superseded())
+            fail(answer, _superseded_error())
         elif index > self._decided_index:
             self._undecided[index] = undecided
         elif index in self._outcomes:
@@ -126,7 +126,7 @@ class Proposals:
             if not self._remembering:
                 self._outcomes.clear()
 
-    def decided(self, index: int, term: int, result: Any, refusal: KafkaError | None) -> None:
+    def report_outcome(self, index: int, term: int, result: Any, refusal: KafkaError | None) -> None:
         """Report that the entry with this index and term was applied."""
         self._decided_index = index
         undecided = self._undecided.pop(index, None)
@@ -137,7 +137,7 @@ class Proposals:
         # Terms never decrease along the log, so undecided entries of older terms can't be committed any more.
         if term > self._decided_term:
             self._decided_term = term
-            self._fail(lambda at, later: later.term < term, _superseded)
+            self._fail(lambda at, later: later.term < term, _superseded_error)
 
         if self._remembering:
             self._outcomes[index] = _Outcome(term, result, refusal)
@@ -148,7 +148,7 @@ class Proposals:
         """Give up on the entries at or after this index: their outcome won't be known."""
         self._fail(lambda at, undecided: at >= index, error)
 
-    def passed(self, index: int, error: Callable[[], KafkaError]) -> None:
+    def fail_up_to(self, index: int, error: Callable[[], KafkaError]) -> None:
         """Fail the proposals up to this index. A snapshot has replaced their entries, so their outcome is unknown."""
         self._decided_index = index
         self._fail(lambda at, undecided: at <= index, error)
@@ -175,7 +175,7 @@ class Proposals:
                 self._undecided[index] = kept
 
 
-def _superseded() -> ProposalRefused:
+def _superseded_error() -> ProposalRefused:
     return ProposalRefused("the controller was replaced before the command was committed: it had no effect")
 
 

@@ -108,7 +108,7 @@ class Reserve:
             if (found_bytes or 0) >= wanted_bytes:
                 return True
 
-            with self._opened() as (fd, size):
+            with self._open_file() as (fd, size):
                 try:
                     while self._extend(fd, wanted_bytes):
                         pass
@@ -139,7 +139,7 @@ class Reserve:
         try:
             if not self._files.size_of(self._path):
                 return False
-            with self._resizing, self._opened() as (fd, size):
+            with self._resizing, self._open_file() as (fd, size):
                 if size - wanted_bytes < self._size_bytes * (100 - percent) // 100:
                     return False
                 self._files.ftruncate(fd, (size - wanted_bytes) // BLOCK_BYTES * BLOCK_BYTES)
@@ -149,7 +149,7 @@ class Reserve:
         return True
 
     @contextlib.contextmanager
-    def _opened(self) -> Iterator[tuple[int, int]]:
+    def _open_file(self) -> Iterator[tuple[int, int]]:
         """The file's descriptor and size."""
         fd = self._files.open(self._path, create=True)
         try:

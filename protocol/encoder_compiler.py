@@ -242,7 +242,7 @@ class _EncoderWriter:
     def _text(self, construct: Text, expression: str) -> str:
         if type(construct) is Text:
             return f"{expression}.encode()"
-        return f"{self.source.constant('text', construct)}.encoded({expression})"
+        return f"{self.source.constant('text', construct)}.encode_text({expression})"
 
     def _elements(self, construct: Array, expression: str) -> None:
         source = self.source

@@ -200,7 +200,7 @@ def _resolve_type(field: Field, version: int, flexible: bool) -> Any:
         inner = _resolve_struct(field.type, version, flexible)
         return OrNull(inner, is_tagged=version in field.tagged) if nullable else inner
     if isinstance(field.type, Array):
-        return field.type.with_element(_resolve_element(field.type.element, version, flexible, compact)).resolved(
+        return field.type.with_element(_resolve_element(field.type.element, version, flexible, compact)).resolve_form(
             compact=compact, nullable=nullable
         )
     return _resolve_plain(field.type, compact, nullable)
@@ -214,4 +214,4 @@ def _resolve_element(element: Any, version: int, flexible: bool, compact: bool) 
 
 
 def _resolve_plain(primitive: Any, compact: bool, nullable: bool) -> Any:
-    return primitive.resolved(compact=compact, nullable=nullable) if isinstance(primitive, Prefixed) else primitive
+    return primitive.resolve_form(compact=compact, nullable=nullable) if isinstance(primitive, Prefixed) else primitive

@@ -1,7 +1,7 @@
 """Kafka's primitive types as construct objects, including those whose encoding depends on the version.
 
-A type with a length (strings, bytes, records, arrays) is declared in its plain form; ``resolved`` gives the form that a
-version writes: compact or not, nullable or not. Lengths are checked against what is left before anything is allocated.
+A type with a length (strings, bytes, records, arrays) is declared in its plain form; ``resolve_form`` gives the form
+that a version writes: compact or not, nullable or not. Lengths are checked against what is left before any allocation.
 Malformed bytes raise ``MalformedMessage``, or one of construct's own errors if one of its classes does the reading.
 """
 
@@ -162,7 +162,7 @@ class Prefixed(Construct):  # type: ignore[misc]
         self.compact = False
         self.nullable = False
 
-    def resolved(self, *, compact: bool, nullable: bool) -> Prefixed:
+    def resolve_form(self, *, compact: bool, nullable: bool) -> Prefixed:
         """The form of this type in a version."""
         form: Prefixed = copy.copy(self)
         form.compact = compact
@@ -223,13 +223,13 @@ class Text(Prefixed):
         if not isinstance(value, str):
             raise ValueOutOfRange(f"{path}: {value!r} isn't a string")
         try:
-            data = self.encoded(value)
+            data = self.encode_text(value)
         except UnicodeEncodeError as error:
             raise ValueOutOfRange(f"{path}: {error}") from None
         self._build_length(len(data), stream, context, path)
         stream.write(data)
 
-    def encoded(self, value: str) -> bytes:
+    def encode_text(self, value: str) -> bytes:
         """The bytes of a string, without their length."""
         return value.encode()
 
@@ -237,7 +237,7 @@ class Text(Prefixed):
 class TextForPeople(Text):
     """An error message. It is truncated when written, so that quoting a long value can't fail the response."""
 
-    def encoded(self, value: str) -> bytes:
+    def encode_text(self, value: str) -> bytes:
         """At most `MAX_ERROR_TEXT_BYTES`, cut between characters."""
         data = value.encode(errors="replace")
         if len(data) <= MAX_ERROR_TEXT_BYTES:

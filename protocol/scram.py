@@ -35,7 +35,7 @@ class ScramMechanism(IntEnum):
         """The size of a salted password, and of the keys that come from it."""
         return int(self.name[-3:]) // 8
 
-    def salted(self, password: str, salt: bytes, iterations: int) -> bytes:
+    def hash_password(self, password: str, salt: bytes, iterations: int) -> bytes:
         """Hash a password. This takes milliseconds, so it belongs on a thread."""
         return hashlib.pbkdf2_hmac(self.digest, password.encode(errors="surrogateescape"), salt, iterations)
 
@@ -68,21 +68,21 @@ class Credential:
     def of_password(cls, mechanism: ScramMechanism, password: str) -> Credential:
         """A new credential, with a random salt. It hashes the password."""
         salt = secrets.token_bytes(SALT_BYTES)
-        return cls.of_salted(mechanism, MIN_ITERATIONS, salt, mechanism.salted(password, salt, MIN_ITERATIONS))
+        return cls.of_salted(mechanism, MIN_ITERATIONS, salt, mechanism.hash_password(password, salt, MIN_ITERATIONS))
 
     def has_password(self, password: str) -> bool:
         """Whether the credential was made from this password. It hashes the password."""
-        salted = self.mechanism.salted(password, self.salt, self.iterations)
+        salted = self.mechanism.hash_password(password, self.salt, self.iterations)
         return self._has_client_key(self.mechanism.client_key(salted))
 
-    def masked(self, transcript: bytes, key: bytes) -> bytes:
+    def mask_key(self, transcript: bytes, key: bytes) -> bytes:
         """Turn a client key into the proof for this exchange, or that proof back into the key."""
         signature = hmac.digest(self.stored_key, transcript, self.mechanism.digest)
         return bytes(left ^ right for left, right in zip(key, signature, strict=True))
 
     def accepts_proof(self, transcript: bytes, proof: bytes) -> bool:
         """Whether a client's proof shows that it knows the password."""
-        return len(proof) == self.mechanism.key_bytes and self._has_client_key(self.masked(transcript, proof))
+        return len(proof) == self.mechanism.key_bytes and self._has_client_key(self.mask_key(transcript, proof))
 
     def server_signature(self, transcript: bytes) -> bytes:
         """The broker's proof that it has this credential."""

@@ -76,7 +76,7 @@ class Chain:
         self.sealed.append(segment)
         self._first_offsets.append(segment.first_offset)
         self._logs[segment.id] = log
-        self._changed()
+        self._record_change()
 
     def drop_below(self, offset: int) -> list[SealedSegment]:
         """Remove the segments that end at or before `offset`, and return their metadata."""
@@ -86,7 +86,7 @@ class Chain:
         del self._first_offsets[:count]
         for segment in dropped:
             self._let_go(segment.id)
-        self._changed()
+        self._record_change()
         return dropped
 
     def replace(self, place: int, segment: SealedSegment) -> None:
@@ -94,7 +94,7 @@ class Chain:
         self._let_go(self.sealed[place].id)
         self.sealed[place] = segment
         self._first_offsets[place] = segment.first_offset
-        self._changed()
+        self._record_change()
 
     def absorb(self, place: int, segment: SealedSegment) -> list[SealedSegment]:
         """Like `replace`, for a segment that may be merged. Removes its earlier pieces, and returns their metadata."""
@@ -112,9 +112,9 @@ class Chain:
         self._let_go(self.sealed[place].id)
         del self.sealed[place]
         del self._first_offsets[place]
-        self._changed()
+        self._record_change()
 
-    def _changed(self) -> None:
+    def _record_change(self) -> None:
         self._max_timestamps = self._crossing = None
         self.changes += 1
 
@@ -129,7 +129,7 @@ class Chain:
             log.close()
 
 
-async def expired(
+async def find_retention_start(
     sealed: Sequence[SealedSegment],
     now_ms: int,
     retention_ms: int,

@@ -152,7 +152,7 @@ def extend_spans(spans: list[EpochSpan], span: EpochSpan) -> None:
         spans.append(span)
 
 
-def merged(pieces: Sequence[SealedSegment], epochs: Container[int] | None = None) -> SealedSegment:
+def merge_pieces(pieces: Sequence[SealedSegment], epochs: Container[int] | None = None) -> SealedSegment:
     """The last piece, extended over the others. It still lacks the generation, size and times of the merged log.
 
     `epochs` are those that still have batches. The others are forgotten, like those of a segment that is emptied.

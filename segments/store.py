@@ -112,7 +112,7 @@ class SegmentStore:
                 partition.sync_soon()
         for _, follower in self.followed:
             follower.stop()
-            await follower.written()
+            await follower.wait_for_writes()
             if follower.log.synced_position < follower.log.position:
                 follower.sync_soon()
 

@@ -169,7 +169,7 @@ class Peers:
     def follow_members(self) -> None:
         """Update the connections to match the members in the metadata log."""
         if self._me.incarnation > self.transport.identity.incarnation:
-            self.transport.registered(self._me.incarnation)
+            self.transport.set_incarnation(self._me.incarnation)
         if self._image.supports(Feature.REPLICATION):
             self.transport.link_streams()
 

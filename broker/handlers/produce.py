@@ -27,7 +27,7 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import WRITE, each_topic, on_transactional_id
 from walrusmq.broker.handlers.records.dropped_records import records_in, report_dropped
 from walrusmq.broker.handlers.records.produce_fast_path import ProduceFastPath, longest_wait_s, origin_of
-from walrusmq.broker.handlers.records.produce_responses import add_leader_hints, fail, finished, refuse_unread
+from walrusmq.broker.handlers.records.produce_responses import add_leader_hints, fail, finish_response, refuse_unread
 from walrusmq.broker.handlers.records.stale_clients import (
     FIRST_PRODUCE_WITH_LEADERS,
     count_forwarded,
@@ -168,7 +168,7 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
                 batch = data.records
                 try:
                     if batch is None or context.api_version < FIRST_VERSION_WITH_ZSTD or not partition.takes_directly:
-                        batch = checked(batch, partition.topic, context)
+                        batch = check_request_rules(batch, partition.topic, context)
                     answer.append(partition, batch, part)
                 except KafkaError as error:
                     fail(part, error, partition.log_start_offset)
@@ -293,7 +293,9 @@ class PendingProduce:
         node = self._context.node
         connection = self._context.connection
         try:
-            batch = memoryview(bytes(checked(data.records, node.image.topics[topic_id].name, self._context)))
+            batch = memoryview(
+                bytes(check_request_rules(data.records, node.image.topics[topic_id].name, self._context))
+            )
         except KafkaError as refused:
             fail(part, refused, -1)
             return
@@ -321,9 +323,9 @@ class PendingProduce:
         if self._waits.pop(id(part), None) is None:
             part = PartitionProduceResponse()
         if isinstance(outcome, KafkaError):
-            self._refused(part, outcome, log_start_offset)
+            self._report_refusal(part, outcome, log_start_offset)
         else:
-            self._stored(outcome, size, part, log_start_offset)
+            self._record_offsets(outcome, size, part, log_start_offset)
             if not self._context.is_gateway:
                 self._has_moved |= count_forwarded(self._context, size) or is_idempotent(batch)
         self._finish_if_done()
@@ -335,7 +337,7 @@ class PendingProduce:
         hold back a producer that never waits.
         """
         if not self._waits:
-            return self._finished()
+            return self._finish_response()
 
         self._deferred = deferred = Deferred()
         if self._acks == 0:
@@ -356,7 +358,7 @@ class PendingProduce:
         if self._waits.pop(id(part), None) is None:
             part = PartitionProduceResponse()  # the request has timed out, and only the metrics need to know
         if isinstance(outcome, KafkaError):
-            self._refused(part, outcome, partition.log_start_offset)
+            self._report_refusal(part, outcome, partition.log_start_offset)
         else:
             self._appended(partition, outcome, size, part)
             self._has_moved |= partition.is_gone and count_forwarded(self._context, size)
@@ -373,12 +375,14 @@ class PendingProduce:
             queued.resolve(NO_RESPONSE)
 
     def _appended(self, partition: Partition, appended: Appended, size: int, part: PartitionProduceResponse) -> None:
-        self._stored(appended, size, part, partition.log_start_offset)
+        self._record_offsets(appended, size, part, partition.log_start_offset)
         if not appended.acknowledged:
             self._waits[id(part)] = part, None
             partition.when_acknowledged(appended.end_offset, partial(self._acknowledged, partition, part))
 
-    def _stored(self, appended: Appended, size: int, part: PartitionProduceResponse, log_start_offset: int) -> None:
+    def _record_offsets(
+        self, appended: Appended, size: int, part: PartitionProduceResponse, log_start_offset: int
+    ) -> None:
         part.base_offset, end_offset, part.log_append_time_ms, _ = appended
         part.log_start_offset = log_start_offset
         metrics = self._context.node.metrics
@@ -391,7 +395,7 @@ class PendingProduce:
                 fail(part, error, partition.log_start_offset)
             self._finish_if_done()
 
-    def _refused(self, part: PartitionProduceResponse, error: KafkaError, log_start_offset: int) -> None:
+    def _report_refusal(self, part: PartitionProduceResponse, error: KafkaError, log_start_offset: int) -> None:
         fail(part, error, log_start_offset)
         if not isinstance(error, RecordsRefused):
             return
@@ -405,15 +409,15 @@ class PendingProduce:
         if not self._waits and self._deferred is not None and not self._deferred.is_done:
             if self._bucket:
                 self._context.node.deadlines.remove(self, self._bucket)
-            self._deferred.resolve(self._finished())
+            self._deferred.resolve(self._finish_response())
 
-    def _finished(self) -> ProduceResponse | Unanswered:
+    def _finish_response(self) -> ProduceResponse | Unanswered:
         if self._has_moved and self._context.api_version >= FIRST_PRODUCE_WITH_LEADERS:
             add_leader_hints(self.response, self._context)
         for topic, part, count in self.unreported:
             if part.error_code:
                 report_dropped(count, topic, part.error_message or ErrorCode(part.error_code).name, self._context)
-        return finished(self.response, self._acks, self._context)
+        return finish_response(self.response, self._acks, self._context)
 
     def _close_after_error(self, outcome: Unanswered) -> None:
         if outcome is CLOSE_CONNECTION:
@@ -428,7 +432,7 @@ class PendingProduce:
             part.base_offset = part.log_append_time_ms = part.log_start_offset = -1
         self._waits.clear()
         assert self._deferred is not None
-        self._deferred.resolve(self._finished())
+        self._deferred.resolve(self._finish_response())
 
 
 def last_of_each(topics: list[TopicProduceData]) -> Steps[list[TopicProduceData]]:
@@ -445,7 +449,7 @@ def last_of_each(topics: list[TopicProduceData]) -> Steps[list[TopicProduceData]
     ]
 
 
-def checked(batch: memoryview | None, topic: str, context: Context) -> memoryview:
+def check_request_rules(batch: memoryview | None, topic: str, context: Context) -> memoryview:
     """Refuse what Kafka refuses before it looks at the batch itself."""
     if batch is None:
         raise NotOneBatch("the record batch is null")

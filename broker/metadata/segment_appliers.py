@@ -46,7 +46,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.features import Feature
 from walrusmq.segments.rollover_reason import RolloverReason
-from walrusmq.segments.segment import OpenSegment, SealedSegment, merged, place_of
+from walrusmq.segments.segment import OpenSegment, SealedSegment, merge_pieces, place_of
 
 
 def _count_lost(image: ImageState, leader: int) -> None:
@@ -227,7 +227,7 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
     holders = node_set(image, command.holders, "the holders") if command.holders else ()
     check_confirmed(image, command.confirmed_by, set(holders) - set(old.holders if is_same_log else ()))
 
-    new = merged([*pieces, old], set(command.merged_epochs)) if pieces else old
+    new = merge_pieces([*pieces, old], set(command.merged_epochs)) if pieces else old
     new = replace(
         new,
         holders=holders,

@@ -173,7 +173,7 @@ class StoredReads:
 
         region = cut_region(files, cached.file, index, place, offset, None, block.size_bytes, max_bytes, minimum_one)
         if not is_fresh:
-            region = verifier.verified(region, index, place(), partition.notify)
+            region = verifier.verify_region(region, index, place(), partition.notify)
         if region is None:
             return None
 

@@ -259,7 +259,7 @@ class BatchForwarder:
         """Forget a partition's failed batches. While this node led it, their retries didn't pass through a lane."""
         self._gaps.pop(key, None)
 
-    def moved(self, key: Key) -> None:
+    def resume_forwarding(self, key: Key) -> None:
         """Resume a paused lane at once, because its partition has a new segment, and perhaps a new leader."""
         lane = self._lanes.get(key)
         if lane is not None and lane.timer is not None:

@@ -87,7 +87,7 @@ class EarlierBatches:
 
         They will be resent to the next leader.
         """
-        for producer_id, epoch, base_sequence in partition.producers.refused(self._clock.now_ms()):
+        for producer_id, epoch, base_sequence in partition.producers.list_expected_retries(self._clock.now_ms()):
             self._remember((partition.topic_id, partition.index, producer_id, epoch), base_sequence)
 
     def has_none_before(self, topic_id: bytes, index: int, batch: EarlyBatch) -> bool:

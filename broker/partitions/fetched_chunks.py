@@ -106,7 +106,7 @@ class FetchedChunks:
         self._chunks[key] = Chunk(records, next_offset, loop.time(), loop.call_later(keep_s, self._drop, key))
         self._kept_bytes += len(records)
 
-    def collected(self, key: Hashable) -> None:
+    def forget_chunk(self, key: Hashable) -> None:
         """Forget a chunk that has gone to its consumer."""
         self._has_delivered = True
         self._drop(key)

@@ -330,7 +330,7 @@ class LedPartitions:
                 self._replace_sealed(partition, changed.old, changed.new)
                 self._update_previous_segment(partition, command.segment_id)
             case RegisterNode() | EndSession() | UnregisterNode() if command.node_id == self._me.node_id:
-                self.moves.fenced()
+                self.moves.stop_serving_moved()
                 for partition in self:
                     if partition.followers is not None:
                         self._step_down(partition)
@@ -424,7 +424,7 @@ class LedPartitions:
             on_full=self._rollovers.begin,
             scanned=scanned,
         )
-        self.traffic.opened(partition, self._settings.metrics_partitions)
+        self.traffic.start_counting(partition, self._settings.metrics_partitions)
 
         partitions = self.by_id.get(topic.id)
         if partitions is None:
@@ -458,7 +458,7 @@ class LedPartitions:
         let_go = store.remove if topic_id in self._image.deleted_topics else store.set_aside
 
         def close(partition: Partition) -> None:
-            self.traffic.closed(partition)
+            self.traffic.stop_counting(partition)
             let_go(topic_id, partition.index)
 
         self._for_each(partitions, close, "closing a topic")
@@ -481,7 +481,7 @@ class LedPartitions:
 
     def _rolled_over(self, command: RolloverSegment, rolled: RolledOver) -> None:
         self.moves.rolled_over(command.topic_id, command.partition, command.reason, rolled)
-        self.batch_forwarder.moved((command.topic_id, command.partition))
+        self.batch_forwarder.resume_forwarding((command.topic_id, command.partition))
 
         partition = self._named_by(command)
         if partition is not None and command.is_discard:  # its unacknowledged batches are dropped, so it starts afresh
@@ -511,7 +511,7 @@ class LedPartitions:
         # Batches of internal topics aren't forwarded: the new coordinator loads the log once, and would miss them.
         if partition.config.is_reserved:
             for queued in waiting:
-                queued.done(partition.gone())
+                queued.done(partition.gone_error())
         else:
             self.batch_forwarder.begin(partition, waiting)
 
@@ -540,16 +540,16 @@ class LedPartitions:
         partitions = self.by_id[partition.topic_id]
         del partitions[partition.index]
         self.batch_forwarder.forget_gaps((partition.topic_id, partition.index))
-        self.traffic.closed(partition)
+        self.traffic.stop_counting(partition)
         if not partitions:
             del self.by_id[partition.topic_id], self.by_name[partition.topic]
 
     def _opened_next(self, partition: Partition, segment: OpenSegment, sealed: SealedSegment | None) -> None:
-        self.traffic.closed(partition)
+        self.traffic.stop_counting(partition)
         partition.open_next(segment, sealed)
         if segment.is_replicated:
             self._replicate(partition)
-        self.traffic.opened(partition, self._settings.metrics_partitions)
+        self.traffic.start_counting(partition, self._settings.metrics_partitions)
         self._store.appends.resume(partition)
 
     def _replace_sealed(self, partition: Partition, old: SealedSegment, new: SealedSegment | None) -> None:

@@ -48,7 +48,7 @@ class Moves:
         """Stop forwarding for moved partitions, so that clients find the new leaders before this node shuts down."""
         self.is_redirecting = True
 
-    def fenced(self) -> None:
+    def stop_serving_moved(self) -> None:
         """Stop serving the partitions that were handed over, because this node's session has ended."""
         self._led.clear()
 

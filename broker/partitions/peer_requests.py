@@ -144,7 +144,7 @@ class PeerRequests:
     async def read(self, request: ReadSegmentRequest, peer: Peer) -> ReadSegmentResponse:
         """Read a sealed segment that this node holds."""
         try:
-            held = self._held(request)
+            held = self._find_local_segment(request)
             batch_range = await self._store.held.read(held, request.offset, request.max_bytes)
         except (KafkaError, OSError) as error:
             return ReadSegmentResponse(error_code=int(KafkaStorageError.code), error_message=str(error))
@@ -155,7 +155,7 @@ class PeerRequests:
     async def find_timestamp(self, request: FindTimestampRequest, peer: Peer) -> FindTimestampResponse:
         """Look for a time in a sealed segment that this node holds."""
         try:
-            held = self._held(request)
+            held = self._find_local_segment(request)
             if request.start_offset >= held.segment.end_offset:
                 return FindTimestampResponse(written_ms=await self._store.written_ms(held))
             found = await self._store.held.first_since(held, request.timestamp, request.start_offset)
@@ -163,7 +163,7 @@ class PeerRequests:
             return FindTimestampResponse(error_code=int(KafkaStorageError.code), error_message=str(error))
         return FindTimestampResponse() if found is None else FindTimestampResponse(timestamp=found[0], offset=found[1])
 
-    def _held(self, request: ReadSegmentRequest | FindTimestampRequest) -> LocalSegment:
+    def _find_local_segment(self, request: ReadSegmentRequest | FindTimestampRequest) -> LocalSegment:
         """Find the requested segment here. Raises KafkaStorageError, UnknownTopicId, UnknownTopicOrPartition."""
         sealed = self._image.partition(request.topic_id, request.partition).sealed
         place = place_of(sealed, request.segment_id)
@@ -184,7 +184,7 @@ def append_forwarded_batch(
     ``outcome`` is set once it is acknowledged, or has failed.
     """
     batch = memoryview(bytearray(sent.records))
-    done = partial(_appended, partition, sent.is_marker, outcome)
+    done = partial(_report_append, partition, sent.is_marker, outcome)
     try:
         appended = appends.append(partition, batch, done, sent.sender, origin_of(sent))
     except KafkaError as error:
@@ -201,7 +201,7 @@ def _refused_offer(error: KafkaError) -> OfferSegmentResponse:
     return OfferSegmentResponse(error_code=int(error.code), error_message=str(error))
 
 
-def _appended(
+def _report_append(
     partition: Partition, is_marker: bool, outcome: asyncio.Future[BatchOutcome], appended: Appended | KafkaError
 ) -> None:
     """Report a batch's outcome, once it is certain."""

@@ -96,7 +96,7 @@ class RemoteReads:
             return None
         if len(chunk.records) > max_bytes and not minimum_one:
             return None
-        self._chunks.collected(key)
+        self._chunks.forget_chunk(key)
 
         if offset < chunk.next_offset < segment.end_offset:
             self._prefetch(partition, segment, chunk.next_offset, max_bytes)

@@ -22,7 +22,7 @@ from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.runtime.clock import Clock, is_ahead
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.segments.chain import expired
+from walrusmq.segments.chain import find_retention_start
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import is_open_past, open_written_ms, written_ms
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -143,7 +143,7 @@ class Retention:
         config = partition.config
         log = partition.log
         stopped = [times.stopped] if times.stopped is not None and self._rollovers.is_stuck(partition) else []
-        start = await expired(
+        start = await find_retention_start(
             times.sealed + stopped if stopped else times.sealed,
             now_ms,
             config.retention_ms,

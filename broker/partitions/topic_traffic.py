@@ -28,7 +28,7 @@ class TopicTraffic:
         self._counted: dict[Partition, tuple[Appends, int, int]] = {}
         """By partition: its topic's counters, and the offset and position up to which they include it."""
 
-    def opened(self, partition: Partition, max_topics: int) -> None:
+    def start_counting(self, partition: Partition, max_topics: int) -> None:
         """Count what is appended from now on."""
         has_room = partition.topic in self.by_topic or len(self.by_topic) < min(max_topics, MAX_TOPICS)
         traffic = self.by_topic.setdefault(partition.topic if has_room else OTHER_TOPICS, Appends())
@@ -42,7 +42,7 @@ class TopicTraffic:
             traffic.size_bytes += max(0, partition.high_position - position)
             self._counted[partition] = traffic, partition.high_watermark, partition.high_position
 
-    def closed(self, partition: Partition) -> None:
+    def stop_counting(self, partition: Partition) -> None:
         """Count the rest of the partition's open segment, and stop tracking it."""
         self.count(partition)
         del self._counted[partition]

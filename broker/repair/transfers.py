@@ -43,7 +43,7 @@ from walrusmq.segments.sealed.replica_files import (
     first_offsets_in,
     set_aside_surplus,
 )
-from walrusmq.segments.segment import STORE, SealedSegment, merged, merged_over, place_of
+from walrusmq.segments.segment import STORE, SealedSegment, merge_pieces, merged_over, place_of
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
@@ -217,7 +217,7 @@ class Transfers:
         if request.generation > segment.generation:
             if request.size_bytes <= 0:
                 raise InvalidRequest(f"a log can't have {request.size_bytes} bytes")
-            whole = merged(self._pieces(name, request.merged_from)) if request.merged_from else segment
+            whole = merge_pieces(self._pieces(name, request.merged_from)) if request.merged_from else segment
             new = replace(
                 whole,
                 generation=request.generation,

@@ -153,14 +153,14 @@ class ReplicationServices:
         if command.reason == RolloverReason.LEADER_LOST:
             self.failover.restart_wait()
         if command.next_leader == me:
-            self._member_changes.opened(*key)
+            self._member_changes.check_new_segment(*key)
 
     def _node_changed(self, command: RegisterNode | EndSession | UnregisterNode) -> None:
         self._followers.node_changed(command.node_id)
         self.stream.node_ended(command.node_id)
 
         if isinstance(command, RegisterNode):
-            self.rejoins.started(command.node_id, self._parts.clock.monotonic())
+            self.rejoins.record_start(command.node_id, self._parts.clock.monotonic())
             if command.node_id == self._parts.me.node_id:
                 self.rejoins.forget_failures()
             elif command.loss == Loss.ANY and any(self._parts.image.nodes[command.node_id].losses):
@@ -182,7 +182,7 @@ class ReplicationServices:
         self._rollovers.begin(partition, RolloverReason.REPLICA_LOST)
 
     def _rest(self, node_id: int) -> None:
-        self.rejoins.failed(node_id, self._parts.clock.monotonic())
+        self.rejoins.record_failure(node_id, self._parts.clock.monotonic())
 
     def report_failed_sync(self) -> None:
         """Tell the cluster, in the background, that this node may have lost records."""

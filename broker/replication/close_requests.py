@@ -182,7 +182,7 @@ class CloseHandler:
             raise InvalidRequest(f"segment {question.segment_id} isn't fenced")
 
         if (known := store.followed.get(key)) is not None and known.log.sync_error is not None:
-            await known.written()
+            await known.wait_for_writes()
             if store.followed.get(key) is known:
                 store.followed.end(key)  # close the replica, so that `recover_replica` rewrites and syncs it
             self._open(question)
@@ -191,7 +191,7 @@ class CloseHandler:
             topic.name, key, partition.sealed, partition.open, self._log_config(topic)
         )
         follower.stop()
-        await follower.written()
+        await follower.wait_for_writes()
         return follower
 
     async def borrow_producers(self, key: PartitionKey, log: OpenLog, lenders: list[int]) -> Snapshot | None:
@@ -243,7 +243,7 @@ class CloseHandler:
             if whole := _whole_batches(pulled):
                 follower.append(position, bytes(pulled[:whole]))
                 del pulled[:whole]
-                await follower.written()
+                await follower.wait_for_writes()
 
             if isinstance(failure := follower.failure, CorruptAppend):
                 await self._reads.doubt(source, name)

@@ -58,7 +58,7 @@ from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.ranked_slots import RankedSlots
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import WorkQueue
-from walrusmq.segments.chain import expired
+from walrusmq.segments.chain import find_retention_start
 from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.leader.sealing import metadata_of
 from walrusmq.segments.log.open_log import OpenLog
@@ -178,7 +178,7 @@ class Failover:
         follower = self._store.followed.get(key)
         return -math.inf if follower is None else follower.written_s
 
-    def _fenced(self, key: PartitionKey, segment_id: int) -> PartitionImage | None:
+    def _find_fenced_partition(self, key: PartitionKey, segment_id: int) -> PartitionImage | None:
         """Return the partition if this segment still isn't sealed.
 
         A fence is permanent, so it needs no second check.
@@ -194,18 +194,18 @@ class Failover:
         urgency = self._urgency(key)
 
         try:
-            while (partition := self._fenced(key, segment_id)) is not None:
+            while (partition := self._find_fenced_partition(key, segment_id)) is not None:
                 changed = self._changed
                 pause_s = self._until_due_s(key, partition, since_s)
                 if pause_s <= 0:
                     is_spare = self._closer_rank(key, partition) and urgency is not Urgency.COORDINATOR
                     async with self._slots.hold(Urgency.SPARE if is_spare else urgency):
                         problem = await self._try_closing(key, segment_id, since_s)
-                    if problem and problem != reported and self._fenced(key, segment_id) is not None:
+                    if problem and problem != reported and self._find_fenced_partition(key, segment_id) is not None:
                         self._warn(key, problem)
                         reported = problem
                     pause_s = backoff.advance_s()
-                if self._fenced(key, segment_id) is not None:
+                if self._find_fenced_partition(key, segment_id) is not None:
                     await _wait(changed, pause_s)
         finally:
             self._closing.remove((key, segment_id))
@@ -244,7 +244,7 @@ class Failover:
 
     async def _try_closing(self, key: PartitionKey, segment_id: int, since_s: float) -> str:
         """Make one attempt, if it is due for this node's rank. Returns a problem to log, or an empty string."""
-        partition = self._fenced(key, segment_id)
+        partition = self._find_fenced_partition(key, segment_id)
         if partition is None or not self._image.is_live(self._parts.me.node_id):
             return ""
 
@@ -389,7 +389,7 @@ class Failover:
 
         Returns whether all of the segment's records are deleted now.
         """
-        partition = self._fenced((seal.topic_id, seal.index), seal.sealed.id)
+        partition = self._find_fenced_partition((seal.topic_id, seal.index), seal.sealed.id)
         sealed = seal.sealed
         if partition is None:
             return False
@@ -406,7 +406,12 @@ class Failover:
         now_ms = self._parts.clock.now_ms()
         old_start = partition.log_start_offset
         chain = [*partition.sealed, sealed]
-        start = await expired(chain, now_ms, config.retention_ms, config.retention_bytes, 0, old_start, written_ms) or 0
+        start = (
+            await find_retention_start(
+                chain, now_ms, config.retention_ms, config.retention_bytes, 0, old_start, written_ms
+            )
+            or 0
+        )
 
         is_due = start > old_start or (len(chain) > 1 and start >= chain[0].end_offset)
         if is_due and self._image.supports(Feature.DISCARDS):

@@ -62,7 +62,7 @@ class MemberChanges:
         if self._has_started:
             self._checks.add_later(None, CHECK_AGAIN_S)
 
-    def opened(self, topic_id: bytes, index: int) -> None:
+    def check_new_segment(self, topic_id: bytes, index: int) -> None:
         """Schedule a check if a segment that has just opened here lacks some of its wanted members."""
         partition = self._image.partition(topic_id, index)
         if wanted_change(self._image, partition, self._led.log_config(self._image.topics[topic_id]), frozenset()):

@@ -133,7 +133,7 @@ class FollowerProgress(Generic[Segment, Mark]):
         self.in_flight_bytes += frame.size_bytes
         return frame
 
-    def answered(self, frame: Frame[Segment, Mark], now_s: float) -> bool:
+    def record_answer(self, frame: Frame[Segment, Mark], now_s: float) -> bool:
         """Record that the follower has answered a frame. Returns False if `give_up` has already dropped that frame."""
         if frame not in self._in_flight:
             return False
@@ -152,7 +152,7 @@ class FollowerProgress(Generic[Segment, Mark]):
         """The oldest unanswered frame."""
         return next(iter(self._in_flight), None)
 
-    def delivered(self, delivered_bytes: int, now_s: float) -> None:
+    def record_delivery(self, delivered_bytes: int, now_s: float) -> None:
         """Record how much of the connection's bytes have arrived. One frame may take many seconds on a slow link."""
         if (frame := self.oldest) is None:
             return

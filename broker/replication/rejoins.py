@@ -35,7 +35,7 @@ class Rejoins:
         """By node: how often it has failed, and when its last rest ends."""
         self._extra_s: dict[int, float] = {}
 
-    def started(self, node_id: int, now_s: float) -> None:
+    def record_start(self, node_id: int, now_s: float) -> None:
         """Record that a node has registered, and forget its earlier failures."""
         self._started_s[node_id] = now_s
         self._backoff_until_s.pop(node_id, None)
@@ -47,7 +47,7 @@ class Rejoins:
         self._backoff_until_s.clear()
         self._failures.clear()
 
-    def failed(self, node_id: int, now_s: float) -> None:
+    def record_failure(self, node_id: int, now_s: float) -> None:
         """Record that a follower has lagged or refused a request. Further failures during its rest are ignored."""
         if now_s < self._backoff_until_s.get(node_id, now_s):
             return

@@ -283,7 +283,7 @@ class Seals:
         behind = set(partition.open.members) - set(seal.members)
         members = self._members(seal, partition, leader, needed)
         await self._offer_to(
-            seal, leader, [node_id for node_id in self._unasked(seal, members) if node_id not in behind]
+            seal, leader, [node_id for node_id in self._list_unasked_members(seal, members) if node_id not in behind]
         )
 
     async def _offer(self, seal: Seal, partition: PartitionImage, needed: int) -> tuple[list[int], bool]:
@@ -297,7 +297,7 @@ class Seals:
             if len(members) < needed or (leader in seal.unable and not self._stays(seal, leader)):
                 raise NotEnoughReplicas(f"fewer than {needed} nodes can take its next segment{_because(seal.unable)}")
 
-            if not (unasked := self._unasked(seal, members)):
+            if not (unasked := self._list_unasked_members(seal, members)):
                 if leader in seal.accepted:
                     return members, seal.accepted[leader].is_synced
                 return members, seal.config.effective_durability is Durability.BATCH
@@ -309,7 +309,7 @@ class Seals:
             leader == self._me.node_id and seal.change.reason is not RolloverReason.LEADER_LOST and not seal.is_discard
         )
 
-    def _unasked(self, seal: Seal, members: list[int]) -> list[int]:
+    def _list_unasked_members(self, seal: Seal, members: list[int]) -> list[int]:
         asked = members[1:] if members and self._stays(seal, members[0]) else members
         return [node_id for node_id in asked if node_id not in seal.accepted]
 
@@ -391,7 +391,7 @@ class Seals:
         return topic is not None and topic.partitions[seal.index].open.id == seal.sealed.id
 
     def _rest(self, node_id: int) -> None:
-        self._rejoins.failed(node_id, self._parts.clock.monotonic())
+        self._rejoins.record_failure(node_id, self._parts.clock.monotonic())
 
 
 def _because(failed: Mapping[int, str]) -> str:

@@ -97,7 +97,7 @@ class ReplicatedSegment:
         """The speed of its fastest follower."""
         return max((follower.progress.speed for follower in self._followers), default=0.0)
 
-    def acknowledged(self, node_id: int, end: Mark) -> None:
+    def record_ack(self, node_id: int, end: Mark) -> None:
         """Record that a follower has stored the log up to ``end``, and advance the high watermark if possible."""
         acknowledged = self._acknowledged
         if self._followers and node_id not in self.lost and end > acknowledged[node_id]:
@@ -298,7 +298,7 @@ class Stream:
         frame: Frame[ReplicatedSegment, Mark],
         response: StreamBatchesResponse | TransportError,
     ) -> None:
-        if not follower.progress.answered(frame, self._awake_s):
+        if not follower.progress.record_answer(frame, self._awake_s):
             return
         if isinstance(response, TransportError):
             self._give_up(follower, str(response), [run.segment for run in frame.runs])
@@ -311,7 +311,7 @@ class Stream:
             self._lose(follower, refused, response.error_message or "it refuses them")
 
         for run in frame.runs:
-            run.segment.acknowledged(follower.node_id, run.end)
+            run.segment.record_ack(follower.node_id, run.end)
 
         if follower.held:
             self._release(follower)
@@ -348,7 +348,7 @@ class Stream:
         now_s = self._awake_s
         progress.reset_lag(now_s, ReplicatedSegment.awaits_sync)
         if (connection := self._connection_to(follower.node_id)) is not None:
-            progress.delivered(connection.written_bytes - connection.undelivered_bytes(), now_s)
+            progress.record_delivery(connection.written_bytes - connection.undelivered_bytes(), now_s)
 
         limit_s = self._replica_timeout.limit_s(follower.node_id)
         if progress.stalled_s(now_s) >= limit_s:

@@ -28,7 +28,7 @@ from walrusmq.segments.segment import (
     OpenTransaction,
     SealedSegment,
     extend_spans,
-    merged,
+    merge_pieces,
     place_of,
 )
 
@@ -171,7 +171,7 @@ async def use_merged(
     if not fills_gap:
         return False
 
-    aborts = merged(pieces).crossing_aborts if pieces and not before else ()
+    aborts = merge_pieces(pieces).crossing_aborts if pieces and not before else ()
     still_open = opened.transactions
     if own is None:  # follow the transactions that were open in it
         earlier = tuple(

@@ -199,7 +199,7 @@ async def _read(source: Partition, offsets: list[int]) -> tuple[Contents, int]:
     except TimeoutError:
         raise RequestTimedOut(f"{source} can't be read at offset {offsets[0]} now") from None
     if records is None:
-        raise source.gone()
+        raise source.gone_error()
 
     try:
         return await source.resources.searches.run(partial(_find, source, records, offsets))

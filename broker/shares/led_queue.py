@@ -264,7 +264,7 @@ class LedQueue:
         """Follow an append, a truncation or a loss of leadership. This runs on the append path, so it must be quick."""
         state = self.state
         if partition.is_gone:
-            self.close(partition.gone())
+            self.close(partition.gone_error())
         elif state is not None and state.end_offset > partition.log_end_offset:
             end_offset = partition.log_end_offset
             logger.warning(

@@ -193,7 +193,7 @@ class HangingTransactions:
         partition = found.partition
         producer_id = found.producer_id
         if partition.is_gone:
-            raise partition.gone()
+            raise partition.gone_error()
         if _open_in(partition, producer_id) != found:
             return
 

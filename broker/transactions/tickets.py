@@ -103,8 +103,8 @@ class Tickets:
         self._is_stopped = True
         await self._tasks.end()
 
-    def known(self, partition: Partition, origin: Origin, producer_id: int, epoch: int) -> Ticket | None:
-        """See `TicketSource.known`."""
+    def issue_local_ticket(self, partition: Partition, origin: Origin, producer_id: int, epoch: int) -> Ticket | None:
+        """See `TicketSource.issue_local_ticket`."""
         image = state_partition(self._image, TRANSACTIONS_TOPIC, origin.transactional_id)
         if image is None or image.open.leader != self._me.node_id or self._is_stopped:
             return None
@@ -157,11 +157,11 @@ class Tickets:
             tickets = await self._tickets(question, [key for key, _ in waiting])
         except Exception as error:  # the waiting batches must get an outcome, or they would wait forever
             logger.exception("asking for the tickets of producer %d failed", question.producer_id)
-            tickets = [_unverified(error)] * len(waiting)
+            tickets = [_unverified_error(error)] * len(waiting)
         for (_, done), ticket in zip(waiting, tickets, strict=True):
             # older clients don't retry this error in Produce
             is_unknown = isinstance(ticket, ConcurrentTransactions) and not question.adds_partitions
-            done(_unverified(ticket) if is_unknown else ticket)
+            done(_unverified_error(ticket) if is_unknown else ticket)
 
     async def _tickets(self, question: TicketKey, keys: Sequence[Key]) -> list[Ticket | KafkaError]:
         expires_ms = self._clock.now_ms() + TICKET_MS
@@ -240,9 +240,9 @@ def _answer(message: TicketAnswer) -> int | KafkaError:
 def _for_producer(error: KafkaError) -> KafkaError:
     """Translate a coordinator's error into one that clients expect from a partition's leader, as Kafka does."""
     if isinstance(error, NO_ANSWER):
-        return _unverified(error)
+        return _unverified_error(error)
     return InvalidProducerEpoch(str(error)) if isinstance(error, ProducerFenced) else error
 
 
-def _unverified(reason: object) -> KafkaError:
+def _unverified_error(reason: object) -> KafkaError:
     return NotEnoughReplicas(f"the coordinator hasn't confirmed the transaction, so nothing was written: {reason}")

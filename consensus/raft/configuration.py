@@ -111,10 +111,10 @@ class Configuration:
                 return member
         return None
 
-    def changed(self, change: Change) -> Configuration:
+    def with_change(self, change: Change) -> Configuration:
         """The configuration after a change. Raises ChangeRefused if it is impossible or changes nothing."""
         if isinstance(change, PromoteLearners):
-            return self._promoted(change.node_ids)
+            return self._promote_learners(change.node_ids)
 
         known = self.member(change.node_id)
         match change:
@@ -143,7 +143,7 @@ class Configuration:
         if self.voters == {node_id}:
             raise ChangeRefused(f"node {node_id} is the only voter")
 
-    def _promoted(self, node_ids: tuple[int, ...]) -> Configuration:
+    def _promote_learners(self, node_ids: tuple[int, ...]) -> Configuration:
         assert node_ids, "at least one learner must be promoted"
         for node_id in node_ids:
             known = self.member(node_id)

@@ -90,7 +90,7 @@ class Leadership:
             raise ChangeRefused("the leader hasn't committed an entry of its own term yet")
         if node.configuration_index > node.commit:
             raise ChangeRefused("another membership change is in progress")
-        changed = node.configuration.changed(change)
+        changed = node.configuration.with_change(change)
         if isinstance(change, AddLearner) and not change.host:
             raise ChangeRefused(f"node {change.node_id} has no address")
         return changed
@@ -190,7 +190,7 @@ class Leadership:
         """Handle the response to an AppendRequest of this term."""
         if response.index > self._node.log.last_index:
             return  # no member can have entries that this leader doesn't have
-        progress = self._heard(response.sender, response.round, now_s)
+        progress = self._record_contact(response.sender, response.round, now_s)
         if progress is None:
             return
 
@@ -199,8 +199,8 @@ class Leadership:
             if progress.has_forgotten(response.index, response.round):
                 progress.start_over(hint_index)
             else:
-                progress.refused(response.index, hint_index)
-        elif progress.matched(response.index):
+                progress.record_refusal(response.index, hint_index)
+        elif progress.record_match(response.index):
             progress.matched_round = self.rounds.latest
             self.advance_commit(now_s)
             self._transfer_if_ready()
@@ -222,18 +222,18 @@ class Leadership:
         prev_index = progress.next_index - 1
         prev_term = self._node.log.term_at(prev_index)
         if response.last_index < prev_index or prev_term is None:
-            progress.lost()
+            progress.record_loss()
         else:
             self._send_append(response.sender, progress, prev_index, prev_term)
 
     def piece_answered(self, response: SnapshotResponse, now_s: float) -> None:
         """Handle the response to a piece of a snapshot."""
-        progress = self._heard(response.sender, response.round, now_s)
+        progress = self._record_contact(response.sender, response.round, now_s)
         if progress is None:
             return
 
         if response.is_done:
-            if progress.matched(response.last_index):
+            if progress.record_match(response.last_index):
                 progress.matched_round = self.rounds.latest
                 self.advance_commit(now_s)
         elif progress.stage is Stage.SNAPSHOT and response.last_index == progress.snapshot_index:
@@ -291,7 +291,7 @@ class Leadership:
             entries = log.piece(progress.next_index, self._node.config.message_bytes)
             last_index = prev_index + len(entries)
             self._send_append(to, progress, prev_index, prev_term, entries)
-            progress.sent(last_index, sum(len(entry.payload) for entry in entries), self.rounds.latest)
+            progress.record_send(last_index, sum(len(entry.payload) for entry in entries), self.rounds.latest)
 
     def _send_append(
         self, to: int, progress: PeerProgress, prev_index: int, prev_term: int, entries: tuple[Entry, ...] = ()
@@ -374,7 +374,7 @@ class Leadership:
         node.append(entry)
         return entry.index, entry.term
 
-    def _heard(self, sender: int, round_: int, now_s: float) -> PeerProgress | None:
+    def _record_contact(self, sender: int, round_: int, now_s: float) -> PeerProgress | None:
         progress = self._progress.get(sender)
         if round_ > self.rounds.latest:
             return None  # a response without a request

@@ -102,7 +102,7 @@ class PeerProgress:
             and self._in_flight_bytes < MAX_IN_FLIGHT_BYTES
         )
 
-    def sent(self, last_index: int, size_bytes: int, round_: int) -> None:
+    def record_send(self, last_index: int, size_bytes: int, round_: int) -> None:
         """Record that entries up to ``last_index`` were sent."""
         assert self.may_send(), "entries are sent only within the limits"
         assert self.match_index < self.next_index <= last_index + 1, "a message begins after the acknowledged entries"
@@ -114,7 +114,7 @@ class PeerProgress:
         self._in_flight.append((last_index, size_bytes))
         self._in_flight_bytes += size_bytes
 
-    def matched(self, index: int) -> bool:
+    def record_match(self, index: int) -> bool:
         """Record that the follower has synced the log up to ``index``. Returns whether ``match_index`` rose."""
         while self._in_flight and self._in_flight[0][0] <= index:
             self._in_flight_bytes -= self._in_flight.popleft()[1]
@@ -133,7 +133,7 @@ class PeerProgress:
         self.next_index = max(self.next_index, self.match_index + 1)
         return is_news
 
-    def refused(self, prev_index: int, hint_index: int) -> bool:
+    def record_refusal(self, prev_index: int, hint_index: int) -> bool:
         """Probe after ``hint_index``, since the follower lacks ``prev_index``. Returns False for a stale refusal."""
         if self.stage is Stage.SNAPSHOT or prev_index <= self.match_index:
             return False
@@ -156,7 +156,7 @@ class PeerProgress:
         self.match_index = self.sent_commit = 0
         self.next_index = hint_index + 1
 
-    def lost(self) -> None:
+    def record_loss(self) -> None:
         """Resend, because sent entries were lost."""
         self._enter(Stage.PROBE)
         self.next_index = self.match_index + 1

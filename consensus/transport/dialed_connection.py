@@ -144,7 +144,7 @@ class DialedConnection(FramedConnection):
             return
 
         correlation_id, body = read_response(frame)
-        call = self._exchange.answered(correlation_id)
+        call = self._exchange.pop_request(correlation_id)
         self._outstanding[call.kind] -= 1
 
         try:

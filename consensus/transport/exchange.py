@@ -38,7 +38,7 @@ class Exchange(Generic[T]):
         self._waiting[correlation_id] = waiter
         return correlation_id
 
-    def answered(self, correlation_id: int) -> T:
+    def pop_request(self, correlation_id: int) -> T:
         """Find the request for a response. Raises MalformedMessage if there is none."""
         if correlation_id not in self._waiting:
             raise MalformedMessage(f"an answer to request {correlation_id}, which isn't outstanding")

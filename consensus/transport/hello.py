@@ -154,7 +154,7 @@ class DialerHello:
         self._answer = response
         self._answer_body = bytes(body)
         if self._secret is None or not response.needs_proof:
-            self._done(is_proven=False)
+            self._finish_hello(is_proven=False)
             return None
 
         self._shared = self._secret.of_acceptor(
@@ -203,9 +203,9 @@ class DialerHello:
 
         if is_proven and self._answer.secret_path and (me.cluster_id is None or self._answer.node_id < me.node_id):
             self._secret.adopt(self._shared)
-        self._done(is_proven=is_proven)
+        self._finish_hello(is_proven=is_proven)
 
-    def _done(self, *, is_proven: bool) -> None:
+    def _finish_hello(self, *, is_proven: bool) -> None:
         response = self._answer
         assert response is not None
         if self._secret is not None:

@@ -115,11 +115,11 @@ class Link:
         self._wake.set()
 
     def stop(self) -> None:
-        """Stop connecting, and close the connection soon. Use ``ended`` to wait for that."""
+        """Stop connecting, and close the connection soon. Use ``wait_closed`` to wait for that."""
         if self._task is not None:
             self._task.cancel()
 
-    async def ended(self) -> None:
+    async def wait_closed(self) -> None:
         """Wait until everything is closed, after ``stop``."""
         if self._task is not None:
             with contextlib.suppress(asyncio.CancelledError):

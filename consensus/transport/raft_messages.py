@@ -83,7 +83,7 @@ def message_bytes(message: Message) -> int:
 
 def to_wire(messages: Iterable[Message]) -> RaftMessagesRequest:
     """The request with these messages."""
-    return RaftMessagesRequest(messages=[_written(message) for message in messages])
+    return RaftMessagesRequest(messages=[_build_wire_message(message) for message in messages])
 
 
 def from_wire(request: RaftMessagesRequest, sender: int, to: int) -> list[Message]:
@@ -92,7 +92,7 @@ def from_wire(request: RaftMessagesRequest, sender: int, to: int) -> list[Messag
     return [message for message in read if message is not None]
 
 
-def _written(message: Message) -> RaftMessage:
+def _build_wire_message(message: Message) -> RaftMessage:
     form = FORMS[type(message)]
     values = {name: getattr(message, name) for name in form.names}
     if type(message) is AppendRequest:

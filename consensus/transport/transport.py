@@ -143,7 +143,7 @@ class Transport:
         """Set the address that this node gives in further hellos."""
         self.identity = replace(self._identity, reached_at=address)
 
-    def registered(self, incarnation: int) -> None:
+    def set_incarnation(self, incarnation: int) -> None:
         """Set the incarnation that this node gives in further hellos."""
         self.identity = replace(self._identity, incarnation=incarnation)
 
@@ -237,7 +237,7 @@ class Transport:
 
     def _end(self, link: Link) -> None:
         link.stop()
-        self._ending.run(link.ended(), f"ending the link to node {link.node_id}")
+        self._ending.run(link.wait_closed(), f"ending the link to node {link.node_id}")
 
     def is_up(self, node_id: int, purpose: Purpose = Purpose.CONTROL) -> bool:
         """Whether the node is connected now."""

@@ -16,7 +16,7 @@ from walrusmq.protocol.records.compression import MAX_UNPACKED_BYTES, Codec
 from walrusmq.protocol.records.header import DELETE_HORIZON, HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC, LOG_OVERHEAD_BYTES, MAGIC_AT, SIZE_AT, refusal
 from walrusmq.protocol.records.record_bytes import RecordParts, pack, unpack, walk
-from walrusmq.protocol.records.varints import MAX_INT64, read_varint, varint, wrapped
+from walrusmq.protocol.records.varints import MAX_INT64, read_varint, varint, wrap_int64
 
 NO_TIMESTAMP = -1
 MAX_INT32 = 2**31 - 1
@@ -91,7 +91,9 @@ def decode_batches(data: bytes | bytearray | memoryview, max_bytes: int = MAX_UN
 
 def _record(body: bytes, header: BatchHeader, parts: RecordParts) -> Record:
     _, _, timestamp_delta, offset_delta, key_at, key_bytes, value_at, value_bytes = parts
-    timestamp = header.max_timestamp if header.has_log_append_time else wrapped(header.base_timestamp + timestamp_delta)
+    timestamp = (
+        header.max_timestamp if header.has_log_append_time else wrap_int64(header.base_timestamp + timestamp_delta)
+    )
     key = None if key_bytes < 0 else body[key_at : key_at + key_bytes]
     value = None if value_bytes < 0 else body[value_at : value_at + value_bytes]
     headers = _headers(body, value_at + max(value_bytes, 0))
@@ -176,17 +178,17 @@ def _check_offsets(records: Sequence[Record], base_offset: int, last_offset: int
 
 def _encode_records(records: Iterable[Record], base_offset: int, base_timestamp: int) -> Iterator[bytes]:
     for record in records:
-        parts = [b"\x00", varint(wrapped(record.timestamp - base_timestamp)), varint(record.offset - base_offset)]
-        parts += _sized(record.key)
-        parts += _sized(record.value)
+        parts = [b"\x00", varint(wrap_int64(record.timestamp - base_timestamp)), varint(record.offset - base_offset)]
+        parts += _prefix_length(record.key)
+        parts += _prefix_length(record.value)
         parts.append(varint(len(record.headers)))
         for key, value in record.headers:
-            parts += _sized(key.encode("utf-8", "surrogateescape"))
-            parts += _sized(value)
+            parts += _prefix_length(key.encode("utf-8", "surrogateescape"))
+            parts += _prefix_length(value)
         encoded = b"".join(parts)
         yield varint(len(encoded))
         yield encoded
 
 
-def _sized(value: bytes | None) -> tuple[bytes, bytes]:
+def _prefix_length(value: bytes | None) -> tuple[bytes, bytes]:
     return (varint(-1), b"") if value is None else (varint(len(value)), value)

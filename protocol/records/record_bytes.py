@@ -26,7 +26,7 @@ from walrusmq.protocol.records.header import (
     seal_checksum,
 )
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, LOG_OVERHEAD_BYTES
-from walrusmq.protocol.records.varints import read_varint, varint, wrapped
+from walrusmq.protocol.records.varints import read_varint, varint, wrap_int64
 
 MAX_HEADERS = 1_000_000
 """The limit on the total number of headers in a batch."""
@@ -174,20 +174,20 @@ def first_since(
     base_timestamp = header.base_timestamp
     start_delta = start_offset - header.base_offset
     for _, _, timestamp_delta, offset_delta, *_ in walk(records, header, pause):
-        found = wrapped(base_timestamp + timestamp_delta)
+        found = wrap_int64(base_timestamp + timestamp_delta)
         if found >= timestamp and offset_delta >= start_delta:
             return found, header.base_offset + offset_delta
     return None
 
 
-def rebased(records: bytes, header: BatchHeader, base_timestamp: int, pause: Pause = no_pause) -> bytearray:
+def rebase_timestamps(records: bytes, header: BatchHeader, base_timestamp: int, pause: Pause = no_pause) -> bytearray:
     """The same records for a header with another base timestamp. Raises what `walk` does."""
     shift = header.base_timestamp - base_timestamp
     out = bytearray()
     for start, end, timestamp_delta, *_ in walk(records, header, pause):
         _, attributes_at = read_varint(records, start)
         _, rest_at = read_varint(records, attributes_at + 1)
-        timestamp = varint(wrapped(timestamp_delta + shift))
+        timestamp = varint(wrap_int64(timestamp_delta + shift))
         out += varint(1 + len(timestamp) + end - rest_at)
         out.append(records[attributes_at])
         out += timestamp

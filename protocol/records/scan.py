@@ -55,7 +55,7 @@ class _Window:
             self._move_to(position)
         return self._block[position - self._start :][:size]
 
-    def buffered(self, position: int) -> memoryview:
+    def read_buffered(self, position: int) -> memoryview:
         """The rest of the block, from a position in it."""
         return self._block[position - self._start :]
 
@@ -105,7 +105,7 @@ def scan_verified(read: Read, position: int, end: int) -> Iterator[tuple[int, Ba
         if _checksum(window, position + CRC_COVERS_FROM, batch_end) != header.crc:
             raise CorruptLog(position, "a batch doesn't match its checksum")
         yield position, header
-        block = window.buffered(batch_end)
+        block = window.read_buffered(batch_end)
         position = batch_end
 
 

@@ -44,7 +44,7 @@ def varint(value: int) -> bytes:
     return bytes(encoded)
 
 
-def wrapped(timestamp: int) -> int:
+def wrap_int64(timestamp: int) -> int:
     """Wrap a difference or sum of two int64 as Java does, so that extreme timestamps survive."""
     if -MAX_INT64 <= timestamp <= MAX_INT64:
         return timestamp

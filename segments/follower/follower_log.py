@@ -143,7 +143,7 @@ class FollowerLog:
         self.is_stopped = True
         self._stored.fail(KafkaStorageError(f"segment {self.log.segment.id} is being closed"))
 
-    async def written(self) -> None:
+    async def wait_for_writes(self) -> None:
         """Wait until nothing is being written, whether or not the writes succeed."""
         while self._queued:
             done: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()

@@ -203,7 +203,7 @@ class FollowerLogs:
             logger.error("%s (%s) is damaged or missing: other replicas replace it", log.file.path, log.folder.topic)
             await self._report(key, segment.id)
             if (follower := self._logs.get(key)) is not None and follower.log is log:
-                await follower.written()
+                await follower.wait_for_writes()
                 # Sync the file itself, so that no journal replay writes to it after it has been truncated.
                 await resources.commit.sync_file(log)
                 await resources.file_thread(log.folder).run(partial(log.folder.remove_file, segment.id, CHECKPOINT))

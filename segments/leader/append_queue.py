@@ -42,7 +42,13 @@ from walrusmq.protocol.records.header import parse_header
 from walrusmq.runtime.background import FairThreads
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.leader.partition import Partition
-from walrusmq.segments.leader.preparation import checked, is_out_of_time, needs_preparation, prepared, time_to_check
+from walrusmq.segments.leader.preparation import (
+    check_packed_batch,
+    is_out_of_time,
+    needs_preparation,
+    prepare_batch,
+    time_to_check,
+)
 from walrusmq.segments.leader.queued_batches import (
     BatchToForward,
     Done,
@@ -163,7 +169,7 @@ class AppendQueue:
         queue = self._queues.get(partition)
         if queue is not None and header.producer_id in queue.parked:
             return None
-        ticket = self.tickets().known(partition, origin, header.producer_id, header.producer_epoch)
+        ticket = self.tickets().issue_local_ticket(partition, origin, header.producer_id, header.producer_epoch)
         return None if ticket is None else origin._replace(ticket=ticket)
 
     def resume(self, partition: Partition) -> None:
@@ -245,7 +251,7 @@ class AppendQueue:
     def _can_append_now(self, partition: Partition, batch: memoryview, origin: Origin | None) -> bool:
         """Whether the batch can be appended now. Also records whether later ones can skip this check."""
         if partition.is_gone:
-            raise partition.gone()
+            raise partition.gone_error()
         if partition.is_held or (partition in self._queues and self._queues[partition].is_blocking):
             return False
         if not partition.is_open or partition.log.lacks_file or self._slow_writes.is_slow():
@@ -317,7 +323,7 @@ class AppendQueue:
             now_ms = time_to_check(waiting.batch, config, self._now_ms(), queue.partition.resources.clients_now_ms)
             needs_thread = needs_preparation(waiting.batch, config) or is_out_of_time(waiting.batch, config, now_ms)
             if needs_thread and waiting.origin is not MARKER:
-                work = partial(_unpacked, waiting.batch, config, now_ms)
+                work = partial(_prepare_copy, waiting.batch, config, now_ms)
                 self._threads.run((address_of(sender), sender), work, partial(self._unpacked, queue, sender))
                 break
             queue.ready.append(batches.popleft())
@@ -485,7 +491,7 @@ class AppendQueue:
     def _check(self, queue: PartitionQueue) -> None:
         """Check the first batch in a thread, because its checksum would hold up the event loop."""
         queue.is_writing = True
-        work = partial(checked, queue.ready[0].batch, queue.partition.config)
+        work = partial(check_packed_batch, queue.ready[0].batch, queue.partition.config)
         queue.partition.resources.file_thread(queue.partition.log.folder).run(work).add_done_callback(
             partial(self._checked, queue, queue.ready[0])
         )
@@ -561,6 +567,6 @@ def _shutting_down() -> KafkaError:
     return NotLeaderOrFollower("the node is shutting down: nothing was written")
 
 
-def _unpacked(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
+def _prepare_copy(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
     """On a thread, prepare the batch for appending. Works on a copy, since `batch` may be handed over meanwhile."""
-    return prepared(memoryview(bytearray(batch)), config, now_ms)
+    return prepare_batch(memoryview(bytearray(batch)), config, now_ms)

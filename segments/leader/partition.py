@@ -281,7 +281,7 @@ class Partition(ReadablePartition):
         topic's limits. Whatever is raised, nothing was written.
         """
         if not self.is_open:
-            raise self._stopped()
+            raise self._stopped_error()
         return _new_tuple(Appended, self.append_fields(batch, now_ms, sender, origin))
 
     def append_fields(
@@ -450,12 +450,12 @@ class Partition(ReadablePartition):
         self.producers.clear()
         self.log.file.close()
         self._end_stream()
-        self.acknowledgements.fail(self.unacknowledged())
-        self._for_followers.fail(self.unacknowledged())
+        self.acknowledgements.fail(self.unacknowledged_error())
+        self._for_followers.fail(self.unacknowledged_error())
         self.notify()
 
-    def _stopped(self) -> KafkaError:
-        return self.gone() if self.is_gone else SegmentStopped(f"the open segment of {self} is being sealed")
+    def _stopped_error(self) -> KafkaError:
+        return self.gone_error() if self.is_gone else SegmentStopped(f"the open segment of {self} is being sealed")
 
     def mark_open_log_suspect(self) -> None:
         """Seal the open segment because it seems corrupt. Only sealed segments can be repaired."""
@@ -470,7 +470,7 @@ class Partition(ReadablePartition):
         if self.thresholds.ms == IMMEDIATELY:
             self._first_written(now_ms)
         if self.thresholds.is_checkpoint_due(self.log):
-            self.thresholds.checkpointed(self.log.position)
+            self.thresholds.schedule_checkpoint(self.log.position)
             begin_checkpoint(self.resources, self.log, self.producers, self._config, now_ms, self._when_synced_to)
         reason = self.thresholds.passed_twice(self.log, now_ms)
         if reason is None:
@@ -484,7 +484,7 @@ class Partition(ReadablePartition):
         self.resources.refused_writes.discard(self)
         if self.log.started_ms < 0:
             self.log.started_ms = now_ms
-        self.thresholds.started(self.log)
+        self.thresholds.start_aging(self.log)
 
     def _when_synced_to(self, point: RecoveryPoint, then: Callable[[], None]) -> None:
         log = self.log
@@ -609,16 +609,16 @@ class Partition(ReadablePartition):
     def when_synced(self, end_offset: int, callback: Acknowledged, *, is_answer: bool = False) -> None:
         """Call `callback` on the loop once the log is on disk up to `end_offset`. Callbacks run in order.
 
-        It gets None, or the error that says why durability can't be confirmed (see `unacknowledged`).
+        It gets None, or the error that says why durability can't be confirmed (see `unacknowledged_error`).
 
         `is_answer` says that a producer's response waits for the callback.
         """
         if self.is_gone:
-            callback(self.unacknowledged())
+            callback(self.unacknowledged_error())
         elif end_offset <= self.log.synced_offset:
             callback(None)
         elif self.log.is_rewound or (self.followers is not None and self.log.sync_error is not None):
-            callback(self.unacknowledged())
+            callback(self.unacknowledged_error())
         else:
             self.acknowledgements.add(end_offset, callback, is_answer=is_answer)
 
@@ -626,17 +626,17 @@ class Partition(ReadablePartition):
         """Sync the open segment to its present end, whatever `fsync` says; see `when_synced`."""
         self.resources.commit.request(self.log, self._synced)
 
-    def gone(self) -> KafkaError:
+    def gone_error(self) -> KafkaError:
         """The error for clients that still use this node."""
         return self._why_gone(f"{self} isn't led by this node any more")
 
-    def unacknowledged(self) -> KafkaError:
+    def unacknowledged_error(self) -> KafkaError:
         """The error for a written batch after a failed sync, or after the partition has gone.
 
         Unless its topic was deleted, the batch may still be in the file. So the error doesn't say "not written".
         """
         if self.state is DELETED:
-            return self.gone()
+            return self.gone_error()
         cause = f"{self} was closed" if self.is_gone else f"a sync of {self} failed"
         return NotEnoughReplicasAfterAppend(f"{cause}: what was appended may be lost")
 
@@ -678,7 +678,7 @@ class Partition(ReadablePartition):
         if self.followers is not None:
             logger.error("%s: a sync failed (%s): the other members of its open segment take over", self, error)
             self.stop()
-            self.acknowledgements.fail(self.unacknowledged())
+            self.acknowledgements.fail(self.unacknowledged_error())
             self.followers.report_failed_sync()
             return
 
@@ -699,7 +699,7 @@ class Partition(ReadablePartition):
         # state.
         unanswered = log.synced_offset + 1 if self._syncs_each else self.acknowledgements.first_unanswered_end
         if unanswered is not None:
-            self.producers.refuse_lost(unanswered - 1, self.unacknowledged(), self.resources.clock.now_ms())
+            self.producers.refuse_lost(unanswered - 1, self.unacknowledged_error(), self.resources.clock.now_ms())
 
         log.rewind()
         self.unreadable = None  # its offsets may be reused for other records
@@ -708,7 +708,7 @@ class Partition(ReadablePartition):
             self.high_watermark = log.end_offset
             self.high_position = log.position
 
-        self.acknowledgements.fail(self.unacknowledged())
+        self.acknowledgements.fail(self.unacknowledged_error())
         self.notify()
         self._ask_for_rollover(RolloverReason.RECOVERY)
 

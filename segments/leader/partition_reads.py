@@ -150,7 +150,7 @@ def read_on(
     if not following:
         return first
 
-    parts = [_copied(partition, records)]
+    parts = [_read_region(partition, records)]
     aborts = first.aborts
     if parse_header(parts[0]).base_offset >= segment.end_offset:  # that segment was skipped, and the next has its size
         return first._replace(records=parts[0])
@@ -163,7 +163,7 @@ def read_on(
                 more = CommittedRead(
                     read_records(partition, segment.first_offset, segment.size_bytes, minimum_one=False)
                 )
-            data = b"" if more.records is None else _copied(partition, more.records)
+            data = b"" if more.records is None else _read_region(partition, more.records)
         except KafkaStorageError:
             break
 
@@ -176,7 +176,7 @@ def read_on(
     return CommittedRead(b"".join(parts), aborts)
 
 
-def _copied(partition: ReadablePartition, records: FileRegion | bytes) -> bytes:
+def _read_region(partition: ReadablePartition, records: FileRegion | bytes) -> bytes:
     """Read and unpin a region. Raises KafkaStorageError."""
     if isinstance(records, bytes):
         return records
@@ -284,7 +284,7 @@ def _read_open(partition: ReadablePartition, offset: int, max_bytes: int, minimu
     try:
         region = cut_region(resources.files, log.file, index, log.place, offset, start, limit, max_bytes, minimum_one)
         if not is_fresh:
-            region = resources.verifier.verified(region, index, log.place(), partition.notify)
+            region = resources.verifier.verify_region(region, index, log.place(), partition.notify)
     except OffsetInGap:
         return None
     except CorruptLog as corruption:

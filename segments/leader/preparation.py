@@ -20,7 +20,7 @@ from walrusmq.protocol.records.header import (
     set_max_timestamp,
 )
 from walrusmq.protocol.records.record_bytes import pack, unpack, walk
-from walrusmq.protocol.records.varints import wrapped
+from walrusmq.protocol.records.varints import wrap_int64
 from walrusmq.runtime.background import Pace
 from walrusmq.segments.log_config import LogConfig, TimestampType
 from walrusmq.segments.segment import NO_TIMESTAMP
@@ -60,7 +60,7 @@ def needs_preparation(batch: memoryview, config: LogConfig) -> bool:
 
 
 def is_out_of_time(batch: memoryview, config: LogConfig, now_ms: int) -> bool:
-    """Whether an append would refuse the timestamps in the header. If so, `prepared` finds the records at fault."""
+    """Whether an append would refuse the timestamps in the header. If so, `prepare_batch` finds the bad records."""
     if len(batch) < HEADER_BYTES:
         return False
 
@@ -80,14 +80,14 @@ def time_to_check(batch: memoryview, config: LogConfig, now_ms: int, clients_now
     return now_ms if is_out_of_time(batch, config, other_ms) else other_ms
 
 
-def checked(batch: memoryview, config: LogConfig) -> memoryview:
+def check_packed_batch(batch: memoryview, config: LogConfig) -> memoryview:
     """Check a batch without unpacking it, and return it. Raises MessageTooLarge, and what `check_batch` raises."""
     _check_size(batch, config)
     check_batch(batch)
     return batch
 
 
-def prepared(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
+def prepare_batch(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
     """Check a batch's records, and return the batch or a recompressed copy. `batch` must be writable.
 
     Raises MessageTooLarge, what `check_batch` raises, CodecMissing, InvalidRecord, RecordsWithoutKey,
@@ -102,11 +102,11 @@ def prepared(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
         return batch
     header = header._replace(attributes=header.attributes & (LOG_APPEND_TIME | TRANSACTIONAL), max_timestamp=latest)
     batch = memoryview(pack(header, records, config.codec))
-    return checked(batch, config)
+    return check_packed_batch(batch, config)
 
 
 def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tuple[bytes, int]:
-    """Unpack and validate a batch's records. Returns them and their largest timestamp. Raises as `prepared`.
+    """Unpack and validate a batch's records. Returns them and their largest timestamp. Raises as `prepare_batch`.
 
     Bytes that can't be unpacked also raise InvalidRecord, because clients would pointlessly retry CorruptMessage.
     """
@@ -123,7 +123,7 @@ def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tupl
     latest = NO_TIMESTAMP
     for index, parts in enumerate(walk(records, header, Pace().step)):
         _, _, timestamp_delta, _, _, key_bytes, _, _ = parts
-        timestamp = wrapped(header.base_timestamp + timestamp_delta)
+        timestamp = wrap_int64(header.base_timestamp + timestamp_delta)
         if timestamp > latest:
             latest = timestamp
 

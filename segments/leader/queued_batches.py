@@ -22,7 +22,7 @@ Done = Callable[["Appended | KafkaError"], None]
 class TicketSource(Protocol):
     """Where a leader gets tickets."""
 
-    def known(self, partition: Partition, origin: Origin, producer_id: int, epoch: int) -> Ticket | None:
+    def issue_local_ticket(self, partition: Partition, origin: Origin, producer_id: int, epoch: int) -> Ticket | None:
         """Return a ticket if this node is the coordinator, and can issue one without waiting."""
 
     def request(

@@ -198,7 +198,7 @@ def _outcome(write: _Write, error: BaseException | None) -> Appended | KafkaErro
     """Finish the append. The segment may have been stopped meanwhile, but its seal waits for this batch."""
     partition = write.partition
     if partition.is_gone or partition.log.is_rewound:
-        refusal = partition.unacknowledged()
+        refusal = partition.unacknowledged_error()
         partition.refuse(write.batch, refusal, write.now_ms)
         return refusal
     if error is None:

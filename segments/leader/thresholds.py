@@ -45,14 +45,14 @@ class Thresholds:
         self.offset = self._first_offset + min(2 * config.max_segment_entries, MAX_ENTRIES)
         self.ms = IMMEDIATELY
         if log.started_ms >= 0:
-            self.started(log)
-        self.checkpointed(log.checkpoint_position)
+            self.start_aging(log)
+        self.schedule_checkpoint(log.checkpoint_position)
 
-    def started(self, log: OpenLog) -> None:
+    def start_aging(self, log: OpenLog) -> None:
         """Start counting the segment's age, now that it has its first batch."""
         self.ms = log.started_ms + 2 * self._config.segment_ms
 
-    def checkpointed(self, position: int) -> None:
+    def schedule_checkpoint(self, position: int) -> None:
         """Schedule the next checkpoint for `CHECKPOINT_INTERVAL_BYTES` after `position`."""
         self._checkpoint_position = position + CHECKPOINT_INTERVAL_BYTES
         self.position = min(self._full_position, self._checkpoint_position)

@@ -50,7 +50,7 @@ class SegmentIndexes:
         if max_timestamp > self.max_timestamp:
             self.max_timestamp = max_timestamp
 
-    def thinned(self, max_entries: int) -> SegmentIndexes:
+    def thin_entries(self, max_entries: int) -> SegmentIndexes:
         """A copy of a sealed log's indexes with fewer entries, evenly spaced. Lookups then scan a little more."""
         thin = SegmentIndexes(self.offsets.first_offset)
         step = -(-len(self.offsets) // max_entries)  # rounded up

@@ -327,7 +327,7 @@ class Producers:
         """
         self._admitted = (*self._admitted[1 - MAX_ADMITTED :], (producer_id, epoch, base_sequence))
 
-    def refused(self, now_ms: int) -> list[tuple[int, int, int]]:
+    def list_expected_retries(self, now_ms: int) -> list[tuple[int, int, int]]:
         """The producer id, epoch and sequence number of the batches that are expected to be sent again."""
         return [
             (key, refusal.epoch, refusal.base_sequence)

@@ -311,7 +311,7 @@ class IndexCache:
             owner, oldest = self._indexes.popitem(last=False)
             self.size_bytes -= _cost(oldest)
             if len(oldest.offsets) > THINNED_ENTRIES and owner.is_intact:  # each of its `runs` needs an entry
-                self._indexes[owner] = thin = oldest.thinned(THINNED_ENTRIES)
+                self._indexes[owner] = thin = oldest.thin_entries(THINNED_ENTRIES)
                 self._indexes.move_to_end(log)
                 self.size_bytes += _cost(thin)
 

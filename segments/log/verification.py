@@ -81,7 +81,7 @@ class ReadVerifier:
             self.begin_response()
         return max(0, min(max_bytes, self._left_bytes))
 
-    def verified(
+    def verify_region(
         self, region: FileRegion | None, index: OffsetIndex, place: LogPlace, when_ready: Callable[[], None]
     ) -> FileRegion | None:
         """Verify a region, and shorten it to the batches that fit the budget.

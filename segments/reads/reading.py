@@ -170,7 +170,7 @@ def _read_verified(
         index = log.indexes().offsets
         place = log.place()
         region = cut_sealed(verifier.files, log, offset, verifier.allowance(max_bytes, minimum_one), minimum_one)
-        return verifier.verified(region, index, place, when_ready)
+        return verifier.verify_region(region, index, place, when_ready)
 
     try:
         return read()

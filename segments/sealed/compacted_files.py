@@ -31,8 +31,8 @@ from walrusmq.segments.log.partition_folder import ABORTS, GAPS, LOG, PartitionF
 from walrusmq.segments.log.scanner import LogPlace, read_batch, scan_log
 from walrusmq.segments.log.transactions import NO_ABORTS, UNKNOWN_EPOCH, AbortFinder, Aborts, marker_at
 from walrusmq.segments.log_config import FOREVER
-from walrusmq.segments.sealed.compaction import CompactionRules, NewestOffsets, Outcomes, RetainedBatch, compacted
-from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment, merged
+from walrusmq.segments.sealed.compaction import CompactionRules, NewestOffsets, Outcomes, RetainedBatch, compact_batches
+from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment, merge_pieces
 
 WRITE_BYTES = 1 << 20
 """How much compacted data is buffered before it is written."""
@@ -226,7 +226,7 @@ class CompactedFiles:
                 yield data
 
         try:
-            for kept in compacted(
+            for kept in compact_batches(
                 batches(), newest, self._rules, segment.end_offset - 1, self._pace.step, self._outcomes
             ):
                 header = kept.header
@@ -261,7 +261,7 @@ class CompactedFiles:
         Only the empty batches are left out that marked the end of a piece.
         """
         aborts = [abort for piece in pieces if piece.abort_count for abort in self._aborts_of(piece)]
-        writer = _Writer(self._files, self._folder, merged(pieces), generation, aborts)
+        writer = _Writer(self._files, self._folder, merge_pieces(pieces), generation, aborts)
         epochs = set()
 
         try:
@@ -272,7 +272,7 @@ class CompactedFiles:
                     if header.record_count or self._rules.is_producers_end(header) or piece is pieces[-1]:
                         epochs.add(header.partition_leader_epoch)
                         writer.add(RetainedBatch(data, header, is_as_it_was=True))
-            return replace(writer.finish(), epochs=merged(pieces, epochs).epochs)
+            return replace(writer.finish(), epochs=merge_pieces(pieces, epochs).epochs)
         except BaseException:
             writer.discard()
             raise

@@ -1,8 +1,8 @@
 """Compaction of a partition's sealed segments: only the last value of each key is kept (Kafka's cleaner).
 
 This module does no I/O. `plan_cleaning` says which segments are due. Then batches go in and batches come out, one at a
-time, in two passes: `NewestOffsets.add_keys` collects the keys, and `compacted` rewrites each segment. Offsets, their
-order and a batch's producer fields stay.
+time, in two passes: `NewestOffsets.add_keys` collects the keys, and `compact_batches` rewrites each segment. Offsets,
+their order and a batch's producer fields stay.
 
 Only segments below the last stable offset are compacted. Aborted records are dropped, and don't supersede older values.
 A commit or abort marker stays as long as its transaction has records, and is then treated like a tombstone.
@@ -30,8 +30,8 @@ from walrusmq.protocol.records.header import (
     BatchHeader,
     parse_header,
 )
-from walrusmq.protocol.records.record_bytes import Pause, no_pause, pack, rebased, unpack, walk
-from walrusmq.protocol.records.varints import wrapped
+from walrusmq.protocol.records.record_bytes import Pause, no_pause, pack, rebase_timestamps, unpack, walk
+from walrusmq.protocol.records.varints import wrap_int64
 from walrusmq.runtime.clock import is_ahead
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.log_config import FOREVER
@@ -221,7 +221,7 @@ class RetainedBatch(NamedTuple):
     """When the batch's tombstones may be removed."""
 
 
-def compacted(
+def compact_batches(
     batches: Iterable[bytes | memoryview],
     newest: NewestOffsets,
     rules: CompactionRules,
@@ -249,19 +249,19 @@ def compacted(
         # In a log with many updates, most batches are superseded. The header shows that, so they aren't unpacked.
         elif not (outcomes.is_aborted(header) or (newest.knows_all_of(header) and newest.are_all_superseded(header))):
             try:
-                kept = _kept(data, newest, rules, pause)
+                kept = _drop_obsolete_records(data, newest, rules, pause)
             except KafkaError:
                 kept = RetainedBatch(data, header, True)
             if kept is not None and header.is_transactional:
                 outcomes.have_records.add(header.producer_id)
 
         if kept is None and (header.last_offset == last_offset or rules.is_producers_end(header)):
-            kept = RetainedBatch(data, header, True) if not header.record_count else _emptied(header)
+            kept = RetainedBatch(data, header, True) if not header.record_count else _drop_all_records(header)
         if kept is not None:
             yield kept
 
 
-def _kept(
+def _drop_obsolete_records(
     data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRules, pause: Pause
 ) -> RetainedBatch | None:
     """Return the batch without its obsolete records, or None if all are obsolete.
@@ -283,7 +283,7 @@ def _kept(
         if newest.is_newest(records[key_at : key_at + key_bytes], header.base_offset + offset_delta):
             kept += records[start:end]
             count += 1
-            latest = max(latest, wrapped(header.base_timestamp + timestamp_delta))
+            latest = max(latest, wrap_int64(header.base_timestamp + timestamp_delta))
             has_tombstones |= is_tombstone
     if not count:
         return None
@@ -301,7 +301,7 @@ def _kept(
     if begins_to_wait:
         waiting = _with_horizon(after, bytes(kept), Codec(header.codec), rules, pause)
         return waiting._replace(expiry_ms=waiting.header.base_timestamp)
-    return _packed(after, kept, Codec(header.codec))._replace(expiry_ms=expiry_ms)
+    return _pack_batch(after, kept, Codec(header.codec))._replace(expiry_ms=expiry_ms)
 
 
 def _kept_marker(data: bytes | memoryview, rules: CompactionRules) -> RetainedBatch | None:
@@ -325,10 +325,10 @@ def _with_horizon(
     """Rewrite a batch with the time at which its tombstones expire, in place of its base timestamp (KIP-534)."""
     horizon = rules.now_ms + rules.delete_retention_ms
     after = header._replace(attributes=header.attributes | DELETE_HORIZON, base_timestamp=horizon)
-    return _packed(after, rebased(records, header, horizon, pause), codec)
+    return _pack_batch(after, rebase_timestamps(records, header, horizon, pause), codec)
 
 
-def _emptied(header: BatchHeader) -> RetainedBatch:
+def _drop_all_records(header: BatchHeader) -> RetainedBatch:
     """Return the batch without its records, but with its largest timestamp.
 
     The result is neither part of a transaction nor a marker.
@@ -336,9 +336,9 @@ def _emptied(header: BatchHeader) -> RetainedBatch:
     after = header._replace(record_count=0, attributes=header.attributes & LOG_APPEND_TIME, base_timestamp=NO_TIMESTAMP)
     if header.is_control:
         after = after._replace(producer_id=-1, producer_epoch=-1)
-    return _packed(after, b"", Codec.NONE)
+    return _pack_batch(after, b"", Codec.NONE)
 
 
-def _packed(header: BatchHeader, records: bytes | bytearray, codec: Codec) -> RetainedBatch:
+def _pack_batch(header: BatchHeader, records: bytes | bytearray, codec: Codec) -> RetainedBatch:
     data = bytes(pack(header, records, codec))
     return RetainedBatch(data, parse_header(data), False)

@@ -217,7 +217,7 @@ class SyncRounds:
     def _read_back(self, sync: LogSync, start: int) -> bytes | None:
         """The log's bytes at or after `start`. None if they can't be read, so that the log's file is synced."""
         size = sync.position - start
-        with suppress(OSError), self._opened(sync) as fd:
+        with suppress(OSError), self._open_log(sync) as fd:
             data = read_exactly(self._files, fd, size, start)
             return data if len(data) == size else None
         return None
@@ -235,7 +235,7 @@ class SyncRounds:
             if sync.handle is not None:
                 sync.log.sync(sync.handle.fd)
             else:
-                with self._opened(sync) as fd:
+                with self._open_log(sync) as fd:
                     sync.log.sync(fd)
         finally:
             sync.seconds = self._last_sync_s = self._counters.end_sync(started)
@@ -262,7 +262,7 @@ class SyncRounds:
             log.folder.mark_unsynced(log.segment.id)
 
     @contextmanager
-    def _opened(self, sync: LogSync) -> Iterator[int]:
+    def _open_log(self, sync: LogSync) -> Iterator[int]:
         """Yield the log's descriptor, reopening the file if needed. Linux 4.17+ still reports earlier write errors."""
         fd = self._files.open(sync.log.file.path) if sync.handle is None else sync.handle.fd
         try:

@@ -21,7 +21,7 @@ async def test_the_committed_term_gets_the_result_and_others_at_that_index_are_r
     answers = [answer() for _ in range(3)]
     for term, each in enumerate(answers, 1):
         proposals.await_outcome((7, term), each, 10.0)
-    proposals.decided(7, 2, "result", None)
+    proposals.report_outcome(7, 2, "result", None)
     assert answers[1].result() == "result"
     assert [type(each.exception()) for each in (answers[0], answers[2])] == [ProposalRefused, ProposalRefused]
     assert not proposals
@@ -33,10 +33,10 @@ async def test_an_early_outcome_is_only_remembered_temporarily(
     monkeypatch.setattr(module, "MAX_REMEMBERED_OUTCOMES", 3)
 
     proposals = Proposals()
-    proposals.decided(1, 1, "before", None)
+    proposals.report_outcome(1, 1, "before", None)
     with proposals.remembering():
         for index in range(2, 7):
-            proposals.decided(index, 1, f"result {index}", None)
+            proposals.report_outcome(index, 1, f"result {index}", None)
         answers = {index: answer() for index in range(1, 8)}
         for index, each in answers.items():
             proposals.await_outcome((index, 1), each, 10.0)
@@ -57,7 +57,7 @@ async def test_only_overdue_proposals_expire() -> None:
     proposals.expire(2.0)
     assert [type(each.exception()) for each in (early, alone)] == [ProposalUncertain] * 2
     assert not late.done()
-    proposals.decided(7, 2, "result", None)
+    proposals.report_outcome(7, 2, "result", None)
     assert late.result() == "result"
 
 
@@ -66,7 +66,7 @@ async def test_proposals_covered_by_a_snapshot_fail_as_uncertain() -> None:
     behind, ahead, late = answer(), answer(), answer()
     proposals.await_outcome((7, 1), behind, 10.0)
     proposals.await_outcome((9, 1), ahead, 10.0)
-    proposals.passed(8, lambda: ProposalUncertain("a snapshot"))
+    proposals.fail_up_to(8, lambda: ProposalUncertain("a snapshot"))
     proposals.await_outcome((8, 1), late, 10.0)
     assert [type(each.exception()) for each in (behind, late)] == [ProposalUncertain] * 2
     assert not ahead.done()
@@ -84,7 +84,7 @@ async def test_waiting_and_undecided_proposals_are_limited(monkeypatch: pytest.M
     for index, proposal in enumerate(proposals.pop_batch(), 1):
         proposals.await_outcome((index, 1), proposal.answer, 10.0)
     assert (index, proposals.has_waiting) == (3, True)
-    proposals.decided(1, 1, None, None)
+    proposals.report_outcome(1, 1, None, None)
     assert len(list(proposals.pop_batch())) == 2
 
 
@@ -93,7 +93,7 @@ async def test_proposals_of_an_earlier_term_are_refused_once_a_later_term_is_app
     early, late, current = answer(), answer(), answer()
     proposals.await_outcome((9, 1), early, 10.0)
     proposals.await_outcome((8, 2), current, 10.0)
-    proposals.decided(7, 2, None, None)
+    proposals.report_outcome(7, 2, None, None)
     proposals.await_outcome((10, 1), late, 10.0)
     assert [type(each.exception()) for each in (early, late)] == [ProposalRefused, ProposalRefused]
     assert not current.done()

@@ -56,4 +56,4 @@ def test_types_have_kafkas_names() -> None:
     assert " ".join(map(type_name, types)) == (
         "bool uint16 int64 float64 string bytes records uuid []string uvarint varlong"
     )
-    assert type_name(Array(String).resolved(compact=True, nullable=True)) == "compact []string"
+    assert type_name(Array(String).resolve_form(compact=True, nullable=True)) == "compact []string"

@@ -34,11 +34,11 @@ REFUSALS = (MalformedMessage, ConstructError)
 
 
 def compact(primitive: Prefixed, *, nullable: bool = False) -> Prefixed:
-    return primitive.resolved(compact=True, nullable=nullable)
+    return primitive.resolve_form(compact=True, nullable=nullable)
 
 
 def nullable(primitive: Prefixed) -> Prefixed:
-    return primitive.resolved(compact=False, nullable=True)
+    return primitive.resolve_form(compact=False, nullable=True)
 
 
 @given(st.integers(0, 2**32 - 1))

@@ -217,5 +217,5 @@ async def test_a_wiped_founder_listens_for_longer_than_a_node_takes_to_dial_it_a
     link.start()
     await until(lambda: len(attempts) > 2)
     link.stop()
-    await link.ended()
+    await link.wait_closed()
     assert listening_time_s(founder) * 1000 > TransportTimes().connect_ms + CLOSED_PORT_RETRY_MS

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 from hypothesis import given
 from hypothesis import strategies as st
 
-from walrusmq.segments.chain import Chain, expired
+from walrusmq.segments.chain import Chain, find_retention_start
 from walrusmq.segments.segment import SealedSegment
 
 #: Segments as (entries, largest timestamp, how much the leader epoch grows).
@@ -110,9 +110,11 @@ def gone(
     log_start_offset: int,
     written_ms: int = NOW_MS,
 ) -> int | None:
-    """`expired`, where every file was written at the same time."""
+    """`find_retention_start`, where every file was written at the same time."""
     written = AsyncMock(return_value=written_ms)
-    return asyncio.run(expired(sealed, now_ms, retention_ms, retention_bytes, open_size, log_start_offset, written))
+    return asyncio.run(
+        find_retention_start(sealed, now_ms, retention_ms, retention_bytes, open_size, log_start_offset, written)
+    )
 
 
 def test_nothing_expires_without_limits() -> None:

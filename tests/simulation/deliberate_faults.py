@@ -190,7 +190,7 @@ class SeveralChangesAtOnce(Leadership):
     """Begins a membership change before the previous one is committed."""
 
     def checked_change(self, change: Change) -> Configuration:
-        return self._node.configuration.changed(change)
+        return self._node.configuration.with_change(change)
 
 
 class ChangesBeforeItsOwnEntry(Leadership):
@@ -199,7 +199,7 @@ class ChangesBeforeItsOwnEntry(Leadership):
     def checked_change(self, change: Change) -> Configuration:
         node = self._node
         if node.commit < self.first_index and node.configuration_index <= node.commit:
-            return node.configuration.changed(change)
+            return node.configuration.with_change(change)
         return super().checked_change(change)
 
 

@@ -66,7 +66,7 @@ class FetchErrors:
             self._reported.next_hold_ms if self._reported is not None and self._reported.digest == self._digest else 0
         )
 
-    def answered(self) -> None:
+    def remember_sent(self) -> None:
         """Remember that these errors were sent, so that the client's next fetch can be recognised as a repeat."""
         if self._digest:
             next_hold_ms = min(max(2 * self.hold_ms, FIRST_HOLD_MS), MAX_HOLD_MS)

@@ -76,7 +76,7 @@ def build_response(reader: FetchReader, context: Context) -> Steps[FetchResponse
 def _report_errors(reader: FetchReader, errors: FetchErrors, context: Context) -> Steps[list[NodeEndpoint]]:
     """Count the errors, and name the current leader where that helps. Returns the addresses of those leaders."""
     may_hide = context.connection.is_librdkafka and errors.hold_ms <= MAX_HIDING_HOLD_MS
-    errors.answered()
+    errors.remember_sent()
 
     leaders: set[int] = set()
     for wanted, data in reader.found:

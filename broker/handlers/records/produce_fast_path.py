@@ -205,7 +205,7 @@ class ProduceFastPath:
         except KafkaError as error:
             if not self._acks:
                 report_dropped(records_in(view[batch_at:batch_end]), partition.topic, str(error), self._context)
-            return self._refused(partition, error)
+            return self._build_refusal(partition, error)
 
         metrics = self._metrics
         metrics.entries_appended += end_offset - base_offset
@@ -234,13 +234,13 @@ class ProduceFastPath:
         partition.when_acknowledged(end_offset, unsynced.acknowledged)
         return NO_RESPONSE
 
-    def _refused(self, partition: Partition, error: KafkaError) -> ProduceResponse | Unanswered:
+    def _build_refusal(self, partition: Partition, error: KafkaError) -> ProduceResponse | Unanswered:
         return refusal(self._topic, partition, error, self._acks, self._context)
 
     def refusal_frame(self, partition: Partition, error: KafkaError, correlation_id: int) -> list[bytes]:
         """The response for a batch that was appended, but can't be acknowledged."""
         route = self.route
-        response = self._refused(partition, error)
+        response = self._build_refusal(partition, error)
         assert isinstance(response, ProduceResponse), "with acks=0, no response waits for a sync"
         body = codec(ProduceResponse, route.version).encode(response)
         return [route.pack_header(route.prefix_bytes + len(body), correlation_id), body]

@@ -77,7 +77,7 @@ def refusal(
     part = PartitionProduceResponse(index=partition.index)
     fail(part, error, partition.log_start_offset)
     answered = TopicProduceResponse(name=topic.name, topic_id=topic.topic_id, partition_responses=[part])
-    return finished(ProduceResponse(responses=[answered]), acks, context)
+    return finish_response(ProduceResponse(responses=[answered]), acks, context)
 
 
 def fail(part: PartitionProduceResponse, error: KafkaError, log_start_offset: int) -> None:
@@ -89,7 +89,7 @@ def fail(part: PartitionProduceResponse, error: KafkaError, log_start_offset: in
         part.log_start_offset = log_start_offset
 
 
-def finished(response: ProduceResponse, acks: int, context: Context) -> ProduceResponse | Unanswered:
+def finish_response(response: ProduceResponse, acks: int, context: Context) -> ProduceResponse | Unanswered:
     """Return the response once every partition has a result. With acks=0, send nothing, or close after an error."""
     if has_error(response):
         parts = [part for topic in response.responses for part in topic.partition_responses]

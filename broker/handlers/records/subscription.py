@@ -130,16 +130,16 @@ class Subscription:
                 named += matched
             yield
 
-        ranks = dict(zip(named, count())) if len(named) <= PARTITIONS_PER_STEP else (yield from _ranked(named))
+        ranks = dict(zip(named, count())) if len(named) <= PARTITIONS_PER_STEP else (yield from _rank_partitions(named))
         yield
         if len(ranks) < len(named):  # as in Kafka, a duplicate has the place of its first entry, and the last one wins
-            ranks = yield from _ranked(list(ranks))
+            ranks = yield from _rank_partitions(list(ranks))
             for topic in topics:
                 for entry in topic.partitions:
                     self.update(self._key_of(topic), entry)
                     yield
             for key, matched in by_topic.items():
-                by_topic[key] = list((yield from _ranked(matched)))
+                by_topic[key] = list((yield from _rank_partitions(matched)))
                 yield
 
         if len(ranks) < len(self._ranks):
@@ -243,14 +243,14 @@ class Subscription:
     def watch(self, wanted: WantedPartition, partition: ReadablePartition | None) -> None:
         """Follow the changes of ``partition``, in place of any that was watched for ``wanted`` before."""
         if wanted.watched is not None:
-            wanted.watched.unwatch(self._changed)
+            wanted.watched.unwatch(self._mark_due)
             del self._watched[wanted.watched]
         wanted.watched = partition
         if partition is not None:
-            partition.watch(self._changed)
+            partition.watch(self._mark_due)
             self._watched[partition] = wanted
 
-    def _changed(self, partition: ReadablePartition) -> None:
+    def _mark_due(self, partition: ReadablePartition) -> None:
         """Mark a changed partition as due.
 
         This runs on the append path. If no fetch is in progress, it also stops watching the partition, so an abandoned
@@ -290,12 +290,12 @@ class Subscription:
     def _unwatch_next(self) -> bool:
         if self._watched:
             partition, wanted = self._watched.popitem()
-            partition.unwatch(self._changed)
+            partition.unwatch(self._mark_due)
             wanted.watched = None
         return bool(self._watched)
 
 
-def _ranked(partitions: list[WantedPartition]) -> Steps[dict[WantedPartition, int]]:
+def _rank_partitions(partitions: list[WantedPartition]) -> Steps[dict[WantedPartition, int]]:
     """Number the partitions from 0. A duplicate has the place of its first entry, and the number of its last."""
     ranks: dict[WantedPartition, int] = {}
     numbers = count()

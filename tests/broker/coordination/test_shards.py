@@ -24,7 +24,7 @@ async def test_a_write_with_an_unknown_outcome_counts_after_the_load_that_waits_
             wire.send(request, 9)
             await until(lambda: partition.log_end_offset == 2)
             # as when a follower is lost: the batch stays, and is acknowledged later
-            partition.acknowledgements.fail(partition.unacknowledged())
+            partition.acknowledgements.fail(partition.unacknowledged_error())
             assert (await wire.receive(request, 9)).topics[0].partitions[0].error_code == ErrorCode.NOT_COORDINATOR
             for _ in range(100):
                 await asyncio.sleep(0)

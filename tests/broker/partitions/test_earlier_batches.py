@@ -119,7 +119,7 @@ async def test_a_batch_stays_behind_one_that_was_refused_or_may_have_been(tmp_pa
             )
         else:
             monkeypatch.setattr(earlier_batches, "MAX_NOTED", 0 if why == "too many notes" else 10)
-            nodes[2].led.moves.fenced()
+            nodes[2].led.moves.stop_serving_moved()
             assert (await put_sequence(nodes[2], 0))[0] == RETRY
             monkeypatch.setattr(earlier_batches, "MAX_NOTED", 10)
         await roll(nodes, "t", 2)
@@ -130,7 +130,7 @@ async def test_a_batch_stays_behind_one_that_was_refused_or_may_have_been(tmp_pa
 async def test_a_node_remembers_a_refused_batch_through_a_pause(tmp_path, monkeypatch):
     pause = pausable(monkeypatch)
     async with led_by_one(tmp_path) as nodes:
-        nodes[2].led.moves.fenced()
+        nodes[2].led.moves.stop_serving_moved()
         assert (await put_sequence(nodes[2], 0))[0] == RETRY
         pause(3600)
         later = EarlyBatch(producer_id=7, producer_epoch=0, base_sequence=1)

@@ -81,7 +81,7 @@ def test_single_steps_converge_on_an_odd_number_of_reachable_voters(
     while change := next_change(
         configuration, 1, leaving=NOBODY, able=configuration.learners - lost, silent=lost, lost=lost
     ):
-        configuration = configuration.changed(change)
+        configuration = configuration.with_change(change)
         steps.append(configuration)
         assert len(steps) < 40, "it doesn't converge"
     assert len(configuration.voters) % 2 == 1

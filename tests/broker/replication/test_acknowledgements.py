@@ -49,7 +49,7 @@ async def test_a_batch_counts_once_the_slowest_follower_has_it(leader):
     partition = leader.open(first_offset=1000)
     first, second = leader.append(), leader.append()
     for node_id, end, count in (2, second, 0), (2, first, 0), (3, first, 1), (3, second, 2):
-        leader.followers.acknowledged(node_id, end)
+        leader.followers.record_ack(node_id, end)
         assert (partition.high_watermark, leader.answers) == (1000 + count, [None] * count)
     partition.when_acknowledged(1002, leader.answers.append)
     assert leader.answers == [None] * 3
@@ -59,7 +59,7 @@ async def test_a_lost_follower_holds_batches_back_until_their_own_segment_is_sea
     partition, end = leader.open(), leader.append()
     leader.followers.lose(3)
     for node_id in 2, 3:
-        leader.followers.acknowledged(node_id, end)
+        leader.followers.record_ack(node_id, end)
     partition.stop()
     sealed = await seal(partition)
     partition.was_sealed(replace(sealed, id=2))
@@ -72,7 +72,7 @@ async def test_a_segment_that_opened_as_synced_waits_for_the_leaders_sync_whatev
     partition = leader.open(is_synced=True)
     end = leader.append()
     for node_id in 2, 3:
-        leader.followers.acknowledged(node_id, end)
+        leader.followers.record_ack(node_id, end)
     assert (partition.high_watermark, leader.answers) == (0, [])
     await until(lambda: leader.answers == [None])
 
@@ -83,7 +83,7 @@ async def test_after_a_failed_sync_the_leader_confirms_nothing_more(leader):
     end = leader.append()
     await until(lambda: not partition.is_open)
     for node_id in 2, 3:
-        leader.followers.acknowledged(node_id, end)
+        leader.followers.record_ack(node_id, end)
     partition.when_synced(1, leader.answers.append)
     assert (partition.high_watermark, list(map(type, leader.answers))) == (0, [NotEnoughReplicasAfterAppend])
 

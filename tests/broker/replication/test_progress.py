@@ -38,7 +38,7 @@ def test_frames_are_limited_in_size_and_number_but_a_large_batch_travels() -> No
     while progress.may_send:
         frames.append(progress.next_frame(0.0))
     assert [frame.size_bytes for frame in frames] == [3 * FRAME_BYTES] + [FRAME_BYTES] * (MAX_FRAMES - 1)
-    assert progress.answered(frames[3], 4.0)
+    assert progress.record_answer(frames[3], 4.0)
     assert progress.may_send
 
 
@@ -48,9 +48,9 @@ def test_the_lag_is_that_of_the_oldest_unanswered_frame() -> None:
     for now_s in (1.0, 2.0, 3.0):
         progress.add("a", 0, b"x", 0)
         frames.append(progress.next_frame(now_s))
-    progress.answered(frames[1], 4.0)
+    progress.record_answer(frames[1], 4.0)
     assert progress.lag_s(5.0) == 4.0
-    progress.answered(frames[0], 4.0)
+    progress.record_answer(frames[0], 4.0)
     assert progress.lag_s(5.0) == 2.0
 
 
@@ -61,7 +61,7 @@ def test_giving_up_names_every_segment_with_bytes_and_ignores_late_answers() -> 
     progress.add("waiting", 0, b"x", 0)
     assert progress.is_full
     assert progress.give_up() == ["sent", "waiting"]
-    assert not progress.answered(frame, 4.0)
+    assert not progress.record_answer(frame, 4.0)
     assert (progress.unacknowledged_bytes, progress.lag_s(9.0)) == (0, 0.0)
 
 
@@ -73,12 +73,12 @@ def test_only_the_oldest_frames_answer_or_bytes_count_as_progress() -> None:
         frames.append(progress.next_frame(0.0))
         frames[-1].written_bytes = written_bytes
 
-    progress.answered(frames[0], 1.0)
-    progress.answered(frames[2], 2.0)
+    progress.record_answer(frames[0], 1.0)
+    progress.record_answer(frames[2], 2.0)
     assert progress.stalled_s(3.0) == 2.0
 
     for now_s, delivered_bytes in ((3.0, 110), (4.0, 150), (5.0, 150), (6.0, 310), (7.0, 390)):
-        progress.delivered(delivered_bytes, now_s)
+        progress.record_delivery(delivered_bytes, now_s)
     assert progress.stalled_s(8.0) == 4.0
 
 
@@ -92,7 +92,7 @@ def test_a_quiet_segment_overtakes_backlogs_and_each_segment_keeps_its_order() -
     while progress.may_send:
         progress.add(-1, len(sent), b"quiet", 0)
         frame = progress.next_frame(0.0)
-        progress.answered(frame, 0.0)
+        progress.record_answer(frame, 0.0)
         sent += frame.runs
         assert -1 in [run.segment for run in frame.runs]
 

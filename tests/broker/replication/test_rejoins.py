@@ -4,7 +4,7 @@ from walrusmq.broker.replication.rejoins import FORGIVEN_S, Rejoins
 
 
 def rest_s(rejoins: Rejoins, now_s: int) -> int:
-    rejoins.failed(2, now_s)
+    rejoins.record_failure(2, now_s)
     return next(seconds for seconds in range(1000) if not rejoins.backing_off(now_s + seconds))
 
 
@@ -24,22 +24,22 @@ def test_the_failures_of_many_partitions_count_as_one() -> None:
 
 def test_a_node_that_has_started_may_be_chosen_but_causes_no_rollover_yet() -> None:
     rejoins = Rejoins(lambda: 10.0)
-    rejoins.failed(2, 0.0)
-    rejoins.started(2, 1.0)
+    rejoins.record_failure(2, 0.0)
+    rejoins.record_start(2, 1.0)
     assert (rejoins.backing_off(2.0), rejoins.unproven(10.5), rejoins.unproven(11.0)) == (set(), {2}, set())
 
 
 def test_failures_before_and_right_after_a_restart_do_not_delay_the_return() -> None:
     rejoins = Rejoins(lambda: 10.0)
     for now_s in (0, 10, 30):
-        rejoins.failed(2, now_s)
-    rejoins.started(2, 31.0)
+        rejoins.record_failure(2, now_s)
+    rejoins.record_start(2, 31.0)
     assert rest_s(rejoins, 35) == 6
     assert rest_s(rejoins, 50) == 10
 
 
 def test_a_node_that_has_timed_out_gets_that_much_more_time_while_it_rests():
     rejoins = Rejoins(lambda: 10.0)
-    rejoins.failed(2, 100)
+    rejoins.record_failure(2, 100)
     rejoins.timed_out(2, 2.0)
     assert [rejoins.extra_s(2, 109), rejoins.extra_s(3, 109), rejoins.extra_s(2, 111)] == [2, 0, 0]

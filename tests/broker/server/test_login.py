@@ -183,7 +183,7 @@ async def test_no_password_is_stored_logged_or_shown(tmp_path, caplog):
     assert credential.stored_key in stored
     assert not (tmp_path / "metadata").stat().st_mode & 0o007
     assert PASSWORD.encode() not in stored
-    assert credential.mechanism.salted(PASSWORD, credential.salt, credential.iterations) not in stored
+    assert credential.mechanism.hash_password(PASSWORD, credential.salt, credential.iterations) not in stored
 
 
 async def test_a_removed_user_stops_working_on_open_connections(node):

@@ -18,7 +18,7 @@ CHALLENGE = b"r=rOprNGfwEbeRWgbNEkqO" + SERVER_NONCE + b",s=W22ZaJ0SNY7soEsUEjb6
 FINAL = b"c=biws,r=rOprNGfwEbeRWgbNEkqO" + SERVER_NONCE + b",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
 SALT = b64decode("W22ZaJ0SNY7soEsUEjb6gQ==")
 SHA_256 = ScramMechanism.SHA_256
-PENCIL = Credential.of_salted(SHA_256, 4096, SALT, SHA_256.salted("pencil", SALT, 4096))
+PENCIL = Credential.of_salted(SHA_256, 4096, SALT, SHA_256.hash_password("pencil", SALT, 4096))
 BEARER = b"n,a=ada,\x01host=example.com\x01auth=Bearer a.b-c_d==\x01\x01"
 
 

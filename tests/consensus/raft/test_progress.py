@@ -23,13 +23,13 @@ def test_the_match_index_never_decreases_and_stays_below_the_next_index(events: 
     for what, first, second in events:
         matched = progress.match_index
         if what == "send" and progress.may_send():
-            progress.sent(progress.next_index - 1 + first, second, 1)
+            progress.record_send(progress.next_index - 1 + first, second, 1)
         elif what == "match":
-            assert progress.matched(first) == (progress.match_index > matched)
+            assert progress.record_match(first) == (progress.match_index > matched)
         elif what == "refuse":
-            progress.refused(first, second)
+            progress.record_refusal(first, second)
         elif what == "lose":
-            progress.lost()
+            progress.record_loss()
         elif what == "snapshot":
             progress.needs_snapshot(first)
         assert progress.match_index >= matched
@@ -39,7 +39,7 @@ def test_the_match_index_never_decreases_and_stays_below_the_next_index(events: 
 @given(st.lists(st.integers(0, MAX_IN_FLIGHT_BYTES), min_size=1, max_size=200))
 def test_the_window_is_bounded_and_answers_open_it_again(sizes: list[int]) -> None:
     progress = PeerProgress(next_index=1, now_s=0.0)
-    progress.matched(0)
+    progress.record_match(0)
     assert progress.stage is Stage.REPLICATE
     sent: list[int] = []
     for size in sizes:
@@ -47,27 +47,27 @@ def test_the_window_is_bounded_and_answers_open_it_again(sizes: list[int]) -> No
             break
         assert len(sent) < MAX_IN_FLIGHT_MESSAGES
         assert sum(sent) < MAX_IN_FLIGHT_BYTES
-        progress.sent(progress.next_index, size, 1)
+        progress.record_send(progress.next_index, size, 1)
         sent.append(size)
     is_full = len(sent) == MAX_IN_FLIGHT_MESSAGES or sum(sent) >= MAX_IN_FLIGHT_BYTES
     assert progress.may_send() != is_full
-    progress.matched(len(sent))
+    progress.record_match(len(sent))
     assert progress.may_send()
 
 
 def test_a_probe_waits_for_its_answer() -> None:
     progress = PeerProgress(next_index=5, now_s=0.0)
-    progress.sent(7, 10, 1)
+    progress.record_send(7, 10, 1)
     assert not progress.may_send()
-    progress.refused(4, 2)
+    progress.record_refusal(4, 2)
     assert progress.may_send()
     assert progress.next_index == 3
 
 
 def test_a_late_refusal_changes_nothing() -> None:
     progress = PeerProgress(next_index=5, now_s=0.0)
-    progress.matched(4)
-    assert not progress.refused(3, 0)
+    progress.record_match(4)
+    assert not progress.record_refusal(3, 0)
     assert progress.stage is Stage.REPLICATE
     assert progress.next_index == 5
 
@@ -75,8 +75,8 @@ def test_a_late_refusal_changes_nothing() -> None:
 def test_a_match_below_the_snapshot_does_not_end_its_transfer() -> None:
     progress = PeerProgress(next_index=5, now_s=0.0)
     progress.needs_snapshot(10)
-    assert not progress.matched(3)
+    assert not progress.record_match(3)
     assert not progress.may_send()
-    assert progress.matched(10)
+    assert progress.record_match(10)
     assert progress.stage is Stage.REPLICATE
     assert progress.next_index == 11

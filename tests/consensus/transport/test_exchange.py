@@ -13,17 +13,17 @@ from walrusmq.protocol.errors import MalformedMessage
 def test_responses_may_arrive_in_any_order() -> None:
     exchange: Exchange[str] = Exchange(10)
     ids = {waiter: exchange.begin(waiter) for waiter in "abc"}
-    assert [exchange.answered(ids[waiter]) for waiter in "bca"] == ["b", "c", "a"]
+    assert [exchange.pop_request(ids[waiter]) for waiter in "bca"] == ["b", "c", "a"]
     assert len(exchange) == 0
 
 
 def test_an_unsolicited_response_is_malformed() -> None:
     exchange: Exchange[str] = Exchange(10)
     correlation_id = exchange.begin("a")
-    exchange.answered(correlation_id)
+    exchange.pop_request(correlation_id)
     for unknown in (correlation_id, correlation_id + 1, 0, -1):
         with pytest.raises(MalformedMessage):
-            exchange.answered(unknown)
+            exchange.pop_request(unknown)
 
 
 def test_outstanding_requests_are_limited() -> None:
@@ -32,7 +32,7 @@ def test_outstanding_requests_are_limited() -> None:
     exchange.begin(2)
     with pytest.raises(TooMuchOutstanding):
         exchange.begin(3)
-    exchange.answered(first)
+    exchange.pop_request(first)
     exchange.begin(3)
 
 

@@ -348,7 +348,7 @@ async def test_each_dial_failure_reason_is_logged_once_and_only_if_the_node_shou
         link.start()
         await until(lambda: tries >= 3 * MAX_REASONS)
         link.stop()
-        await link.ended()
+        await link.wait_closed()
 
     with caplog.at_level(logging.WARNING, "walrusmq.transport"):
         await story()
@@ -369,7 +369,7 @@ async def test_every_other_dial_goes_to_the_known_address_whatever_is_announced(
     link.start()
     await until(lambda: len(tried) >= 20)
     link.stop()
-    await link.ended()
+    await link.wait_closed()
     assert all(known in pair for pair in pairwise(tried))
     assert tried[1:20:2] == [Address("127.0.0.1", 1000 + n) for n in range(1, 20, 2)]
 

@@ -96,7 +96,7 @@ async def test_a_newer_incarnation_replaces_an_older_one_but_not_the_reverse() -
 
 async def test_hellos_carry_the_incarnation_after_registration() -> None:
     one, other = await Node(1).start(), await Node(2).start()
-    one.transport.registered(41)
+    one.transport.set_incarnation(41)
     acquaint(one, other)
     await until(lambda: are_linked(one, other))
     await one.transport.request(2, HEARTBEAT, TIMEOUT_MS)

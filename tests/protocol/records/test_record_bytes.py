@@ -19,7 +19,7 @@ from walrusmq.protocol.records.record_bytes import (
     batch_keys,
     first_since,
     pack,
-    rebased,
+    rebase_timestamps,
     unpack,
     walk,
 )
@@ -65,7 +65,7 @@ def test_recompression_keeps_the_records_and_the_producer(records: list[Record],
 @given(records=some_records, base_timestamp=TIMES)
 def test_changing_the_base_timestamp_keeps_the_record_timestamps(records: list[Record], base_timestamp: int) -> None:
     header, unpacked = unpack(encode_batch(records))
-    moved = rebased(unpacked, header, base_timestamp)
+    moved = rebase_timestamps(unpacked, header, base_timestamp)
     batch = pack(header._replace(base_timestamp=base_timestamp), moved, Codec.NONE)
     assert decode_batch(batch).records == records
 

@@ -58,13 +58,13 @@ LARGE = replace(PLAIN, max_message_bytes=2 * MAX_INLINE_BYTES)
 def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """While it isn't set, no batch is unpacked."""
     gate = threading.Event()
-    unpack = append_queue.prepared
+    unpack = append_queue.prepare_batch
 
     def held(*arguments: object) -> memoryview:
         assert gate.wait(PROCESS_PATIENCE_S)
         return unpack(*arguments)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(append_queue, "prepared", held)
+    monkeypatch.setattr(append_queue, "prepare_batch", held)
     return gate
 
 
@@ -162,7 +162,7 @@ async def test_an_unexpected_exception_does_not_stop_the_queue(
         raise defect
 
     with monkeypatch.context() as patched:
-        patched.setattr(append_queue, "prepared", broken)
+        patched.setattr(append_queue, "prepare_batch", broken)
         lost, behind = (send(store, partition, str(number), producer=Producer(7, 0, number)) for number in range(2))
         assert defect.__name__ in str(await refusal(lost))
         assert isinstance(await refusal(behind), KafkaStorageError)
@@ -327,8 +327,8 @@ async def test_an_unpacked_batch_does_not_wait_for_the_next_one(
 ) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=GZIP)
-    permits, unpack = threading.Semaphore(1), append_queue.prepared
-    monkeypatch.setattr(append_queue, "prepared", lambda *given: permits.acquire() and unpack(*given))
+    permits, unpack = threading.Semaphore(1), append_queue.prepare_batch
+    monkeypatch.setattr(append_queue, "prepare_batch", lambda *given: permits.acquire() and unpack(*given))
     first, second = send(store, partition, "first"), send(store, partition, "second")
     try:
         assert await offset(first) == 0

@@ -132,7 +132,7 @@ class _History:
             return
         self.store.release(TOPIC_ID, index)
         for each in appends.hand_over(partition):
-            each.done(partition.gone())
+            each.done(partition.gone_error())
         self._replace(index)
 
 

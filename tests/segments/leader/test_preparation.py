@@ -18,7 +18,7 @@ from walrusmq.segments.leader.preparation import (
     RecordsWithoutKey,
     TimestampsOutOfRange,
     needs_preparation,
-    prepared,
+    prepare_batch,
 )
 from walrusmq.segments.log_config import Compaction, LogConfig, TimestampType
 
@@ -60,32 +60,32 @@ def test_a_truncated_batch_is_left_for_the_append_to_refuse() -> None:
 
 def test_a_batch_is_recompressed_with_the_topics_codec() -> None:
     sent = of_keys(b"k", None, codec=Codec.LZ4)
-    out = prepared(sent, LogConfig(codec=Codec.ZSTD), NOW_MS)
+    out = prepare_batch(sent, LogConfig(codec=Codec.ZSTD), NOW_MS)
     assert check_batch(out).codec == Codec.ZSTD
     assert decode_batch(out).records == decode_batch(sent).records
 
 
 def test_a_batch_already_in_the_topics_codec_is_unchanged() -> None:
     sent = of_keys(b"k", codec=Codec.ZSTD)
-    assert bytes(prepared(sent, LogConfig(codec=Codec.ZSTD, compaction=Compaction()), NOW_MS)) == bytes(sent)
+    assert bytes(prepare_batch(sent, LogConfig(codec=Codec.ZSTD, compaction=Compaction()), NOW_MS)) == bytes(sent)
 
 
 def test_records_without_a_key_are_listed_in_the_error() -> None:
     with pytest.raises(RecordsWithoutKey) as caught:
-        prepared(of_keys(None, b"k", None, b"", codec=Codec.GZIP), KEYED, NOW_MS)
+        prepare_batch(of_keys(None, b"k", None, b"", codec=Codec.GZIP), KEYED, NOW_MS)
     assert isinstance(caught.value, InvalidRecord)
     assert list(caught.value.faults) == [0, 2]
 
 
 def test_an_empty_key_is_a_key() -> None:
-    assert prepared(of_keys(b""), KEYED, NOW_MS)
+    assert prepare_batch(of_keys(b""), KEYED, NOW_MS)
 
 
 def test_timestamp_errors_take_precedence_over_key_errors_and_both_are_listed() -> None:
     config = LogConfig(compaction=Compaction(), timestamp_before_max_ms=1000, timestamp_after_max_ms=1000)
     times = [NOW_MS - 1001, NOW_MS, NOW_MS + 1001, NOW_MS]
     with pytest.raises(TimestampsOutOfRange) as caught:
-        prepared(of_keys(b"k", None, None, b"k", timestamps=times), config, NOW_MS)
+        prepare_batch(of_keys(b"k", None, None, b"k", timestamps=times), config, NOW_MS)
     assert isinstance(caught.value, InvalidTimestamp)
     assert sorted(caught.value.faults) == [0, 1, 2]
     assert "key" in caught.value.faults[2]
@@ -101,13 +101,13 @@ def test_timestamp_errors_take_precedence_over_key_errors_and_both_are_listed() 
 )
 def test_timestamps_are_not_checked_if_the_broker_sets_them_or_they_are_absent(config: LogConfig) -> None:
     timestamp = 0 if config.timestamp_type is TimestampType.LOG_APPEND_TIME else NO_TIMESTAMP
-    assert prepared(of_keys(b"k", timestamps=[timestamp]), config, NOW_MS)
+    assert prepare_batch(of_keys(b"k", timestamps=[timestamp]), config, NOW_MS)
 
 
 def test_the_error_for_timestamps_names_the_records() -> None:
     config = LogConfig(timestamp_before_max_ms=1000)
     with pytest.raises(TimestampsOutOfRange) as caught:
-        prepared(memoryview(batch("a", "b", "c", timestamps=[NOW_MS, 5, NOW_MS - 1000])), config, NOW_MS)
+        prepare_batch(memoryview(batch("a", "b", "c", timestamps=[NOW_MS, 5, NOW_MS - 1000])), config, NOW_MS)
     assert list(caught.value.faults) == [1]
 
 
@@ -115,18 +115,18 @@ def test_the_size_limit_applies_before_and_after_recompression() -> None:
     large = of_keys(*[b"k"] * 10)
     config = LogConfig(codec=Codec.GZIP, max_message_bytes=len(large) - 1)
     with pytest.raises(MessageTooLarge):
-        prepared(large, config, NOW_MS)
+        prepare_batch(large, config, NOW_MS)
     small = of_keys(*[b"k"] * 10, codec=Codec.GZIP)
     assert len(small) < 300
     with pytest.raises(MessageTooLarge):
-        prepared(small, LogConfig(codec=Codec.NONE, max_message_bytes=300), NOW_MS)
+        prepare_batch(small, LogConfig(codec=Codec.NONE, max_message_bytes=300), NOW_MS)
 
 
 def test_a_batch_is_checked_before_it_is_unpacked() -> None:
     broken = of_keys(b"k", codec=Codec.GZIP)
     struct.pack_into(">I", broken, 17, 0)
     with pytest.raises(CorruptMessage):
-        prepared(broken, KEYED, NOW_MS)
+        prepare_batch(broken, KEYED, NOW_MS)
 
 
 @pytest.mark.parametrize("number", [b"\x0a", b"\5"])
@@ -134,16 +134,16 @@ def test_a_record_that_is_numbered_wrongly_is_refused(number: bytes) -> None:
     header, _ = unpack(of_keys(b"k"))
     wrong = pack(header, b"\x0e\0\0" + number + b"\2k\1\0", Codec.GZIP)
     with pytest.raises(InvalidRecord, match="number"):
-        prepared(memoryview(wrong), KEYED, NOW_MS)
+        prepare_batch(memoryview(wrong), KEYED, NOW_MS)
 
 
 def test_the_max_timestamp_in_the_header_is_corrected_from_the_records() -> None:
     batch = of_keys(b"k", b"l", timestamps=[NOW_MS - 5, NOW_MS - 9])
     set_max_timestamp(batch, NOW_MS + 60_000)
-    assert check_batch(prepared(batch, KEYED, NOW_MS)).max_timestamp == NOW_MS - 5
+    assert check_batch(prepare_batch(batch, KEYED, NOW_MS)).max_timestamp == NOW_MS - 5
 
 
 def test_an_error_lists_the_first_faulty_records_and_counts_them_all() -> None:
     with pytest.raises(RecordsWithoutKey, match="5000 records") as caught:
-        prepared(of_keys(*[None] * 5000), KEYED, NOW_MS)
+        prepare_batch(of_keys(*[None] * 5000), KEYED, NOW_MS)
     assert list(caught.value.faults) == list(range(MAX_REPORTED_FAULTS))

@@ -60,7 +60,7 @@ class Leader:
         self.questions: list[Callable[[Ticket | KafkaError], None]] = []
         store.appends.tickets = lambda: self
 
-    def known(self, *_: object) -> Ticket | None:
+    def issue_local_ticket(self, *_: object) -> Ticket | None:
         return self.at_once
 
     def request(self, partition: Partition, origin: Origin, producer_id: int, epoch: int, done: Callable) -> None:

@@ -214,7 +214,7 @@ def test_a_pause_does_not_count_towards_the_wait_for_an_earlier_batch(is_refused
     until_ms = NOW_MS + 3_600_000 + (REFUSAL_MS if is_refused else HAND_OVER_MS)
     with pytest.raises(NotLeaderOrFollower):
         producers.check(7, 0, 1, 1, until_ms - 1)
-    assert bool(producers.refused(until_ms - 1)) == is_refused
+    assert bool(producers.list_expected_retries(until_ms - 1)) == is_refused
     assert producers.check(7, 0, 1, 1, until_ms) is None
 
 
@@ -283,5 +283,5 @@ def test_after_a_wrong_clock_waits_and_ages_count_from_now() -> None:
         log.append(2)
     with pytest.raises(OutOfOrderSequenceNumber):
         log.append(2, now_ms=NOW_MS + HAND_OVER_MS)
-    assert log.producers.refused(NOW_MS + REFUSAL_MS) == []
+    assert log.producers.list_expected_retries(NOW_MS + REFUSAL_MS) == []
     assert log.producers.snapshot(NOW_MS + DAY_MS) == []

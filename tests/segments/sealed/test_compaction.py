@@ -19,7 +19,7 @@ from walrusmq.segments.sealed.compaction import (
     CompactionRules,
     NewestOffsets,
     Outcomes,
-    compacted,
+    compact_batches,
     plan_cleaning,
 )
 from walrusmq.segments.segment import Abort, SealedSegment
@@ -65,7 +65,7 @@ def compact(
     batches: list[bytes], newest: NewestOffsets | None = None, by: CompactionRules | None = None
 ) -> list[bytes]:
     last_offset = decode_batch(batches[-1]).header.last_offset
-    kept = list(compacted(batches, newest or noted(batches), by or rules(), last_offset))
+    kept = list(compact_batches(batches, newest or noted(batches), by or rules(), last_offset))
     assert all(each.header == decode_batch(each.data).header for each in kept)
     assert all((each.data in batches) == each.is_as_it_was for each in kept)
     return [bytes(each.data) for each in kept]
@@ -77,7 +77,9 @@ def compact_bytes(batches: list[bytes]) -> list[bytes]:
     for batch in batches:
         newest.add_keys(parse_header(batch), batch_keys(batch))
     newest.settle()
-    return [bytes(each.data) for each in compacted(batches, newest, rules(), parse_header(batches[-1]).last_offset)]
+    return [
+        bytes(each.data) for each in compact_batches(batches, newest, rules(), parse_header(batches[-1]).last_offset)
+    ]
 
 
 def records_of(batches: list[bytes]) -> list[Record]:
@@ -156,7 +158,7 @@ def test_a_clock_that_was_behind_shortens_no_tombstones_retention(is_marker: boo
     assert compact(once, by=rules(NOW_MS + RETENTION_MS - 1)) == once
     assert compact(once, by=rules(NOW_MS + RETENTION_MS)) == once[1:]
     if not is_marker:
-        assert next(compacted(once, noted(once), rules(), 1)).expiry_ms == NOW_MS + RETENTION_MS
+        assert next(compact_batches(once, noted(once), rules(), 1)).expiry_ms == NOW_MS + RETENTION_MS
 
 
 def test_a_tombstone_from_the_future_stays_no_longer_than_any_other() -> None:
@@ -263,7 +265,9 @@ def test_producer_id_0_keeps_its_last_batch_too() -> None:
 def test_an_aborted_batch_goes_and_an_empty_key_stays() -> None:
     batches, outcomes = [in_transaction(0, b"a"), encode_batch([Record(1, 10, b"", b"value")])], Outcomes()
     outcomes.enter([Abort(7, 0, 2)])
-    assert [each.data for each in compacted(batches, noted(batches), rules(), 1, outcomes=outcomes)] == batches[1:]
+    assert [each.data for each in compact_batches(batches, noted(batches), rules(), 1, outcomes=outcomes)] == batches[
+        1:
+    ]
 
 
 def test_a_batch_that_loses_records_stays_in_its_transaction_and_gets_the_time_of_those_left() -> None:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from walrusmq.runtime.time_slicer import run_to_end
 from walrusmq.segments.sealed.merging import MAX_MERGED_BYTES, MIN_PIECES, plan_merges
-from walrusmq.segments.segment import Abort, SealedSegment, merged
+from walrusmq.segments.segment import Abort, SealedSegment, merge_pieces
 
 
 def chain(sizes):
@@ -44,7 +44,7 @@ def test_no_run_spans_a_jump_an_empty_segment_or_a_lost_abort():
 
 def test_a_merged_segment_keeps_the_bounds_of_the_epochs_that_have_batches():
     pieces = chain([10] * 12)
-    whole = merged([merged(pieces[:6]), *pieces[6:]], epochs={0})
+    whole = merge_pieces([merge_pieces(pieces[:6]), *pieces[6:]], epochs={0})
     assert (whole.id, whole.leader_epoch, whole.first_offset, whole.end_offset) == (12, 2, 0, 120)
     assert whole.epochs == ((0, 0, 40), (2, 80, 120))
     assert [whole.epoch_at(offset) for offset in (0, 39, 40, 119)] == [0, 0, 2, 2]

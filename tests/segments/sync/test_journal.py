@@ -418,7 +418,7 @@ async def follow(node, *indexes):
             for follower in followers:
                 follower.append(follower.received_position, data)
             for follower in followers:
-                await follower.written()
+                await follower.wait_for_writes()
         syncs(node)
         await until(lambda: all(follower.is_stored for follower in followers))
     return followers, b"".join(batches)

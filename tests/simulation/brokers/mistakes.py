@@ -452,7 +452,7 @@ DAMAGE = (
         "reads aren't verified",
         flipped_bits.a_sector_of_the_leaders_log_is_zeroed,
         bit_rot.INTACT,
-        (Edit("segments.log.verification:ReadVerifier.verified", "size = 0", "return region"),),
+        (Edit("segments.log.verification:ReadVerifier.verify_region", "size = 0", "return region"),),
     ),
     Mistake(
         "a batch's epoch isn't verified",

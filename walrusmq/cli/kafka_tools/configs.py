@@ -309,7 +309,7 @@ async def _alter_credentials(admin: Admin, user: str, changes: Changes) -> None:
 
         iterations, password = _parse_credential(name, text)
         salt = secrets.token_bytes(SALT_BYTES)
-        salted = await asyncio.to_thread(mechanism.salted, password, salt, iterations)
+        salted = await asyncio.to_thread(mechanism.hash_password, password, salt, iterations)
         upsertion = messages.ScramCredentialUpsertion(
             name=user, mechanism=mechanism, iterations=iterations, salt=salt, salted_password=salted
         )

@@ -32,7 +32,7 @@ async def set_user(change: Change, name: str, password: str, iterations: int) ->
         raise ValueError(f"iterations must be from {MIN_ITERATIONS} to {MAX_ITERATIONS}, not {iterations}")
     for mechanism in ScramMechanism:
         salt = secrets.token_bytes(SALT_BYTES)
-        salted = await asyncio.to_thread(mechanism.salted, password, salt, iterations)
+        salted = await asyncio.to_thread(mechanism.hash_password, password, salt, iterations)
         upsertion = ScramCredentialUpsertion(
             name=name, mechanism=mechanism, iterations=iterations, salt=salt, salted_password=salted
         )

@@ -112,11 +112,11 @@ class Login:
         if not both_nonces.startswith(nonce) or iterations not in ITERATIONS:
             raise LoginFailed("the broker's SCRAM challenge is unsafe")
 
-        salted = await asyncio.to_thread(mechanism.salted, self.password, salt, iterations)
+        salted = await asyncio.to_thread(mechanism.hash_password, self.password, salt, iterations)
         credential = Credential.of_salted(mechanism, iterations, salt, salted)
         final = b"c=%s,r=%s" % (b64encode(NO_CHANNEL_BINDING), both_nonces)
         transcript = b",".join((first, challenge, final))
-        proof = credential.masked(transcript, mechanism.client_key(salted))
+        proof = credential.mask_key(transcript, mechanism.client_key(salted))
         response = await exchange(final + b",p=" + b64encode(proof))
 
         expected = b"v=" + b64encode(credential.server_signature(transcript))

@@ -324,7 +324,7 @@ def _scram_user(text: str) -> tuple[str, Credential]:
         check_hashing(mechanism, iterations, salt)
 
         if "password" in given:
-            salted = mechanism.salted(given["password"], salt, iterations)
+            salted = mechanism.hash_password(given["password"], salt, iterations)
         else:
             salted = base64.b64decode(given["saltedpassword"], validate=True)
     except (ValueError, binascii.Error):
