@@ -73,13 +73,13 @@ async def configure(node: Node, topic: str, **configs: str | None) -> None:
 def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """Preparing a batch blocks until this event is set."""
     gate = threading.Event()
-    work = append_queue.prepared
+    work = append_queue.prepare_batch
 
     def held(*arguments: Any) -> memoryview:
         assert gate.wait(PROCESS_PATIENCE_S)
         return work(*arguments)
 
-    monkeypatch.setattr(append_queue, "prepared", held)
+    monkeypatch.setattr(append_queue, "prepare_batch", held)
     return gate
 
 
