@@ -120,7 +120,7 @@ class ClusterActivity:
         reported = self._ends.get(topic.id, {}).get(index)
         return first_offset if reported is None else max(first_offset, reported.high_watermark)
 
-    def hidden(self, topic: TopicImage, index: int) -> Gaps:
+    def get_hidden_offsets(self, topic: TopicImage, index: int) -> Gaps:
         """Return the offset ranges of transaction markers and aborted records near a partition's end."""
         found = self.transactional.get((topic.id, index))
         return () if found is None else list(zip(found.hidden_firsts, found.hidden_ends, strict=False))

@@ -57,13 +57,15 @@ class KafkaMetrics:
 
     async def render(self, slicer: TimeSlicer) -> bytes:
         """The page, in Prometheus' text format."""
-        self._add(kafka_names.CLUSTER_INFO, f'cluster_id="{escaped(self._cluster_id)}"', 1)
+        self._add(kafka_names.CLUSTER_INFO, f'cluster_id="{escape_label(self._cluster_id)}"', 1)
 
         nodes = self._image.live_nodes
         self._add(kafka_names.BROKERS, "", len(nodes))
         for node in nodes:
             for address in advertised_addresses(node):
-                self._add(kafka_names.BROKER_INFO, f'address="{escaped(str(Address(*address)))}",id="{node.id}"', 1)
+                self._add(
+                    kafka_names.BROKER_INFO, f'address="{escape_label(str(Address(*address)))}",id="{node.id}"', 1
+                )
 
         await slicer.run(self._add_all())
 
@@ -93,12 +95,12 @@ class KafkaMetrics:
             yield
 
         for transaction in self._activity.transactions(self._access):
-            labels = f'transactional_id="{escaped(transaction.transactional_id)}"'
+            labels = f'transactional_id="{escape_label(transaction.transactional_id)}"'
             self._add(kafka_names.TRANSACTION_OPEN_SECONDS, labels, transaction.open_ms / 1000)
 
         for lag in self._lags:
             if self._sees(lag.topic, lag.group):
-                labels = f'consumergroup="{escaped(lag.group)}",topic="{lag.topic}"'
+                labels = f'consumergroup="{escape_label(lag.group)}",topic="{lag.topic}"'
                 self._add(kafka_names.GROUP_LAG_UNKNOWN, labels, lag.unknown_partitions)
                 if lag.seconds is not None:
                     self._add(kafka_names.GROUP_LAG_SECONDS, labels, lag.seconds)
@@ -115,7 +117,7 @@ class KafkaMetrics:
         return given
 
     def _add_topic(self, topic: TopicImage) -> Steps[None]:
-        name = escaped(topic.name)
+        name = escape_label(topic.name)
         log_config = self._config_of(topic)
         self._add(kafka_names.TOPIC_PARTITIONS, f'topic="{name}"', len(topic.partitions))
 
@@ -131,7 +133,9 @@ class KafkaMetrics:
                     stored_type(TOPIC_CONFIGS[config]).parse(configs[config]),
                 )
             self._add(
-                kafka_names.TOPIC_CONFIG_INFO, f'config="{POLICY}",topic="{name}",value="{escaped(configs[POLICY])}"', 1
+                kafka_names.TOPIC_CONFIG_INFO,
+                f'config="{POLICY}",topic="{name}",value="{escape_label(configs[POLICY])}"',
+                1,
             )
 
         for index in range(self._reserve_series("partitions", len(topic.partitions))):
@@ -187,13 +191,15 @@ class KafkaMetrics:
             for metric, value in zip(
                 (kafka_names.TOPIC_SEGMENTS, kafka_names.TOPIC_ENTRIES, kafka_names.TOPIC_BYTES), sums, strict=True
             ):
-                self._add(metric, f'state="{state}",topic="{escaped(topic.name)}"', value)
+                self._add(metric, f'state="{state}",topic="{escape_label(topic.name)}"', value)
 
     def _add_group(self, group: GroupActivity) -> Steps[None]:
-        group_id = escaped(group.group_id)
+        group_id = escape_label(group.group_id)
         self._add(kafka_names.GROUP_MEMBERS, f'consumergroup="{group_id}"', len(group.members))
         self._add(kafka_names.GROUP_GENERATION, f'consumergroup="{group_id}"', group.generation)
-        self._add(kafka_names.GROUP_PROTOCOL, f'consumergroup="{group_id}",protocol="{escaped(group.group_type)}"', 1)
+        self._add(
+            kafka_names.GROUP_PROTOCOL, f'consumergroup="{group_id}",protocol="{escape_label(group.group_type)}"', 1
+        )
 
         for reading in readings(group, self._image):
             if self._sees(reading.topic.name):
@@ -201,7 +207,7 @@ class KafkaMetrics:
 
     def _add_reading(self, group_id: str, reading: OffsetSample) -> Steps[None]:
         """Add a group's offsets and lag in one topic. What is unknown has no series."""
-        name = escaped(reading.topic.name)
+        name = escape_label(reading.topic.name)
 
         lags = []
         for index, offset in reading.offsets.items():
@@ -221,6 +227,6 @@ class KafkaMetrics:
             self._add(kafka_names.GROUP_LAG_SUM, labels, total)
 
 
-def escaped(value: str) -> str:
+def escape_label(value: str) -> str:
     """Escape a label value for Prometheus' text format."""
     return value.replace("\\", "\\\\").replace("\n", "\\n").replace('"', '\\"')

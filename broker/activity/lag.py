@@ -70,7 +70,7 @@ def partition_lag(committed: int | None, topic: TopicImage, index: int, activity
 
     first, end = span
     gaps = gaps_of(partition, first)
-    if hidden := activity.hidden(topic, index):
+    if hidden := activity.get_hidden_offsets(topic, index):
         gaps = joined(gaps, hidden)
     return count_between(first, end, gaps)
 
@@ -78,7 +78,7 @@ def partition_lag(committed: int | None, topic: TopicImage, index: int, activity
 def next_record(committed: int, topic: TopicImage, index: int, activity: ClusterActivity) -> RecordPlace:
     """The first unread record. Markers and aborted records before it are skipped, since they may be much older."""
     offset = max(committed, topic.partitions[index].log_start_offset)
-    for first, end in activity.hidden(topic, index):
+    for first, end in activity.get_hidden_offsets(topic, index):
         if first <= offset < end:
             return RecordPlace(topic.id, index, end)
     return RecordPlace(topic.id, index, offset)

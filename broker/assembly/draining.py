@@ -12,7 +12,7 @@ import itertools
 import logging
 from collections.abc import Set
 
-from walrusmq.broker.cluster.leaving import counted
+from walrusmq.broker.cluster.leaving import format_count
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
@@ -157,7 +157,7 @@ class Drain:
             logger.warning(
                 "no other node has taken over %s from this one, so it stops without a full drain. Partitions with "
                 "other replicas fail over. To take one over, a node must not be draining, and needs %d MB free",
-                counted(left, "partition"),
+                format_count(left, "partition"),
                 FULL_BYTES >> 20,
             )
         else:
@@ -219,4 +219,4 @@ class Drain:
 
         counting = count_dependent_partitions(me, staying, image, self._partitions.led.log_config)
         count = await self._parts.slicer.run(counting)
-        return f"the other nodes have too few copies of {counted(count, 'partition')}{cause}" if count else ""
+        return f"the other nodes have too few copies of {format_count(count, 'partition')}{cause}" if count else ""

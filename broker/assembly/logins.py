@@ -21,7 +21,7 @@ from walrusmq.broker.settings.logins import (
     mechanisms_in,
     possible_mechanisms,
 )
-from walrusmq.broker.settings.sources import shown
+from walrusmq.broker.settings.sources import quote_text
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import DuplicateResource, KafkaError
 from walrusmq.protocol.scram import Credential, ScramMechanism
@@ -171,7 +171,7 @@ def _first_password(settings: Settings) -> str:
         return read_password(path)
     except (OSError, UnreadableText) as error:
         why = error.strerror if isinstance(error, OSError) else error
-        raise SettingError(f"can't read {shown(path)} (setting first.password.file): {why}") from None
+        raise SettingError(f"can't read {quote_text(path)} (setting first.password.file): {why}") from None
 
 
 def _refuse_incomplete_logins(settings: Settings) -> None:
@@ -189,7 +189,7 @@ def _refuse_incomplete_logins(settings: Settings) -> None:
     if not settings.has_logins:
         return
     enabled = mechanisms_in(settings.sasl_enabled_mechanisms)
-    reported = f"{MECHANISMS} is {shown(settings.sasl_enabled_mechanisms)} ({settings.origin(MECHANISMS)})"
+    reported = f"{MECHANISMS} is {quote_text(settings.sasl_enabled_mechanisms)} ({settings.origin(MECHANISMS)})"
     if not enabled or not set(enabled) <= {*PASSWORD_MECHANISMS, TOKEN_MECHANISM}:
         raise SettingError(f"{reported}, but must be a list of {', '.join(PASSWORD_MECHANISMS)} and {TOKEN_MECHANISM}")
 

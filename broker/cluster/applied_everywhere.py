@@ -40,10 +40,10 @@ class AppliedHere:
 
     async def answer(self, request: AwaitAppliedRequest) -> AwaitAppliedResponse:
         """Wait for the entry or the request's timeout, then report this node's applied index."""
-        await self.reached(request.index, min(max(request.timeout_ms, 0), TIMEOUT_MS))
+        await self.wait_for_entry(request.index, min(max(request.timeout_ms, 0), TIMEOUT_MS))
         return AwaitAppliedResponse(applied_index=self._applied_index)
 
-    async def reached(self, index: int, timeout_ms: int = TIMEOUT_MS) -> None:
+    async def wait_for_entry(self, index: int, timeout_ms: int = TIMEOUT_MS) -> None:
         """Return once this node has applied that entry, or after the timeout."""
         if index > self._applied_index and len(self._waiting) < MAX_WAITING:
             reached: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -64,7 +64,7 @@ class AppliedElsewhere:
         """Forget a node's progress: it may have restarted and fallen behind."""
         self._known.pop(node_id, None)
 
-    async def reached(self, index: int, nodes: list[int]) -> None:
+    async def wait_for_entry(self, index: int, nodes: list[int]) -> None:
         """Return once each node has applied the entry at ``index``, can't be reached, or has timed out."""
         waits = [self._wait(node_id, index) for node_id in nodes if self._known.get(node_id, -1) < index]
         if waits:

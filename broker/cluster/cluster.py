@@ -365,7 +365,7 @@ class Cluster:
     async def has_applied(self, index: int) -> None:
         """Wait until this node has applied that entry of the metadata log, for half a second at most."""
         if self._multi_node is not None:
-            await self._multi_node.applied_here.reached(index)
+            await self._multi_node.applied_here.wait_for_entry(index)
 
     async def describe_nodes(self, address_of: Callable[[int], HostPort | None]) -> DescribedNodes:
         """Describe all nodes, live or not, with their own reports and the addresses from ``address_of``."""

@@ -73,7 +73,7 @@ class Controller:
                 logger.log(level, "node %d is the controller now (term %d)", self._me.node_id, core.term)
             else:
                 for waiting in self._watch.deposed():
-                    _answer(waiting.answer_to, self._refused(Refusal.NOT_CONTROLLER))
+                    _answer(waiting.answer_to, self._build_refusal(Refusal.NOT_CONTROLLER))
 
         if not is_ready or log.is_alone:
             self._was_alone = True
@@ -86,7 +86,7 @@ class Controller:
             if refusal is None:
                 _answer(waiting.answer_to, NodeHeartbeatResponse(controller_id=self._me.node_id, term=core.term))
             else:
-                _answer(waiting.answer_to, self._refused(refusal))
+                _answer(waiting.answer_to, self._build_refusal(refusal))
 
         for dead in self._watch.tick(now_s):
             self._declare_dead(dead, "its heartbeats have stopped")
@@ -117,11 +117,11 @@ class Controller:
             raise InvalidRequest(f"node {peer.node_id} can't send a heartbeat for node {request.node_id}")
 
         response: asyncio.Future[NodeHeartbeatResponse] = asyncio.get_running_loop().create_future()
-        self.disk_failures.heard(request.node_id, request.disk_problem)
+        self.disk_failures.record_heartbeat(request.node_id, request.disk_problem)
         if request.disk_problem:
             self._proposer.log.end_idle()
         refusal = self._watch.heard(request.node_id, request.incarnation, self._awake.monotonic(), response)
-        answer = await response if refusal is None else self._refused(refusal)
+        answer = await response if refusal is None else self._build_refusal(refusal)
 
         if request.disk_problem and not request.is_aside and request.node_id != self._me.node_id:
             answer.may_step_aside = bool(self.disk_failures.healthy_majority())
@@ -140,7 +140,7 @@ class Controller:
         least_used = sorted(self._reserves_used.values())[:majority]
         return max(least_used, default=0)
 
-    def _refused(self, refusal: Refusal) -> NodeHeartbeatResponse:
+    def _build_refusal(self, refusal: Refusal) -> NodeHeartbeatResponse:
         return NodeHeartbeatResponse(
             error_code=HEARTBEAT_REFUSALS[refusal],
             error_message=refusal.name,

@@ -45,7 +45,7 @@ class DiskFailures:
         self._term = -1
         self._term_since_s = 0.0
 
-    def heard(self, node_id: int, problem: str) -> None:
+    def record_heartbeat(self, node_id: int, problem: str) -> None:
         """Record what a heartbeat says about its node's disk."""
         self._heard_s[node_id] = now_s = self._awake.monotonic()
         if problem:

@@ -42,8 +42,8 @@ class SegmentCounts(NamedTuple):
     def __str__(self) -> str:
         followed = f"{self.followed} that it follows, " if self.followed else ""
         return (
-            f"{counted(self.led, 'partition')} that it leads, {followed}"
-            f"{counted(self.sealed, 'sealed segment')} with {self.size_bytes / 1e6:.1f} MB"
+            f"{format_count(self.led, 'partition')} that it leads, {followed}"
+            f"{format_count(self.sealed, 'sealed segment')} with {self.size_bytes / 1e6:.1f} MB"
         )
 
 
@@ -74,14 +74,14 @@ def lost_with(image: ClusterImage, node_id: int) -> Steps[str]:
                 offsets = _some([str(span) for span in ranges[:MAX_LISTED_RANGES]], len(ranges))
                 listed.append(f"{topic.name}-{index} (offsets {offsets})")
         yield
-    return f"{counted(count, 'partition')}: {_some(listed, count)}" if count else ""
+    return f"{format_count(count, 'partition')}: {_some(listed, count)}" if count else ""
 
 
 def _some(listed: list[str], count: int) -> str:
     return ", ".join(listed) + (f" and {count - len(listed)} more" if count > len(listed) else "")
 
 
-def counted(number: int, noun: str) -> str:
+def format_count(number: int, noun: str) -> str:
     """The number with its noun, in the singular or the plural."""
     return f"{number} {noun}{'' if number == 1 else 's'}"
 

@@ -129,7 +129,7 @@ class Joining:
                 return None, f"{address}: {error}"
 
             if response.error_code == ErrorCode.NONE:
-                return _joined(response), ""
+                return _read_join_result(response), ""
             if response.error_code in FINAL:
                 raise JoinRefused(f"{address} refuses: {response.error_message}")
 
@@ -140,7 +140,7 @@ class Joining:
         return None, f"{address} doesn't know a reachable controller"
 
 
-def _joined(response: JoinClusterResponse) -> JoinResult:
+def _read_join_result(response: JoinClusterResponse) -> JoinResult:
     replaces = (response.replaced_node_id, response.replaced_incarnation) if response.replaced_node_id >= 0 else None
     members = members_in(response)
     names = {member.node_id: member.name for member in response.members}

@@ -248,7 +248,7 @@ class MultiNode:
     async def have_applied(self) -> None:
         """Wait until the other live nodes have caught up with this one. Nodes that lag too far are skipped."""
         others = [node.id for node in self._image.live_nodes if node.id != self._me.node_id]
-        await self._applied_elsewhere.reached(self._proposer.log.applied_index, others)
+        await self._applied_elsewhere.wait_for_entry(self._proposer.log.applied_index, others)
 
     async def catch_up(self, timeout_s: float) -> None:
         """See `Cluster.catch_up`."""

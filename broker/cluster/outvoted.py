@@ -136,7 +136,7 @@ def _is_known(segment_id: int, me: int, ours: PartitionImage | None, theirs: Par
         is_only_member = theirs.open.members == (me,)
         return is_only_member or (segment_id == theirs.open.id and me in theirs.open.members)
 
-    if (sealed := _sealed(theirs, segment_id) or merged_over(theirs.sealed, segment_id)) is None:
+    if (sealed := _find_sealed_segment(theirs, segment_id) or merged_over(theirs.sealed, segment_id)) is None:
         return False
 
     # A merge after the divergence leaves nothing to compare. But a later segment may show that the piece is older.
@@ -144,7 +144,7 @@ def _is_known(segment_id: int, me: int, ours: PartitionImage | None, theirs: Par
     if sealed.epochs and any(me in nodes for nodes in chain(later, [theirs.open.members])):
         return True
 
-    own = None if ours is None else _sealed(ours, segment_id)
+    own = None if ours is None else _find_sealed_segment(ours, segment_id)
     return me in sealed.holders or (own is not None and _content_of(own) == _content_of(sealed))
 
 
@@ -153,6 +153,6 @@ def _partition(image: ClusterImage, key: PartitionKey) -> PartitionImage | None:
     return topic.partitions[key[1]] if topic is not None and key[1] < len(topic.partitions) else None
 
 
-def _sealed(partition: PartitionImage, segment_id: int) -> SealedSegment | None:
+def _find_sealed_segment(partition: PartitionImage, segment_id: int) -> SealedSegment | None:
     place = place_of(partition.sealed, segment_id)
     return None if place is None else partition.sealed[place]

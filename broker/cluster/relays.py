@@ -55,7 +55,7 @@ class Relays:
         is_small = Purpose.CONTROL in INTERNAL_API_BY_KEY[schema_of(type(request)).api_key or 0].purposes
         if not is_small or self._transport.is_up(node_id) or not self._others(node_id):
             return await self._transport.request(node_id, request, timeout_ms)
-        return await self._relayed(node_id, request, timeout_ms)
+        return await self._relay_request(node_id, request, timeout_ms)
 
     def send(self, node_id: int, message: Message) -> None:
         """Send a Raft message. It may be lost."""
@@ -69,7 +69,7 @@ class Relays:
 
     async def _send(self, node_id: int, message: Message) -> None:
         try:
-            await self._relayed(node_id, to_wire([message]), CALL_TIMEOUT_MS)
+            await self._relay_request(node_id, to_wire([message]), CALL_TIMEOUT_MS)
         except TransportError as error:
             logger.debug("a Raft message to node %d couldn't be relayed: %s", node_id, error)
         finally:
@@ -78,7 +78,7 @@ class Relays:
     def _others(self, node_id: int) -> list[int]:
         return [peer_id for peer_id in self._transport.peers_up if peer_id != node_id]
 
-    async def _relayed(self, node_id: int, request: Any, timeout_ms: float) -> Any:
+    async def _relay_request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Send a request through a third node, and return the response. Raises NotSent, OutcomeUnknown."""
         others = self._others(node_id)
         if not others:  # the last connection has closed since the caller looked

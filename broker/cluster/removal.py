@@ -16,7 +16,7 @@ from collections.abc import Callable, Set
 from typing import NamedTuple
 
 from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, NoMajorityLeft, RemovedFromCluster
-from walrusmq.broker.cluster.leaving import HandOver, LeavingMarks, counted, held_by, lost_with
+from walrusmq.broker.cluster.leaving import HandOver, LeavingMarks, format_count, held_by, lost_with
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.metadata.changes import MetadataChange
@@ -73,7 +73,7 @@ def _check_majority(node_id: int, left: Set[int], reached: Set[int]) -> None:
     silent = sorted(left - reached)
     if 2 * len(silent) >= len(left):
         raise NoMajorityLeft(
-            f"without node {node_id}, {counted(len(left), 'node')} would vote, and {len(silent)} of them"
+            f"without node {node_id}, {format_count(len(left), 'node')} would vote, and {len(silent)} of them"
             f" can't be reached ({', '.join(map(str, silent))}): that leaves no majority. Start them first"
         )
 
@@ -205,7 +205,7 @@ class Removal:
             if node_id in image.removed_nodes and core.configuration.member(node_id) is not None:
                 return RemoveNodeResponse()  # its removal is already in progress
 
-            check_removable(node_id, image, core.configuration, self._reached())
+            check_removable(node_id, image, core.configuration, self._find_reachable_nodes())
             incarnation = image.nodes[node_id].incarnation if node_id in image.nodes else NEVER_REGISTERED
             if request.replaced_incarnation not in (0, incarnation):
                 raise StaleIncarnation(f"node {node_id} has started again")
@@ -350,12 +350,12 @@ class Removal:
         try:
             log = self._proposer.log
             if log.core.leadership is not None:
-                heirs = (log.core.configuration.voters & self._reached()) - self._image.removed_nodes
+                heirs = (log.core.configuration.voters & self._find_reachable_nodes()) - self._image.removed_nodes
                 await log.transfer_leadership(heirs, TRANSFER_TIMEOUT_S)
         finally:
             self._is_changing = False
 
-    def _reached(self) -> set[int]:
+    def _find_reachable_nodes(self) -> set[int]:
         """This node, and the members heard from within an election timeout."""
         core = self._proposer.log.core
         assert core.leadership is not None, "only the leader tracks the other nodes"

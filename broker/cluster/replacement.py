@@ -34,7 +34,7 @@ def predecessor(
         return None
 
     found = nodes_with_same_address(request, image)
-    advertised = _advertised(request)
+    advertised = _get_advertised_address(request)
     if not found or any(node.id in running for node in found):
         here = {
             member.node_id for member in members.members if (member.host, member.port) == (request.host, request.port)
@@ -45,11 +45,11 @@ def predecessor(
 
 def nodes_with_same_address(request: JoinClusterRequest, image: ClusterImage) -> list[NodeImage]:
     """The registered nodes that have the same ``advertised.listener`` as a joining node with an empty folder."""
-    advertised = _advertised(request) if request.cluster_id is None else None
+    advertised = _get_advertised_address(request) if request.cluster_id is None else None
     return [node for node in image.nodes.values() if advertised in _main_address(node)]
 
 
-def _advertised(request: JoinClusterRequest) -> tuple[str, int] | None:
+def _get_advertised_address(request: JoinClusterRequest) -> tuple[str, int] | None:
     return (request.advertised_host, request.advertised_port) if request.advertised_host else None
 
 

@@ -81,7 +81,7 @@ class Cleaner:
         It doesn't wait for uploads. Raises the error if a partition can't be compacted.
         """
         async with self._is_at_work:
-            for partition, rules in await self._compacted():
+            for partition, rules in await self._list_compacted_partitions():
                 due = await self._due(partition, rules._replace(min_dirty_ratio=-1.0), NO_LIMIT)
                 if due is not None:
                     await self._loaded_rounds().run(due)
@@ -94,7 +94,7 @@ class Cleaner:
     async def _compact_due(self) -> None:
         async with self._is_at_work:
             self._waiting = {partition for partition in self._waiting if not partition.is_gone}
-            if requested := await self._compacted():
+            if requested := await self._list_compacted_partitions():
                 await self._compact(requested)
 
     async def _retry(self, partition: Partition) -> None:
@@ -102,7 +102,7 @@ class Cleaner:
             if not partition.is_gone and (rules := partition.config.compaction) is not None:
                 await self._compact([(partition, rules)])
 
-    async def _compacted(self) -> list[tuple[Partition, Compaction]]:
+    async def _list_compacted_partitions(self) -> list[tuple[Partition, Compaction]]:
         """The partitions of compacted topics that have sealed segments, except those that failed recently."""
         return [
             (partition, rules)

@@ -136,7 +136,7 @@ class CompactionRounds:
     def _is_whole(self, partition: Partition) -> bool:
         return len(self._readable(partition)) == len(partition.chain.sealed)
 
-    def _cleaned(self, partition: Partition) -> Cleaned:
+    def _get_progress(self, partition: Partition) -> Cleaned:
         recorded = self._image.partition(partition.topic_id, partition.index).cleaned
         known, epoch = self._unrecorded.get(partition, (recorded, None))
         return known if epoch == partition.leader_epoch and known.erased_index == recorded.erased_index else recorded
@@ -145,7 +145,7 @@ class CompactionRounds:
         """Whether the partition certainly needs no round. This doesn't look at its older segments."""
         if partition.is_gone or not partition.chain.sealed or partition.topic_id not in self._image.topics:
             return True
-        cleaned = self._cleaned(partition)
+        cleaned = self._get_progress(partition)
         return partition.chain.sealed[-1].end_offset <= cleaned.offset and self._clock.now_ms() < cleaned.expiry_ms
 
     async def due(self, partition: Partition, rules: Compaction, limit: StoreLimit = NO_LIMIT) -> DueRound | None:
@@ -156,12 +156,12 @@ class CompactionRounds:
             return None
 
     async def _due(self, partition: Partition, rules: Compaction, limit: StoreLimit) -> DueRound | None:
-        if self.is_idle(partition) or len(self._image.live_nodes) < self._needed(partition):
+        if self.is_idle(partition) or len(self._image.live_nodes) < self._count_needed_holders(partition):
             return None
 
         folder = partition.log.folder
         now_ms = self._clock.now_ms()
-        cleaned = self._cleaned(partition)
+        cleaned = self._get_progress(partition)
         start_offset, end_offset = self._usable_offsets(partition, limit)
         if start_offset:
             cleaned = cleaned._replace(offset=max(start_offset, self._partly_cleaned.get(partition, 0)))
@@ -173,7 +173,7 @@ class CompactionRounds:
         clean = bisect_right(sealed, cleaned.offset, key=_end_of)
         dirty = sealed[clean:]
         if rules.min_lag_ms:
-            dating = partial(_dated, self._store.files, folder, dirty, now_ms)
+            dating = partial(_date_segments, self._store.files, folder, dirty, now_ms)
             sealed[clean:] = await self._read(partition, dirty, dating)
         plan = await self._parts.slicer.run(plan_cleaning(sealed, cleaned.offset, now_ms, rules.min_lag_ms))
         plan = plan._replace(dirty=dirty[: len(plan.dirty)])  # `_read` compares them with the metadata
@@ -271,7 +271,7 @@ class CompactionRounds:
         partition = due.partition
         if partition.is_gone or partition.topic_id not in self._image.topics:
             return True
-        return self._cleaned(partition).erased_index != due.cleaned.erased_index
+        return self._get_progress(partition).erased_index != due.cleaned.erased_index
 
     async def _mark(self, partition: Partition, cleaned: Cleaned, epoch: int) -> None:
         """Record how far a round has come. Raises _SegmentsGone."""
@@ -346,13 +346,13 @@ class CompactionRounds:
             return False
         if partition.is_gone or partition.topic_id not in self._image.topics:
             return False
-        is_known = self._merged_at.get(partition) == (partition.chain.changes, self._cleaned(partition).offset)
-        return not is_known and len(self._image.live_nodes) >= self._needed(partition)
+        is_known = self._merged_at.get(partition) == (partition.chain.changes, self._get_progress(partition).offset)
+        return not is_known and len(self._image.live_nodes) >= self._count_needed_holders(partition)
 
     async def merge(self, partition: Partition, rules: Compaction) -> None:
         """Merge the runs of small segments that are compacted. The last segment stays, as the next one builds on it."""
         config = partition.config
-        cleaned_offset = self._cleaned(partition).offset
+        cleaned_offset = self._get_progress(partition).offset
         state = (partition.chain.changes, cleaned_offset)
         lost = self._lost.get(partition, set())
         renumbered = self._renumbered.get(partition, set())
@@ -441,7 +441,7 @@ class CompactionRounds:
         holders = [node_id for node_id, answer in answers.items() if isinstance(answer, Confirmation)]
         if partition.is_gone or find_sealed(image, name_of(current)) != current:
             raise StaleMove("the segment has changed")
-        if len(holders) < self._needed(partition) or not changes.is_safe(current, holders, answers):
+        if len(holders) < self._count_needed_holders(partition) or not changes.is_safe(current, holders, answers):
             # Raise the segment's version, so that all nodes discard their replicas of the new generation.
             await changes.record(current, current.segment.holders)
             raise NotEnoughReplicas(f"too few nodes have copied the compacted segment {new.id}: {refusals(answers)}")
@@ -469,7 +469,7 @@ class CompactionRounds:
             answers = answers | await self._changes.ask(current, unasked, new, merged=merged)
         return answers
 
-    def _needed(self, partition: Partition) -> int:
+    def _count_needed_holders(self, partition: Partition) -> int:
         """How many nodes must have a new generation before it counts."""
         return min_insync(self._image, self._image.partition(partition.topic_id, partition.index), partition.config)
 
@@ -496,7 +496,9 @@ class CompactionRounds:
         return bool(segment.size_bytes) and self._store.holds_alone(segment) and not await self._background.run(size_of)
 
 
-def _dated(files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment], now_ms: int) -> list[SealedSegment]:
+def _date_segments(
+    files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment], now_ms: int
+) -> list[SealedSegment]:
     """Return the segments, each with a time that tells its age. Raises OSError.
 
     Without timestamps, or with one from the future, the file's time counts. If that lies ahead, the next one's does.

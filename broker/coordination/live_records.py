@@ -67,7 +67,7 @@ class LiveRecords:
                 del self._by_offset[offset]
             yield
 
-    def packed(self, part_bytes: int) -> Steps[list[bytes]]:
+    def pack_parts(self, part_bytes: int) -> Steps[list[bytes]]:
         """All records, cut into parts of at most this size. There is at least one part."""
         parts = []
         rest = bytearray()
@@ -80,7 +80,7 @@ class LiveRecords:
         return [*parts, bytes(rest)]
 
     def add_packed(self, parts: list[bytes]) -> Steps[None]:
-        """Add what `packed` has returned."""
+        """Add what `pack_parts` has returned."""
         rest = b""
         for part in parts:
             data = rest + part

@@ -86,19 +86,19 @@ class RecordTable:
             kind = self._by_number.get(number)
             if kind is None:
                 raise UnknownRecord(f"a key of type {number}")
-            key = _decoded(kind.key, 0, record.key)
+            key = _decode_message(kind.key, 0, record.key)
             if record.value is None:
                 return StateRecord(key, None)
 
             (version,) = _PREFIX.unpack_from(record.value)
             if version not in schema_of(kind.value).versions:
                 raise UnknownRecord(f"a value of version {version}")
-            return StateRecord(key, _decoded(kind.value, version, record.value))
+            return StateRecord(key, _decode_message(kind.value, version, record.value))
         except (MalformedMessage, error) as fault:
             raise UnknownRecord(f"an incomplete record: {fault}") from fault
 
 
-def _decoded(kind: type, version: int, data: bytes) -> Any:
+def _decode_message(kind: type, version: int, data: bytes) -> Any:
     message: Any
     message, _ = codec(kind, version).decode(memoryview(data), _PREFIX.size)
     return message

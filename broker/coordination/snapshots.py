@@ -93,7 +93,7 @@ class Snapshots:
         replay_bytes = self._log.written_bytes[self._index] - self._replay_from_bytes
         if replay_bytes >= max(MIN_REPLAY_BYTES, self._snapshot_bytes):
             return True
-        partition = self._log.led(self._index) if replay_bytes else None
+        partition = self._log.get_led_partition(self._index) if replay_bytes else None
         return (
             partition is not None
             and self._start_offset is not None
@@ -115,7 +115,7 @@ class Snapshots:
         stored = await self._read(start_offset)
 
         part_bytes = min(PART_BYTES, max(partition.config.max_message_bytes // 2, 1))
-        parts = await self._slicer.run(stored.records.packed(part_bytes))
+        parts = await self._slicer.run(stored.records.pack_parts(part_bytes))
         self._snapshot_bytes = sum(map(len, parts))
 
         for number in sorted(stored.part_numbers.difference(range(len(parts)))):

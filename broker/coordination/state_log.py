@@ -117,24 +117,24 @@ class StateLog:
         assert topic is not None
         if not topic.partitions[index].sealed and index not in self._led.by_id.get(topic.id, {}):
             return (topic.id, index) not in self._led.unopened
-        partition = self.led(index)
+        partition = self.get_led_partition(index)
         return partition is not None and partition.log_start_offset == partition.log_end_offset
 
-    def led(self, index: int) -> Partition | None:
+    def get_led_partition(self, index: int) -> Partition | None:
         """The partition if this node leads it."""
         topic = self.topic
         return None if topic is None else self._led.get(topic.id, index)
 
     def open(self, index: int) -> Partition:
-        """Like `led`, but raises NotCoordinator."""
-        partition = self.led(index)
+        """Like `get_led_partition`, but raises NotCoordinator."""
+        partition = self.get_led_partition(index)
         if partition is None:
             raise NotCoordinator(f"another node leads {self.name}/{index}")
         return partition
 
     def may_be_deposed(self, index: int) -> bool:
         """Whether another node may lead the partition by now."""
-        partition = self.led(index)
+        partition = self.get_led_partition(index)
         return partition is None or partition.may_be_deposed
 
     def index_of(self, key: str) -> int:
@@ -194,7 +194,7 @@ class StateLog:
 
         After any error but UnknownOutcome, the batch isn't in the log. A marker that is a duplicate has offset -1.
         """
-        partition = self.led(index)
+        partition = self.get_led_partition(index)
         if partition is None:
             settled(NotCoordinator(f"another node leads {self.name}/{index}"))
             return

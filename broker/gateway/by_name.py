@@ -8,7 +8,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from walrusmq.broker.coordination.state_log import state_partition
-from walrusmq.broker.gateway.context import GatewayContext, changed
+from walrusmq.broker.gateway.context import GatewayContext, replace_fields
 from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.handlers.alter_replica_log_dirs import Outcomes, response_with
 from walrusmq.broker.handlers.offset_fetch import response_or_close
@@ -186,7 +186,7 @@ class Split(NamedTuple):
             results[key_of(item)] = []
             by_node.setdefault(owner(key_of(item), context), []).append(item)
 
-        requests = {node_id: changed(request, **{self.items: portion}) for node_id, portion in by_node.items()}
+        requests = {node_id: replace_fields(request, **{self.items: portion}) for node_id, portion in by_node.items()}
         for node_id, response in (await context.ask_each(requests)).items():
             if isinstance(response, NoResponse):
                 found = (result_class(**failure(key_of(item), response.reason)) for item in by_node[node_id])
@@ -244,11 +244,11 @@ async def forward_alter_replica_log_dirs(request: Any, context: GatewayContext) 
     by_node: dict[int, list[Any]] = {}
     async for folder in slicer.each(request.dirs):
         prefix, _, path = folder.path.partition(":")
-        named = changed(folder, path=path if prefix in by_prefix else "")
+        named = replace_fields(folder, path=path if prefix in by_prefix else "")
         by_node.setdefault(by_prefix.get(prefix, node.me.node_id), []).append(named)
 
     outcomes: Outcomes = {}
-    requests = {node_id: changed(request, dirs=portion) for node_id, portion in by_node.items()}
+    requests = {node_id: replace_fields(request, dirs=portion) for node_id, portion in by_node.items()}
     for node_id, response in (await context.ask_each(requests)).items():
         if isinstance(response, NoResponse):  # DescribeLogDirs shows such a directory as offline
             async for topic in slicer.each(topic for folder in by_node[node_id] for topic in folder.topics):

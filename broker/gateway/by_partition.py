@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from walrusmq.broker.gateway.context import ForwardingContext, GatewayContext, changed
+from walrusmq.broker.gateway.context import ForwardingContext, GatewayContext, replace_fields
 from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.handlers.cluster_view.partition_placement import NO_EPOCH
 from walrusmq.broker.handlers.records.stale_clients import Entry
@@ -76,7 +76,7 @@ class Scatter:
 
     def request(self, request: Any, portion: list[Entry]) -> Steps[Any]:
         """A copy of the request with only these entries."""
-        return changed(request, topics=(yield from by_topic(portion, self._shape.topic)))
+        return replace_fields(request, topics=(yield from by_topic(portion, self._shape.topic)))
 
     def merge(self, node_id: int, portion: list[Entry], response: Any) -> Steps[list[Entry]]:
         """Store a node's results, and return the entries that it doesn't lead."""
@@ -128,7 +128,7 @@ async def _ask_leaders(
     return await context.slicer.run(by_topic(scatter.results.items(), topic))
 
 
-def _named(cls: type) -> Callable[[str, list[Any]], Any]:
+def _make_topic_builder(cls: type) -> Callable[[str, list[Any]], Any]:
     return lambda name, partitions: cls(name=name, partitions=partitions)
 
 
@@ -137,7 +137,7 @@ def _entries(message: Any) -> Iterable[Entry]:
     return (((topic.name, part.partition_index), part) for topic in message.topics for part in topic.partitions)
 
 
-def unfenced(entries: Iterable[Entry]) -> Iterable[Entry]:
+def drop_leader_epochs(entries: Iterable[Entry]) -> Iterable[Entry]:
     """Remove the client's leader epochs. They may be outdated, because the client isn't told of new leaders."""
     for key, requested in entries:
         requested.current_leader_epoch = min(requested.current_leader_epoch, NO_EPOCH)
@@ -149,7 +149,7 @@ def _epoch_entries(message: Any) -> Iterable[Entry]:
 
 
 LIST_OFFSETS = Shape(
-    _named(list_offsets.ListOffsetsTopic),
+    _make_topic_builder(list_offsets.ListOffsetsTopic),
     _entries,
     lambda index, code: list_offsets.ListOffsetsPartitionResponse(partition_index=index, error_code=code),
 )
@@ -164,8 +164,8 @@ async def forward_list_offsets(
     request: list_offsets.ListOffsetsRequest, context: GatewayContext
 ) -> list_offsets.ListOffsetsResponse:
     """Forward ListOffsets."""
-    topic = _named(list_offsets.ListOffsetsTopicResponse)
-    topics = await _ask_leaders(request, unfenced(_entries(request)), LIST_OFFSETS, topic, context)
+    topic = _make_topic_builder(list_offsets.ListOffsetsTopicResponse)
+    topics = await _ask_leaders(request, drop_leader_epochs(_entries(request)), LIST_OFFSETS, topic, context)
     return list_offsets.ListOffsetsResponse(topics=topics)
 
 
@@ -174,13 +174,13 @@ async def forward_delete_records(
 ) -> delete_records.DeleteRecordsResponse:
     """Forward DeleteRecords."""
     shape = Shape(
-        _named(delete_records.DeleteRecordsTopic),
+        _make_topic_builder(delete_records.DeleteRecordsTopic),
         _entries,
         lambda index, code: delete_records.DeleteRecordsPartitionResult(
             partition_index=index, low_watermark=-1, error_code=code
         ),
     )
-    topic = _named(delete_records.DeleteRecordsTopicResult)
+    topic = _make_topic_builder(delete_records.DeleteRecordsTopicResult)
     topics = await _ask_leaders(request, _entries(request), shape, topic, context)
     return delete_records.DeleteRecordsResponse(topics=topics)
 
@@ -195,7 +195,7 @@ async def forward_describe_producers(
         lambda index, code: describe_producers.PartitionResponse(partition_index=index, error_code=code),
     )
     entries = (((topic.name, index), index) for topic in request.topics for index in topic.partition_indexes)
-    topics = await _ask_leaders(request, entries, shape, _named(describe_producers.TopicResponse), context)
+    topics = await _ask_leaders(request, entries, shape, _make_topic_builder(describe_producers.TopicResponse), context)
     return describe_producers.DescribeProducersResponse(topics=topics)
 
 
@@ -205,7 +205,7 @@ async def forward_offset_for_leader_epoch(
     """Forward OffsetForLeaderEpoch. Epoch -1 means the current epoch, because the gateway's Metadata reports -1."""
 
     def with_real_epochs() -> Iterable[Entry]:
-        for key, requested in unfenced(_epoch_entries(request)):
+        for key, requested in drop_leader_epochs(_epoch_entries(request)):
             if requested.leader_epoch == NO_EPOCH and (segment := context.links.upstreams.open_segment(*key)):
                 requested.leader_epoch = segment.leader_epoch
             yield key, requested

@@ -135,6 +135,6 @@ class GatewayContext(ForwardingContext):
         return reached_at
 
 
-def changed(message: Any, **fields: Any) -> Any:
+def replace_fields(message: Any, **fields: Any) -> Any:
     """A copy of a message with other values in some fields."""
     return type(message)(**{name: getattr(message, name) for name in message.__slots__} | fields)

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from walrusmq.broker.gateway.by_partition import by_topic
-from walrusmq.broker.gateway.context import GatewayContext, NodeSession, RelayedSessions, changed
+from walrusmq.broker.gateway.context import GatewayContext, NodeSession, RelayedSessions, replace_fields
 from walrusmq.broker.gateway.fetch import MAX_RESPONSE_BYTES
 from walrusmq.broker.gateway.link import NoResponse, header
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS
@@ -226,7 +226,9 @@ class _Relay:
             await run(self._merge(response))
 
     def _request_for(self, node_id: int, session: NodeSession, verdicts: dict[PartitionKey, list[Any]]) -> Steps[Any]:
-        request = changed(self._request, share_session_epoch=CLOSING_EPOCH if self._is_closing else session.epoch)
+        request = replace_fields(
+            self._request, share_session_epoch=CLOSING_EPOCH if self._is_closing else session.epoch
+        )
         named: dict[PartitionKey, list[Any]] = dict(verdicts)
         if self._is_fetch:
             wanted = self._wanted.get(node_id, set()) if self._acquires else session.partitions

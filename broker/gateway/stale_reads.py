@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from walrusmq.broker.gateway.by_partition import LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, Scatter, unfenced
+from walrusmq.broker.gateway.by_partition import LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, Scatter, drop_leader_epochs
 from walrusmq.broker.gateway.context import ForwardingContext
 from walrusmq.broker.gateway.fetch import ForwardedFetch
 from walrusmq.broker.gateway.forwarder import Forwarder, collect
@@ -56,7 +56,7 @@ class StaleReads(Forwarder):
         async def ask(forwarding: ForwardingContext) -> dict[PartitionKey, Any]:
             shape = LIST_OFFSETS if isinstance(request, ListOffsetsRequest) else OFFSET_FOR_LEADER_EPOCH
             scatter = Scatter(shape, forwarding)
-            await scatter.ask(request, unfenced(entries))
+            await scatter.ask(request, drop_leader_epochs(entries))
             return scatter.results
 
         results: dict[PartitionKey, Any] = await self._run(ask, context)

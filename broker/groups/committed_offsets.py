@@ -57,7 +57,7 @@ class CommittedOffsets:
 
         Raises CoordinatorLoadInProgress, NotCoordinator.
         """
-        return self._shards.of(group_id).committed(group_id)
+        return self._shards.of(group_id).get_committed_offsets(group_id)
 
     def pending(self, group_id: str) -> Mapping[TopicPartition, object]:
         """Return a mapping whose keys are the partitions with an offset in an open transaction. Raises like `of`."""
@@ -129,7 +129,7 @@ class CommittedOffsets:
             self._shards.act(shard)
             # hold ids, not groups: freeing many groups at once would block the loop
             group_ids = list(shard.groups)
-            expired = (shard.expired(group_id, retention_ms, now_ms()) for group_id in group_ids)
+            expired = (shard.find_expired_offsets(group_id, retention_ms, now_ms()) for group_id in group_ids)
             async for group_id, count in self._slicer.each((await self._remove_old(shard, expired)).items()):
                 name = shortened(group_id)
                 cause = f"offsets.retention.minutes is {retention_ms // 60_000}"

@@ -313,7 +313,7 @@ class GroupCoordinator:
         return await self.shards.log.leader_for(group_id)
 
     def _new_shard(self, index: int) -> GroupShard:
-        return GroupShard(index, self.rules, self._limits, self._rebalanced, self.now_ms())
+        return GroupShard(index, self.rules, self._limits, self._count_rebalance, self.now_ms())
 
     def _loaded(self, shard: GroupShard) -> None:
         self._sweep([shard])
@@ -322,7 +322,7 @@ class GroupCoordinator:
         self.committed.sweep(shards)
         self.shares.sweep(shards)
 
-    def _rebalanced(self) -> None:
+    def _count_rebalance(self) -> None:
         self.rebalances += 1
 
     def _follow(self, change: MetadataChange) -> None:

@@ -135,7 +135,7 @@ def bytes_of_offset(committed: CommittedOffset) -> int:
     return OFFSET_BYTES + len(committed.metadata) + len(committed.unchecked_client or "")
 
 
-def expired(
+def find_expired_partitions(
     partitions: Mapping[int, CommittedOffset],
     *,
     empty_since_ms: int | None,

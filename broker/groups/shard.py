@@ -28,7 +28,7 @@ from walrusmq.broker.groups.offsets import (
     OffsetsByTopic,
     TopicPartition,
     committed_of,
-    expired,
+    find_expired_partitions,
     group_record,
     offset_record,
     offset_removal,
@@ -143,7 +143,7 @@ class GroupShard:
         self._taken_over_ms = self.made_ms
         for group_id, value in self._stored.items():
             if isinstance(value, GroupMetadataValue):
-                self.put(ClassicGroup.restored(group_id, value, self.limits, now_ms))
+                self.put(ClassicGroup.from_stored(group_id, value, self.limits, now_ms))
             elif value is not None and value.exists:
                 is_share = isinstance(value, StoredShareGroup)
                 group = self._make_share_group(group_id, "") if is_share else self._make_consumer_group(group_id, "")
@@ -291,7 +291,7 @@ class GroupShard:
             self.silent.with_members.add(group.group_id)
             self.effects.append(Alarm(group.group_id, group.next_deadline_ms))
 
-    def committed(self, group_id: str) -> OffsetsByTopic:
+    def get_committed_offsets(self, group_id: str) -> OffsetsByTopic:
         """A group's committed offsets in topics that still exist; empty if there is no such group."""
         held = self.offsets.of(group_id)
         if not self.may_be_stale:
@@ -436,7 +436,7 @@ class GroupShard:
         topic, index = key
         return key not in self.pending.of(group_id) and self.offsets.of(group_id).get(topic, {}).get(index) is present
 
-    def expired(self, group_id: str, retention_ms: int, now_ms: int) -> Iterator[Removal]:
+    def find_expired_offsets(self, group_id: str, retention_ms: int, now_ms: int) -> Iterator[Removal]:
         """A group's offsets that have expired (KIP-211)."""
         group = self.groups.get(group_id)
         seen_ms = self._ahead.pop(group_id, {})
@@ -452,7 +452,7 @@ class GroupShard:
         empty_since_ms = group.empty_since_ms if not group.has_members and group.protocol_type is not None else None
         for topic, partitions in list(self.offsets.of(group_id).items()):
             if topic not in in_use:
-                over = expired(
+                over = find_expired_partitions(
                     partitions, empty_since_ms=empty_since_ms, retention_ms=retention_ms, now_ms=now_ms, dated=dated
                 )
                 over = [

@@ -94,7 +94,7 @@ async def _ask(requested: AddPartitionsToTxnTransaction, added: dict[str, set[in
     try:
         coordinator = await coordinator_for(key, context)
         if requested.verify_only:
-            known = await coordinator.verified(key, producer)
+            known = await coordinator.verify_producer(key, producer)
             return lambda *partition: 0 if known.includes(*partition) else ErrorCode.TRANSACTION_ABORTABLE
         await coordinator.add(key, producer, added, client_of(context))
         refusal = ErrorCode.NONE

@@ -32,7 +32,7 @@ MAX_CHANGES = 10_000
 Change = ScramCredentialDeletion | ScramCredentialUpsertion
 
 
-def _refused(
+def _build_refusal(
     request: AlterUserScramCredentialsRequest, error: KafkaError, context: Context
 ) -> AlterUserScramCredentialsResponse:
     changes: list[Change] = [*request.deletions, *request.upsertions]
@@ -40,12 +40,12 @@ def _refused(
     return AlterUserScramCredentialsResponse(results=[_result(name, error) for name in names])
 
 
-@handles(AlterUserScramCredentialsRequest, needs=on_cluster(ALTER, _refused))
+@handles(AlterUserScramCredentialsRequest, needs=on_cluster(ALTER, _build_refusal))
 async def alter_user_scram_credentials(
     request: AlterUserScramCredentialsRequest, context: Context
 ) -> AlterUserScramCredentialsResponse:
     """Apply the changes, and respond once all live nodes have them. As in Kafka, each user may appear only once."""
-    outcomes = await _planned([*request.deletions, *request.upsertions], context)
+    outcomes = await _plan_commands([*request.deletions, *request.upsertions], context)
     commands = {name: outcome for name, outcome in outcomes.items() if not isinstance(outcome, KafkaError)}
 
     proposer = context.node.proposer
@@ -69,7 +69,7 @@ async def alter_user_scram_credentials(
     )
 
 
-async def _planned(changes: list[Change], context: Context) -> dict[str, object]:
+async def _plan_commands(changes: list[Change], context: Context) -> dict[str, object]:
     """The command for each user, or the first error."""
     planned: dict[str, object] = {}
     async for change in context.slicer.each(changes):

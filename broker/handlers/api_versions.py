@@ -49,13 +49,13 @@ _STALLING_LIBRDKAFKA = re.compile(r"v?2\.[1-9]\.")
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")
 
 
-def _offered(api_key: int) -> ApiVersion:
+def _describe_api(api_key: int) -> ApiVersion:
     api = API_BY_KEY[api_key]
     return ApiVersion(api_key=api_key, min_version=api.advertised_min_version, max_version=api.max_version)
 
 
 #: Exactly the APIs that have a handler.
-OFFERED = [_offered(api_key) for api_key in sorted(HANDLER_MODULES)]
+OFFERED = [_describe_api(api_key) for api_key in sorted(HANDLER_MODULES)]
 
 
 @handles(ApiVersionsRequest, needs=NO_PERMISSIONS)
@@ -84,7 +84,7 @@ def api_versions(request: ApiVersionsRequest, context: Context) -> Outcome:
 
     responses = context.node.view.encoded_responses
     key = (ApiVersionsRequest, context.api_version)
-    return responses.get(key) or responses.keep(key, _encoded(context))
+    return responses.get(key) or responses.keep(key, _encode_response(context))
 
 
 async def _authenticate_gateway(request: ApiVersionsRequest, context: Context) -> ApiVersionsResponse:
@@ -123,7 +123,7 @@ async def _client_of(gateway_id: int, token: bytes, context: Context) -> Client 
     return Client(response.principal, response.host)
 
 
-def _encoded(context: Context) -> EncodedResponse:
+def _encode_response(context: Context) -> EncodedResponse:
     """The encoded response for this version, cached until the cluster's metadata changes."""
     supported = {METADATA_VERSION: (MIN_METADATA_LEVEL, METADATA_LEVEL)}
     finalized = {METADATA_VERSION: METADATA_LEVEL}

@@ -83,7 +83,7 @@ async def _plan(topics: list[CreatePartitionsTopic], context: Context) -> dict[s
         try:
             if requested.name == SCHEMAS_TOPIC and context.node.led.is_reserved(SCHEMAS_TOPIC):
                 raise InvalidPartitions(f"the schema registry needs {SCHEMAS_TOPIC} to have one partition")
-            command = await context.slicer.run(_grown(requested, context.node.image, context.node.settings, left))
+            command = await context.slicer.run(_plan_growth(requested, context.node.image, context.node.settings, left))
             planned[requested.name] = command
             left -= len(command.partitions)
         except PolicyViolation:
@@ -93,7 +93,7 @@ async def _plan(topics: list[CreatePartitionsTopic], context: Context) -> dict[s
     return planned
 
 
-def _grown(
+def _plan_growth(
     requested: CreatePartitionsTopic, image: ClusterImage, settings: Settings, limit: int
 ) -> Steps[CreatePartitions]:
     """The command that lets a topic grow by at most ``limit`` partitions.
@@ -130,7 +130,7 @@ def _grown(
     else:
         partitions = []
         for index, assignment in enumerate(requested.assignments, present):
-            nodes = _assigned(index, assignment.broker_ids, topic, image)
+            nodes = _check_assignment(index, assignment.broker_ids, topic, image)
             partitions.append(new_partition(image, nodes))
             yield
 
@@ -146,7 +146,7 @@ def _grown(
     )
 
 
-def _assigned(index: int, requested: list[int], topic: TopicImage, image: ClusterImage) -> list[int]:
+def _check_assignment(index: int, requested: list[int], topic: TopicImage, image: ClusterImage) -> list[int]:
     nodes = checked_nodes(requested, image)
     replicas = possible_replicas(image, topic.partitions[0].copies)
     if len(nodes) != replicas:

@@ -44,7 +44,7 @@ async def create_topics(request: CreateTopicsRequest, context: Context) -> Creat
         check_command_total(commands)
     except KafkaError as refusal:
         named = context.slicer.each(request.topics)
-        return CreateTopicsResponse(topics=[_failed(topic.name, refusal) async for topic in named])
+        return CreateTopicsResponse(topics=[_build_failure(topic.name, refusal) async for topic in named])
 
     if not request.validate_only:
         outcomes = await propose_each(node.proposer.propose, commands, request.timeout_ms, context.slicer)
@@ -57,7 +57,9 @@ async def create_topics(request: CreateTopicsRequest, context: Context) -> Creat
     shown = ShownConfigs(node)
     return CreateTopicsResponse(
         topics=[
-            _failed(name, outcome) if isinstance(outcome, KafkaError) else _created(outcome, shown, context)
+            _build_failure(name, outcome)
+            if isinstance(outcome, KafkaError)
+            else _describe_new_topic(outcome, shown, context)
             async for name, outcome in context.slicer.each(results.items())
         ]
     )
@@ -87,11 +89,11 @@ def _check_whole(request: CreateTopicsRequest, counts: Counter[str], node: Servi
     check_partition_total(creatable, node.settings)
 
 
-def _failed(name: str, error: KafkaError) -> CreatableTopicResult:
+def _build_failure(name: str, error: KafkaError) -> CreatableTopicResult:
     return CreatableTopicResult(name=name, error_code=error.code, error_message=str(error), configs=[])
 
 
-def _created(command: CreateTopic, shown: ShownConfigs, context: Context) -> CreatableTopicResult:
+def _describe_new_topic(command: CreateTopic, shown: ShownConfigs, context: Context) -> CreatableTopicResult:
     """Describe the new topic. Like Kafka, this includes a generated id even for ``validate_only``."""
     if not context.access.allows(DESCRIBE_CONFIGS, TOPIC, command.name):
         result = CreatableTopicResult(name=command.name, topic_id=command.topic_id, error_message=None, configs=[])

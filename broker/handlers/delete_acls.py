@@ -59,7 +59,7 @@ async def _delete(filters: list[DeleteAclsFilter], context: Context) -> list[Del
         if len(removed) > MAX_CHANGED_ACLS:
             raise InvalidRequest(f"one request removes at most {MAX_CHANGED_ACLS} rules: nothing was removed")
 
-        matching = [_described(rule) async for rule in context.slicer.each(rules)]
+        matching = [_describe_rule(rule) async for rule in context.slicer.each(rules)]
         results.append(DeleteAclsFilterResult(error_message=None, matching_acls=matching))
 
     await remove_acls(context.node.proposer, removed)
@@ -67,7 +67,7 @@ async def _delete(filters: list[DeleteAclsFilter], context: Context) -> list[Del
     return results
 
 
-def _described(rule: Acl) -> DeleteAclsMatchingAcl:
+def _describe_rule(rule: Acl) -> DeleteAclsMatchingAcl:
     return DeleteAclsMatchingAcl(
         error_message=None,
         resource_type=rule.resource_type,

@@ -48,14 +48,19 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
     await context.node.cluster.catch_up(request.timeout_ms)
     planned = context.slicer.each(_plan(requested, context.node.image))
     by_name = {state.name for state in requested}
-    results = [_checked(result, result.name in by_name, context) async for result in planned]
-    results = [_protected(_spared(result, context), context) async for result in context.slicer.each(results)]
+    results = [_apply_acls(result, result.name in by_name, context) async for result in planned]
+    results = [
+        _apply_protection(_spare_schemas_topic(result, context), context)
+        async for result in context.slicer.each(results)
+    ]
 
     # as in Kafka, contradictory entries are refused before the timeout applies
     if request.timeout_ms <= 0 and any(result.error_code != ErrorCode.INVALID_REQUEST for result in results):
         late = RequestTimedOut(f"a timeout of {request.timeout_ms} ms leaves no time: nothing was deleted")
         states = context.slicer.each(requested)
-        return DeleteTopicsResponse(responses=[_failed(state.name, state.topic_id, late) async for state in states])
+        return DeleteTopicsResponse(
+            responses=[_build_failure(state.name, state.topic_id, late) async for state in states]
+        )
 
     deletable = [result for result in results if not result.error_code]
     commands = [DeleteTopic(topic_id=result.topic_id) for result in deletable]
@@ -65,7 +70,7 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
     for result, outcome in zip(deletable, outcomes, strict=True):
         audit(context, "deleted topic", str(result.name), outcome=outcome)
         if isinstance(outcome, UnknownTopicId) and result.name in by_name:  # another request was faster
-            outcome = _unknown(str(result.name))
+            outcome = _unknown_topic_error(str(result.name))
         if isinstance(outcome, KafkaError):
             result.error_code = outcome.code
             result.error_message = str(outcome)
@@ -85,7 +90,7 @@ def _plan(requested: list[DeleteTopicState], image: ClusterImage) -> Iterator[De
         yield _by_id(topic_id, count, image)
 
 
-def _checked(result: DeletableTopicResult, was_named: bool, context: Context) -> DeletableTopicResult:
+def _apply_acls(result: DeletableTopicResult, was_named: bool, context: Context) -> DeletableTopicResult:
     """Apply the ACLs to a result. A client without DESCRIBE learns neither a topic's name nor whether it exists."""
     access = context.access
     name = result.name
@@ -100,11 +105,11 @@ def _checked(result: DeletableTopicResult, was_named: bool, context: Context) ->
     if error is None:
         return result
     if was_named:
-        return _failed(name, ZERO_UUID, error)
-    return _failed(name if is_visible else None, result.topic_id, error)
+        return _build_failure(name, ZERO_UUID, error)
+    return _build_failure(name if is_visible else None, result.topic_id, error)
 
 
-def _spared(result: DeletableTopicResult, context: Context) -> DeletableTopicResult:
+def _spare_schemas_topic(result: DeletableTopicResult, context: Context) -> DeletableTopicResult:
     """Refuse to delete the schema registry's topic, without which the registry would reuse schema ids."""
     if result.error_code or result.name != SCHEMAS_TOPIC or not context.node.led.is_reserved(SCHEMAS_TOPIC):
         return result
@@ -112,10 +117,12 @@ def _spared(result: DeletableTopicResult, context: Context) -> DeletableTopicRes
     # The registry needs exactly one partition, so a topic with more can only be repaired by deleting it.
     if topic is not None and len(topic.partitions) != 1:
         return result
-    return _failed(result.name, result.topic_id, InvalidRequest(f"{SCHEMAS_TOPIC} belongs to the schema registry"))
+    return _build_failure(
+        result.name, result.topic_id, InvalidRequest(f"{SCHEMAS_TOPIC} belongs to the schema registry")
+    )
 
 
-def _protected(result: DeletableTopicResult, context: Context) -> DeletableTopicResult:
+def _apply_protection(result: DeletableTopicResult, context: Context) -> DeletableTopicResult:
     """Refuse a deletion that the node's or the topic's settings forbid."""
     settings = context.node.settings
     topic = context.node.image.topics.get(result.topic_id)
@@ -128,7 +135,7 @@ def _protected(result: DeletableTopicResult, context: Context) -> DeletableTopic
     else:
         return result
     kind = TopicDeletionDisabled if context.api_version >= FIRST_VERSION_WITH_DISABLED else InvalidRequest
-    return _failed(result.name, result.topic_id, kind(why))
+    return _build_failure(result.name, result.topic_id, kind(why))
 
 
 def _contradictory(state: DeleteTopicState) -> DeletableTopicResult:
@@ -136,23 +143,23 @@ def _contradictory(state: DeleteTopicState) -> DeletableTopicResult:
         reported = "Neither topic name nor id were specified."
     else:
         reported = "You may not specify both topic name and topic id."
-    return _failed(state.name, state.topic_id, InvalidRequest(reported))
+    return _build_failure(state.name, state.topic_id, InvalidRequest(reported))
 
 
 def _by_name(name: str, count: int, ids: Counter[bytes], image: ClusterImage) -> DeletableTopicResult:
     """Return the result for a topic name. If the request also has the topic's id, remove that from ``ids``."""
     topic = image.topics_by_name.get(name)
     if count > 1:
-        return _failed(name, ZERO_UUID, InvalidRequest("Duplicate topic name."))
+        return _build_failure(name, ZERO_UUID, InvalidRequest("Duplicate topic name."))
     if topic is None:
-        return _failed(name, ZERO_UUID, _unknown(name))
+        return _build_failure(name, ZERO_UUID, _unknown_topic_error(name))
     if ids.pop(topic.id, 0):
         reported = "The provided topic name maps to an ID that was already supplied."
-        return _failed(name, topic.id, InvalidRequest(reported))
+        return _build_failure(name, topic.id, InvalidRequest(reported))
     return DeletableTopicResult(name=name, topic_id=topic.id)
 
 
-def _unknown(name: str) -> KafkaError:
+def _unknown_topic_error(name: str) -> KafkaError:
     reported = f"This server does not host this topic-partition. The topic '{name}' does not exist."
     return UnknownTopicOrPartition(reported)
 
@@ -160,11 +167,11 @@ def _unknown(name: str) -> KafkaError:
 def _by_id(topic_id: bytes, count: int, image: ClusterImage) -> DeletableTopicResult:
     topic = image.topics.get(topic_id)
     if count > 1:
-        return _failed(None, topic_id, InvalidRequest("Duplicate topic id."))
+        return _build_failure(None, topic_id, InvalidRequest("Duplicate topic id."))
     if topic is None:
-        return _failed(None, topic_id, UnknownTopicId("This server does not host this topic ID."))
+        return _build_failure(None, topic_id, UnknownTopicId("This server does not host this topic ID."))
     return DeletableTopicResult(name=topic.name, topic_id=topic_id)
 
 
-def _failed(name: str | None, topic_id: bytes, error: KafkaError) -> DeletableTopicResult:
+def _build_failure(name: str | None, topic_id: bytes, error: KafkaError) -> DeletableTopicResult:
     return DeletableTopicResult(name=name, topic_id=topic_id, error_code=error.code, error_message=str(error))

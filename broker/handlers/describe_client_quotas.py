@@ -32,7 +32,7 @@ class MatchType(IntEnum):
     SPECIFIED = 2
 
 
-@handles(DescribeClientQuotasRequest, needs=on_cluster(DESCRIBE_CONFIGS, lambda _, error, __: _failed(error)))
+@handles(DescribeClientQuotasRequest, needs=on_cluster(DESCRIBE_CONFIGS, lambda _, error, __: _build_failure(error)))
 async def describe_client_quotas(
     request: DescribeClientQuotasRequest, context: Context
 ) -> DescribeClientQuotasResponse:
@@ -40,7 +40,7 @@ async def describe_client_quotas(
     try:
         await _check(request.components, context)
     except KafkaError as error:
-        return _failed(error)
+        return _build_failure(error)
 
     entries = []
     async for entity, limits in context.slicer.each(list(context.node.image.quotas.items())):
@@ -55,7 +55,7 @@ async def describe_client_quotas(
     return DescribeClientQuotasResponse(error_message="", entries=entries)
 
 
-def _failed(error: KafkaError) -> DescribeClientQuotasResponse:
+def _build_failure(error: KafkaError) -> DescribeClientQuotasResponse:
     return DescribeClientQuotasResponse(error_code=error.code, error_message=str(error), entries=None)
 
 

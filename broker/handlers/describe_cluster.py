@@ -41,7 +41,7 @@ def describe_cluster(request: DescribeClusterRequest, context: Context) -> Outco
     Only our own tools ask for details. The details name the real controller and need requests to other nodes, so the
     handler then returns a coroutine.
     """
-    response = _described(request, context)
+    response = _build_response(request, context)
     if request.clients.node_id != NO_NODE and not response.error_code:
         return _with_clients(request.clients, response, context)
     if request.diagnoses and not response.error_code:
@@ -111,7 +111,7 @@ async def _add_replicas(response: DescribeClusterResponse, context: Context) -> 
     await add_replicas(response, counts, node, context.access)
 
 
-def _described(request: DescribeClusterRequest, context: Context) -> DescribeClusterResponse:
+def _build_response(request: DescribeClusterRequest, context: Context) -> DescribeClusterResponse:
     try:
         _check_endpoint_type(request.endpoint_type)
         if request.include_details or request.diagnoses or request.clients.node_id != NO_NODE:
@@ -126,7 +126,7 @@ def _described(request: DescribeClusterRequest, context: Context) -> DescribeClu
         for address in addresses
     ]
     if request.include_fenced_brokers and not context.only_broker():
-        brokers += _fenced(context)
+        brokers += _list_fenced_brokers(context)
 
     operations = cluster_operations(context) if request.include_cluster_authorized_operations else NOT_ASKED_FOR
     return DescribeClusterResponse(
@@ -137,7 +137,7 @@ def _described(request: DescribeClusterRequest, context: Context) -> DescribeClu
     )
 
 
-def _fenced(context: Context) -> list[DescribeClusterBroker]:
+def _list_fenced_brokers(context: Context) -> list[DescribeClusterBroker]:
     """The nodes that aren't live, reported as fenced brokers (KIP-1073)."""
     fenced = []
     for node in context.node.image.nodes.values():

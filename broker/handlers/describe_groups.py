@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
-from walrusmq.broker.groups.classic.group_messages import described
+from walrusmq.broker.groups.classic.group_messages import describe_group
 from walrusmq.broker.groups.members import GroupState
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, GROUP, each_name
@@ -38,7 +38,7 @@ def _describe(group_id: str, context: Context, size: ResponseSize) -> DescribedG
     try:
         size.check()
         group = context.node.groups().group(group_id)
-        response = described(group) if isinstance(group, ClassicGroup) else _missing(group_id, context)
+        response = describe_group(group) if isinstance(group, ClassicGroup) else _missing(group_id, context)
         size.grow(1 + len(response.members), sum(map(_bytes_of, response.members)))
     except KafkaError as error:
         return DescribedGroup(group_id=group_id, error_code=error.code)

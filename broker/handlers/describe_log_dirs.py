@@ -34,7 +34,7 @@ async def describe_log_dirs(request: DescribeLogDirsRequest, context: Context) -
         logger.warning("can't get the size of the file system of %s: %s", node.store.folder, error)
         result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
         return DescribeLogDirsResponse(results=[result])
-    result.topics = await _sizes(await _wanted(request, context), context)
+    result.topics = await _sizes(await _list_wanted_partitions(request, context), context)
     return DescribeLogDirsResponse(results=[result])
 
 
@@ -42,7 +42,7 @@ def _space(node: Services) -> DiskSpace:
     return DiskSpace.of(node.store.files, node.store.folder)
 
 
-async def _wanted(request: DescribeLogDirsRequest, context: Context) -> dict[str, Iterable[int]]:
+async def _list_wanted_partitions(request: DescribeLogDirsRequest, context: Context) -> dict[str, Iterable[int]]:
     """The requested partitions, without duplicates."""
     if request.topics is None:
         return {topic.name: range(len(topic.partitions)) for topic in context.node.image.topics.values()}

@@ -108,7 +108,7 @@ async def _page(
 
         topic = image.topics_by_name.get(name)
         if topic is None:
-            response.topics.append(_unknown(name, context))
+            response.topics.append(_describe_unknown_topic(name, context))
         else:
             end = min(first + left, len(topic.partitions))
             partitions = [
@@ -222,7 +222,7 @@ async def _hide_draining(response: DescribeTopicPartitionsResponse, context: Con
             segment.members = [node_id for node_id in segment.members if node_id not in draining]
 
 
-def _unknown(name: str, context: Context) -> DescribeTopicPartitionsResponseTopic:
+def _describe_unknown_topic(name: str, context: Context) -> DescribeTopicPartitionsResponseTopic:
     return DescribeTopicPartitionsResponseTopic(
         error_code=missing_topic(name).code,
         name=name,

@@ -26,11 +26,11 @@ async def describe_user_scram_credentials(
         counts[user.name] = counts.get(user.name, 0) + 1
     users = context.slicer.each(counts.items())
     return DescribeUserScramCredentialsResponse(
-        error_message="", results=[_described(name, count, known) async for name, count in users]
+        error_message="", results=[_describe_user(name, count, known) async for name, count in users]
     )
 
 
-def _described(name: str, count: int, known: Users) -> DescribeUserScramCredentialsResult:
+def _describe_user(name: str, count: int, known: Users) -> DescribeUserScramCredentialsResult:
     if count == 1 and name in known.by_name:
         credentials = sorted(known.by_name[name].items())
         infos = [

@@ -48,7 +48,7 @@ async def elect_leaders(request: ElectLeadersRequest, context: Context) -> Elect
 
     results: dict[str, list[PartitionResult]] = {}
     changes: list[tuple[Change, Outcome]] = []
-    async for name, index in context.slicer.each(_requested(request, context.node.image)):
+    async for name, index in context.slicer.each(_list_requested_partitions(request, context.node.image)):
         outcome = PartitionResult(partition_id=index, error_message=None)
         try:
             changes.append((_plan(context.node, request.election_type, name, index), outcome))
@@ -62,7 +62,7 @@ async def elect_leaders(request: ElectLeadersRequest, context: Context) -> Elect
     return ElectLeadersResponse(replica_election_results=topics)
 
 
-def _requested(request: ElectLeadersRequest, image: ClusterImage) -> Iterator[tuple[str, int]]:
+def _list_requested_partitions(request: ElectLeadersRequest, image: ClusterImage) -> Iterator[tuple[str, int]]:
     if request.topic_partitions is None:
         return ((topic.name, index) for topic in list(image.topics.values()) for index in range(len(topic.partitions)))
     return ((topic.topic, index) for topic in request.topic_partitions for index in topic.partitions)

@@ -16,7 +16,9 @@ NO_ID = -1
 NO_EPOCH = -1
 
 
-@handles(InitProducerIdRequest, needs=RequestPermission(producer_refusal, lambda _, error, __: _failed(error.code)))
+@handles(
+    InitProducerIdRequest, needs=RequestPermission(producer_refusal, lambda _, error, __: _build_failure(error.code))
+)
 def init_producer_id(
     request: InitProducerIdRequest, context: Context
 ) -> InitProducerIdResponse | Coroutine[Any, Any, InitProducerIdResponse]:
@@ -26,7 +28,7 @@ def init_producer_id(
     producer id of its own, whose epoch could go up.
     """
     if (request.producer_id == NO_ID) != (request.producer_epoch == NO_EPOCH) or request.transactional_id == "":
-        return _failed(ErrorCode.INVALID_REQUEST)
+        return _build_failure(ErrorCode.INVALID_REQUEST)
     if request.transactional_id is not None:
         return _transactional(request.transactional_id, request, context)
     producer_id = context.node.producer_ids.next_from_block()
@@ -45,7 +47,7 @@ async def _transactional(key: str, request: InitProducerIdRequest, context: Cont
         coordinator = await coordinator_for(key, context)
         given = await coordinator.initialize(key, expected, request.transaction_timeout_ms, client_of(context))
     except KafkaError as error:
-        return _failed(code_of(error, context, FIRST_VERSION_WITH_FENCED))
+        return _build_failure(code_of(error, context, FIRST_VERSION_WITH_FENCED))
     return InitProducerIdResponse(producer_id=given.producer_id, producer_epoch=given.epoch)
 
 
@@ -53,8 +55,8 @@ async def _from_next_block(node: Services) -> InitProducerIdResponse:
     try:
         return InitProducerIdResponse(producer_id=await node.producer_ids.next(), producer_epoch=0)
     except KafkaError as error:
-        return _failed(error.code)
+        return _build_failure(error.code)
 
 
-def _failed(code: ErrorCode) -> InitProducerIdResponse:
+def _build_failure(code: ErrorCode) -> InitProducerIdResponse:
     return InitProducerIdResponse(error_code=code, producer_id=NO_ID, producer_epoch=NO_EPOCH)

@@ -25,7 +25,7 @@ FIRST_VERSION_THAT_SKIPS_ASSIGNMENT = 9
 MAX_PROTOCOLS = 100
 
 
-@handles(JoinGroupRequest, needs=on_group(READ, lambda _, error, context: _unauthorized(error, context)))
+@handles(JoinGroupRequest, needs=on_group(READ, lambda _, error, context: _build_refusal(error, context)))
 def join_group(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | Deferred:
     """Respond when the generation begins, or immediately if the member is refused."""
     reply = _join(request, context)
@@ -98,7 +98,7 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
     return response
 
 
-def _unauthorized(error: KafkaError, context: Context) -> JoinGroupResponse:
+def _build_refusal(error: KafkaError, context: Context) -> JoinGroupResponse:
     response = refused_join("", error)
     return response if context.api_version >= FIRST_VERSION_WITHOUT_PROTOCOL else _with_protocol(response)
 

@@ -22,7 +22,7 @@ async def list_partition_reassignments(
 ) -> ListPartitionReassignmentsResponse:
     """Like Kafka, omit partitions that aren't moving, whether or not they exist."""
     moving: dict[str, dict[int, OngoingPartitionReassignment]] = {}
-    async for name, index, partition in context.slicer.each(_requested(request, context.node.image)):
+    async for name, index, partition in context.slicer.each(_list_requested_partitions(request, context.node.image)):
         if partition is not None and partition.is_reassigning:
             moving.setdefault(name, {})[index] = _describe(index, partition)
     topics = [
@@ -31,7 +31,7 @@ async def list_partition_reassignments(
     return ListPartitionReassignmentsResponse(error_message=None, topics=topics)
 
 
-def _requested(
+def _list_requested_partitions(
     request: ListPartitionReassignmentsRequest, image: ClusterImage
 ) -> Iterator[tuple[str, int, PartitionImage | None]]:
     if request.topics is None:

@@ -131,14 +131,14 @@ async def _wanted_topics(request: MetadataRequest, requested: list[MetadataReque
         return await _topics_by_id(request, context, ids)
 
     creates = request.allow_auto_topic_creation and context.node.settings.auto_create_topics_enable
-    failed = await _unauthorized(names, creates, context)
+    failed = await _find_unauthorized_topics(names, creates, context)
     missing = [name for name in names if name not in context.node.image.topics_by_name and name not in failed]
     if creates and missing:
         failed |= await _create(missing, context)
     return await _topics_by_name(request, context, names, failed)
 
 
-async def _unauthorized(names: Iterable[str], creates: bool, context: Context) -> dict[str, ErrorCode]:
+async def _find_unauthorized_topics(names: Iterable[str], creates: bool, context: Context) -> dict[str, ErrorCode]:
     """The errors for the topics that the client may not describe, and for the missing ones that it may not create."""
     access = context.access
     failed = {}

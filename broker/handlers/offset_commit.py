@@ -200,7 +200,9 @@ async def check_offsets(
             if not part.error_code:
                 key = topic.name, partition.partition_index
                 accepted.append(
-                    AcceptedOffset(part, key, _committed(partition, request, topic, node, owner, unchecked))
+                    AcceptedOffset(
+                        part, key, _build_committed_offset(partition, request, topic, node, owner, unchecked)
+                    )
                 )
 
     return topics, accepted
@@ -292,7 +294,7 @@ def _owner(request: AnyCommit, context: Context) -> str:
     return sys.intern(host if request.generation_id_or_member_epoch >= 0 else f"{host} without members")
 
 
-def _committed(
+def _build_committed_offset(
     partition: AnyPartition, request: AnyCommit, topic: TopicImage, node: Services, owner: str, unchecked: str | None
 ) -> CommittedOffset:
     now_ms = node.clock.now_ms()

@@ -22,7 +22,7 @@ async def offset_delete(request: OffsetDeleteRequest, context: Context) -> Offse
     """Answer each partition; an offset that isn't there counts as deleted."""
     node = context.node
     try:
-        subscribed = _subscribed(request.group_id, node)
+        subscribed = _find_subscribed_topics(request.group_id, node)
     except KafkaError as error:
         return OffsetDeleteResponse(error_code=error.code)
 
@@ -58,7 +58,7 @@ async def offset_delete(request: OffsetDeleteRequest, context: Context) -> Offse
     return response
 
 
-def _subscribed(group_id: str, node: Services) -> set[str] | None:
+def _find_subscribed_topics(group_id: str, node: Services) -> set[str] | None:
     """The topics whose offsets must stay. None means all, because a subscription can't be parsed.
 
     Raises a KafkaError if the group's offsets can't be deleted at all.

@@ -98,7 +98,7 @@ def saved_acl(rule: Acl) -> SavedAcl:
     return SavedAcl(**rule._asdict())
 
 
-def _loaded(saved: SavedAcl) -> Acl:
+def _load_acl(saved: SavedAcl) -> Acl:
     try:
         return Acl.of_numbers(*(getattr(saved, name) for name in Acl._fields))
     except ValueError as error:
@@ -107,8 +107,8 @@ def _loaded(saved: SavedAcl) -> Acl:
 
 def change_acls(acls: Acls, command: ChangeAcls) -> None:
     """Apply the command. Raises InvalidRequest, PolicyViolation."""
-    removed = set(map(_loaded, command.removed))
-    added = list(map(_loaded, command.added))
+    removed = set(map(_load_acl, command.removed))
+    added = list(map(_load_acl, command.added))
     new_count = len({rule for rule in added if rule not in acls.rules})
     if new_count and len(acls.rules) + new_count > MAX_ACLS:
         raise PolicyViolation(f"a cluster has at most {MAX_ACLS} ACLs: use prefixed ones")
@@ -132,6 +132,6 @@ def loaded_acls(saved: Iterable[SavedAcl]) -> Steps[Acls]:
     """The rules of a snapshot."""
     acls = Acls()
     for saved_rule in saved:
-        acls.add(_loaded(saved_rule))
+        acls.add(_load_acl(saved_rule))
         yield
     return acls

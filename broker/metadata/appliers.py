@@ -50,7 +50,7 @@ from walrusmq.broker.metadata.refusals import (
     NodeRemoved,
 )
 from walrusmq.broker.metadata.segment_appliers import SEGMENT_APPLIERS
-from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder, StoreClaim, claimed
+from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder, StoreClaim, advance_claim
 from walrusmq.broker.metadata.users import USER_APPLIERS
 from walrusmq.protocol.errors import (
     InvalidPartitions,
@@ -172,12 +172,12 @@ def _create_topic(image: ImageState, index: int, command: CreateTopic) -> Steps[
     topic = TopicImage(
         id=command.topic_id,
         name=command.name,
-        configs=_changed({}, command.configs),
+        configs=_merge_configs({}, command.configs),
         partitions=(yield from _new_partitions(image, command, epoch, 0)),
         epoch_floor=epoch if image.supports(Feature.EXPLICIT_EPOCHS) else FIRST_EPOCH,
     )
 
-    image.first_epochs.created(topic)
+    image.first_epochs.forget_name(topic)
     image.topics[topic.id] = topic
     image.deleted_topics.pop(topic.id, None)
     image.topics_by_name[topic.name] = topic
@@ -290,7 +290,7 @@ def _delete_topic(image: ImageState, index: int, command: DeleteTopic) -> TopicI
     del image.topics[topic.id]
     del image.topics_by_name[topic.name]
 
-    image.first_epochs.deleted(topic)
+    image.first_epochs.remember_epochs(topic)
     image.deleted_topics[topic.id] = None
     if len(image.deleted_topics) > MAX_DELETED_TOPICS:
         del image.deleted_topics[next(iter(image.deleted_topics))]
@@ -306,9 +306,9 @@ def _set_configs(image: ImageState, index: int, command: SetConfigs) -> None:
         topic = image.topics_by_name.get(command.name)
         if topic is None:
             raise UnknownTopicOrPartition(f"The topic '{command.name}' does not exist.")
-        topic.configs = _changed(topic.configs, command.configs)
+        topic.configs = _merge_configs(topic.configs, command.configs)
     elif command.resource_type == ResourceType.BROKER:
-        configs = _changed(image.node_configs.get(command.name, {}), command.configs)
+        configs = _merge_configs(image.node_configs.get(command.name, {}), command.configs)
         image.node_configs[command.name] = configs
         if not configs:
             del image.node_configs[command.name]
@@ -321,7 +321,7 @@ def _set_configs(image: ImageState, index: int, command: SetConfigs) -> None:
 
 
 def _set_named_configs(by_name: dict[str, dict[str, str]], command: SetConfigs, limit: int, kind: str) -> None:
-    configs = _changed(by_name.get(command.name, {}), command.configs)
+    configs = _merge_configs(by_name.get(command.name, {}), command.configs)
     if not configs:
         by_name.pop(command.name, None)
     elif command.name in by_name or len(by_name) < limit:
@@ -380,7 +380,7 @@ def _raise_floors(image: ImageState, index: int, command: RaiseFloors) -> None:
 
 
 def _claim_store(image: ImageState, index: int, command: ClaimStore) -> None:
-    _change_claim(image, claimed(image.store, command))
+    _change_claim(image, advance_claim(image.store, command))
 
 
 def _record_snapshot(image: ImageState, index: int, command: RecordSnapshot) -> None:
@@ -403,7 +403,7 @@ def _miss_folder(image: ImageState, index: int, command: MissFolder) -> None:
     image.store_lineage = image.store_lineage._replace(missed_by=tuple(sorted(missed_by)))
 
 
-def _changed(configs: dict[str, str], changes: list[NamedValue]) -> dict[str, str]:
+def _merge_configs(configs: dict[str, str], changes: list[NamedValue]) -> dict[str, str]:
     """Apply changes to a copy of the configs, since others may hold the original. None removes a config."""
     changed = dict(configs)
     for change in changes:

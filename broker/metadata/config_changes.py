@@ -146,7 +146,7 @@ class ConfigPlanner:
         if change.operation in (Operation.APPEND, Operation.SUBTRACT):
             validate_is_list(change)
             before = present.get(change.name)
-            value = _edited(change, inherited_text(change.name, self._settings) if before is None else before)
+            value = _edit_list(change, inherited_text(change.name, self._settings) if before is None else before)
 
         validate(change.name, value, self._settings)
         check_known_to_all(self._image, change.name)
@@ -175,7 +175,7 @@ class ConfigPlanner:
         if change.operation != Operation.SET:
             if setting.type.config_type is not ConfigType.LIST:
                 raise InvalidConfig(_no_list(change))
-            value = _edited(change, present.get(name, node_synonyms(name, self._settings)[0].value or ""))
+            value = _edit_list(change, present.get(name, node_synonyms(name, self._settings)[0].value or ""))
 
         try:
             parsed = setting.type.parse(value)
@@ -252,7 +252,7 @@ def _check_form(alteration: Alteration) -> None:
             raise InvalidRequest(f"Null value not supported for : {change.name} (to restore the default, delete it)")
 
 
-def _edited(change: Change, before: str) -> str:
+def _edit_list(change: Change, before: str) -> str:
     """Apply an append or a subtraction to a list. Appending an existing item does nothing."""
     assert change.value is not None
     words = [word.strip() for word in before.split(",") if word.strip()]

@@ -26,11 +26,11 @@ class FirstEpochs:
         """The first epoch of a new topic with this name."""
         return max(self.floor, self.by_name.get(name, 0))
 
-    def created(self, topic: TopicImage) -> None:
+    def forget_name(self, topic: TopicImage) -> None:
         """Forget the name, since the new topic carries the epoch from now on."""
         self.by_name.pop(topic.name, None)
 
-    def deleted(self, topic: TopicImage) -> None:
+    def remember_epochs(self, topic: TopicImage) -> None:
         """Remember how far the topic's epochs went."""
         highest = max(partition.open.leader_epoch for partition in topic.partitions)
         self.by_name[topic.name] = max(highest + 1, topic.epoch_floor)

@@ -12,7 +12,7 @@ from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import NodeInUse, NodeNotRegistered
-from walrusmq.broker.metadata.tails import shortened, stored_of
+from walrusmq.broker.metadata.tails import cut_to_tails, stored_of
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
 from walrusmq.protocol.errors import PolicyViolation
 from walrusmq.protocol.features import Feature
@@ -134,7 +134,7 @@ def _without(
             sealed.append(replace(segment, holders=image.intern(holders), version=segment.version + 1))
         elif tails := stored_of(partition.tails, segment.id):  # the heir lacks the log, and repairs it from the tails
             heir = image.intern([next(heirs)])
-            sealed.append(replace(shortened(segment, tails), holders=heir, version=segment.version + 1))
+            sealed.append(replace(cut_to_tails(segment, tails), holders=heir, version=segment.version + 1))
         else:
             pass_on_aborts(sealed, len(sealed), segment, is_lost=True)
         yield

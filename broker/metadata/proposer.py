@@ -63,7 +63,7 @@ class Proposer:
         Raises a KafkaError if the command was refused, or if its outcome is unknown.
         """
         payload = await self._slicer.run(encode_command_in_steps(command, self._image.feature_level))
-        with self.shares.admitted(command, len(payload)):
+        with self.shares.admit_proposal(command, len(payload)):
             return await self.log.propose(payload)
 
     async def propose_batched(self, command: Command) -> Any:
@@ -71,7 +71,7 @@ class Proposer:
         if not self._image.supports(Feature.REPLICATION) or self.log.is_alone or is_too_long_to_batch(command):
             return await self.propose(command)
 
-        with self.shares.admitted(command, BATCHED_BYTES):
+        with self.shares.admit_proposal(command, BATCHED_BYTES):
             outcome = await self._batcher.call(command)
         if isinstance(outcome, KafkaError):
             raise outcome

@@ -105,7 +105,7 @@ class ReserveShares:
         return max(shares)
 
     @contextmanager
-    def admitted(self, command: Command, size_bytes: int) -> Iterator[None]:
+    def admit_proposal(self, command: Command, size_bytes: int) -> Iterator[None]:
         """Count a proposal while it is in progress. Raises ReserveSpent. A node's start may propose anything."""
         size_bytes += ENTRY_BYTES
         share = self._share_of(command) if self._lifecycle.is_serving else Share.ALL

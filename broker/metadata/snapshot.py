@@ -322,7 +322,7 @@ def _encode(saved: SavedImage, version: int) -> Steps[bytes]:
     if version >= BLOCKS_VERSION:
         segments = chain.from_iterable(partition.sealed for topic in saved.topics for partition in topic.partitions)
         while some := list(islice(segments, SEGMENTS_PER_BLOCK)):
-            saved.blocks.append(_packed(some, version))
+            saved.blocks.append(_pack_segments(some, version))
             yield
 
     encoded = io.BytesIO()
@@ -335,13 +335,13 @@ def _encode(saved: SavedImage, version: int) -> Steps[bytes]:
     return encoded.getvalue()  # unlike a join, this copies nothing
 
 
-def _packed(segments: list[SavedSealedSegment], version: int) -> bytes:
+def _pack_segments(segments: list[SavedSealedSegment], version: int) -> bytes:
     import lz4.block
 
     return bytes(lz4.block.compress(codec(SavedBlock, version).encode(SavedBlock(sealed=segments))))
 
 
-def _unpacked(blocks: list[bytes], version: int) -> Iterator[SavedSealedSegment]:
+def _unpack_segments(blocks: list[bytes], version: int) -> Iterator[SavedSealedSegment]:
     for block in blocks:
         import lz4.block  # a new node has no blocks, and starts sooner without the import
 
@@ -380,7 +380,7 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
 
     interned: dict[tuple[int, ...], tuple[int, ...]] = {}
     topics = []
-    from_blocks = _unpacked(saved.blocks, version)
+    from_blocks = _unpack_segments(saved.blocks, version)
     for topic in saved.topics:
         topics.append((yield from _topic(topic, from_blocks, interned)))
     if next(from_blocks, None) is not None:
@@ -478,7 +478,7 @@ def _spans(saved: list[SavedEpochSpan]) -> tuple[EpochSpan, ...]:
     return tuple(EpochSpan(span.epoch, span.first_offset, span.end_offset) for span in saved)
 
 
-def _sealed(
+def _load_sealed_segments(
     saved: Iterable[SavedSealedSegment], interned: dict[tuple[int, ...], tuple[int, ...]], numbers: dict[int, int]
 ) -> Steps[list[SealedSegment]]:
     """Equal numbers share one object where they are common, since each would take 32 bytes."""
@@ -531,7 +531,7 @@ def _topic(
     while saved.partitions:
         # Free each partition now. Freeing them all at the end would block the event loop.
         stored = saved.partitions.pop()
-        sealed = yield from _sealed(
+        sealed = yield from _load_sealed_segments(
             stored.sealed or islice(from_blocks, max(stored.sealed_count, 0)), interned, numbers
         )
         if not stored.sealed and len(sealed) != stored.sealed_count:

@@ -46,7 +46,7 @@ class ClaimStore:
     """The new `StoreClaim.cutoff_index`. This stored field, like the snapshot's ``store_floor``, has an older name."""
 
 
-def claimed(claim: StoreClaim, command: ClaimStore) -> StoreClaim:
+def advance_claim(claim: StoreClaim, command: ClaimStore) -> StoreClaim:
     """The claim after the command."""
     folder = command.folder if command.folder and command.replaced_folder == claim.folder else claim.folder
     cutoff_index = max(claim.cutoff_index, command.floor)

@@ -53,7 +53,7 @@ class Tail(NamedTuple):
     def end_position(self) -> int:
         return self.position + self.size_bytes
 
-    def unfinished(self, marker_offset: int) -> tuple[Abort, ...]:
+    def abort_open_transactions(self, marker_offset: int) -> tuple[Abort, ...]:
         """Aborts for the transactions that are open at its end. If what follows is lost, their outcome is unknown."""
         return tuple(
             Abort(transaction.producer_id, transaction.first_offset, marker_offset) for transaction in self.transactions
@@ -100,7 +100,7 @@ def stored_of(tails: Iterable[Tail], segment_id: int) -> list[Tail]:
     return list(takewhile(attrgetter("stored_key"), of_segment(tails, segment_id)))
 
 
-def extended(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:
+def extend_over_tails(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:
     """The metadata of a segment that ends with its tails, because its file has lost the records in the last ones."""
     newest = max(tails, key=attrgetter("max_timestamp"))
     return replace(
@@ -118,7 +118,7 @@ def extended(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:
 
 def end_of(tails: Sequence[Tail], started_ms: int) -> RecoveryPoint:
     """The state of a log where its tails end, except for the producers."""
-    segment = extended(tails[0].as_segment(), tails)
+    segment = extend_over_tails(tails[0].as_segment(), tails)
     transactions = Transactions(segment.first_offset, tails[-1].transactions)
     transactions.abort_count = segment.abort_count
     transactions.crossing = Aborts(segment.crossing_aborts)
@@ -135,12 +135,12 @@ def end_of(tails: Sequence[Tail], started_ms: int) -> RecoveryPoint:
     )
 
 
-def shortened(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:
+def cut_to_tails(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:
     """The metadata of a sealed segment of which only its tails are left. It keeps its offsets."""
     if tails[-1].end_position == segment.size_bytes:
         return segment
-    short = extended(segment, tails)
-    aborts = *short.crossing_aborts, *tails[-1].unfinished(segment.end_offset)
+    short = extend_over_tails(segment, tails)
+    aborts = *short.crossing_aborts, *tails[-1].abort_open_transactions(segment.end_offset)
     return replace(short, end_offset=segment.end_offset, crossing_aborts=aborts)
 
 
@@ -148,7 +148,7 @@ def with_aborts_of(tails: Sequence[Tail], segment: SealedSegment, size_bytes: in
     """For the salvage of a log that has this size: the segment with the aborts that only its tails still know."""
     aborts = {*segment.crossing_aborts, *(abort for tail in tails for abort in tail.crossing_aborts)}
     if size_bytes <= tails[-1].end_position < segment.size_bytes:
-        aborts.update(tails[-1].unfinished(segment.end_offset))
+        aborts.update(tails[-1].abort_open_transactions(segment.end_offset))
     return replace(segment, crossing_aborts=tuple(sorted(aborts, key=attrgetter("marker_offset", "producer_id"))))
 
 

@@ -152,7 +152,7 @@ def _java_salt(seed: bytes) -> bytes:
 def setting(name: str, credentials: Iterable[Credential], *, is_first: bool = False) -> SetCredentials:
     """The command that gives a user these credentials."""
     decoy_key = secrets.token_bytes(DECOY_KEY_BYTES)
-    return SetCredentials(name=name, credentials=_saved(credentials), is_first=is_first, decoy_key=decoy_key)
+    return SetCredentials(name=name, credentials=_save_credentials(credentials), is_first=is_first, decoy_key=decoy_key)
 
 
 def checked_mechanism(name: str, number: int) -> ScramMechanism:
@@ -208,7 +208,7 @@ def saved_users(users: Users) -> Steps[list[SavedUser]]:
     """The users for a snapshot."""
     saved = []
     for name, credentials in users.by_name.items():
-        saved.append(SavedUser(name=name, credentials=_saved(credentials.values())))
+        saved.append(SavedUser(name=name, credentials=_save_credentials(credentials.values())))
         yield
     return saved
 
@@ -223,7 +223,7 @@ def loaded_users(saved: list[SavedUser], decoy_key: bytes) -> Steps[Users]:
     return users
 
 
-def _saved(credentials: Iterable[Credential]) -> list[SavedCredential]:
+def _save_credentials(credentials: Iterable[Credential]) -> list[SavedCredential]:
     return [
         SavedCredential(
             mechanism=credential.mechanism,

@@ -191,13 +191,13 @@ class CatchingUp:
 
         lacking = await node.slicer.run(lacking_on(me, node.image, node.led.log_config))
         if lacking.open_segments:
-            lines.append(f"waiting to be an in-sync replica of {_counted(lacking.open_segments, 'partition')}")
+            lines.append(f"waiting to be an in-sync replica of {_format_count(lacking.open_segments, 'partition')}")
         if lacking.sealed_segments:
-            segments = _counted(lacking.sealed_segments, "sealed segment")
+            segments = _format_count(lacking.sealed_segments, "sealed segment")
             lines.append(f"waiting for copies of {segments} ({lacking.size_bytes / 1e6:,.1f} MB)")
 
         return lines, lacking.open_segments + lacking.sealed_segments if is_complete else float("inf")
 
 
-def _counted(number: int, thing: str) -> str:
+def _format_count(number: int, thing: str) -> str:
     return f"{number:,} {thing}{'' if number == 1 else 's'}"

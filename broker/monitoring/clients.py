@@ -99,7 +99,7 @@ class Clients:
             yield
         room = PAGE_TOPICS
         for connection in first[:PAGE_CONNECTIONS]:
-            described = yield from self._described(connection, access)
+            described = yield from self._describe_connection(connection, access)
             if not query.topic or query.topic in (*described.reads, *(written.name for written in described.writes)):
                 report.connections.append(described)
             room -= len(described.writes) + len(described.reads)
@@ -107,7 +107,7 @@ class Clients:
             if room <= 0:
                 return
 
-    def _described(self, connection: Connection, access: Access) -> Steps[ClientConnection]:
+    def _describe_connection(self, connection: Connection, access: Access) -> Steps[ClientConnection]:
         activity = connection.activity
         now_s = self._node.clock.monotonic()
         rates = self._load.rates(connection)
@@ -128,18 +128,18 @@ class Clients:
         )
 
         own = self._node.access_of(connection.principal, connection.client_host)
-        for name, key in (yield from self._named(activity.writes, access)).items():
+        for name, key in (yield from self._name_topics(activity.writes, access)).items():
             if (writing := activity.writes.get(key)) is not None:
                 described.writes.append(WrittenTopic(name=name, **writing._asdict()))
             yield
-        for name in (yield from self._named(activity.reads, access)):
+        for name in (yield from self._name_topics(activity.reads, access)):
             if own.allows(Operation.READ, ResourceType.TOPIC, name):  # a fetch is checked after it is recorded
                 described.reads.append(name)
             yield
         yield
         return described
 
-    def _named(self, keys: Iterable[str | bytes], access: Access) -> Steps[dict[str, str | bytes]]:
+    def _name_topics(self, keys: Iterable[str | bytes], access: Access) -> Steps[dict[str, str | bytes]]:
         """The keys by name, without the topics that were deleted or that the user may not see."""
         named = {}
         for key in list(keys):

@@ -110,7 +110,7 @@ class Monitoring:
         node_metrics.provide_tls_metrics(metrics, self._encryption)
 
         metrics.provide(CATCHING_UP, lambda: int(self.readiness.is_catching_up()))
-        metrics.provide(OUTVOTED, lambda: int(bool(self.readiness.outvoted())))
+        metrics.provide(OUTVOTED, lambda: int(bool(self.readiness.describe_outvoted())))
         metrics.provide(REQUEST_WAIT, lambda: self.load.wait_s)
         metrics.provide(READY, lambda: int(not self.readiness.reasons()))
 

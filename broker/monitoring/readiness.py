@@ -87,12 +87,12 @@ class Readiness:
             lines.append(f"{len(self._unopened)} of its partitions can't be opened: its log says why")
         if self._disk.is_stalled and not self._disk.fault and (call := self._disk.slow_call) is not None:
             lines.append(f"the disk of {self._disk.folder} doesn't answer: {call.name} of {call.path} is under way")
-        lines = self._reasons(lines) + self.outvoted() + partitions.retention.problems()
+        lines = self._reasons(lines) + self.describe_outvoted() + partitions.retention.problems()
         if sealed is not None and (lost := sealed.inventory.replica_repair.count_given_up()):
             lines.append(f"{lost} of its segments lack records that no live node has, so consumers skip them")
         return lines
 
-    def outvoted(self) -> list[str]:
+    def describe_outvoted(self) -> list[str]:
         """Describe the records that this node has set aside because the cluster lost them, and how to recover them."""
         try:
             return [] if self._disk.is_stalled else outvoted_problems(self._store)
@@ -100,9 +100,9 @@ class Readiness:
             return []
 
     def count_set_aside(self) -> int:
-        """Count the files and folders that were set aside, for ``walrusmq doctor``. `outvoted` reports its own."""
+        """Count the files and folders that were set aside, for ``doctor``. `describe_outvoted` reports its own."""
         try:
-            return 0 if self._disk.is_stalled else len(self._store.names_set_aside()) - len(self.outvoted())
+            return 0 if self._disk.is_stalled else len(self._store.names_set_aside()) - len(self.describe_outvoted())
         except OSError:  # `warnings` reports that the folder can't be read
             return 0
 
@@ -134,7 +134,7 @@ class Readiness:
         except OSError as error:
             return [f"warning: the data folder can't be read: {error}"]
 
-        lines = [f"warning: {line}" for line in self.outvoted()]
+        lines = [f"warning: {line}" for line in self.describe_outvoted()]
         lines += [f"warning: {why}" for why in islice(self._unopened.values(), MAX_REASONS)]
         lines += [f"warning: {name} was set aside: the log says why and what to do" for name in names[:MAX_REASONS]]
         if is_full:  # the node may be ready all the same: other nodes take over the replicated partitions

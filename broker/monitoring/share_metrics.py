@@ -55,7 +55,7 @@ class ShareMetrics:
         if node.shares.started is not None:
             async for queue in node.slicer.each(node.shares.started.each_queue()):
                 in_flight[queue.group_id, queue.topic] += queue.in_flight
-        stored = await node.slicer.run(self._stored())
+        stored = await node.slicer.run(self._collect_stored_state())
         ends = await node.share_store().ends({(topic_id, index) for _, topic_id, index, _ in stored}) if stored else {}
         async for group_id, topic_id, index, state in node.slicer.each(stored):
             topic = node.image.topics.get(topic_id)
@@ -66,7 +66,7 @@ class ShareMetrics:
         self._in_flight = in_flight
         self._backlogs = backlogs
 
-    def _stored(self) -> Steps[Stored]:
+    def _collect_stored_state(self) -> Steps[Stored]:
         coordinator = self._node.groups.started
         if coordinator is None:
             return []

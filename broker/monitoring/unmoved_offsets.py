@@ -96,7 +96,7 @@ def _add_owners(by_topic: dict[str, UnmovedOffsets], group: Group, image: Cluste
 
     for member in members:
         # A lone member is responsible even in the middle of a rebalance.
-        assigned = unowned if len(members) == 1 else _assigned(member, image)
+        assigned = unowned if len(members) == 1 else _find_assigned_partitions(member, image)
 
         for topic in assigned.keys() & unowned.keys():
             if indexes := assigned[topic] & unowned[topic]:
@@ -107,10 +107,10 @@ def _add_owners(by_topic: dict[str, UnmovedOffsets], group: Group, image: Cluste
         yield
 
 
-def _assigned(member: ClassicMember | ConsumerMember, image: ClusterImage) -> dict[str, set[int]]:
+def _find_assigned_partitions(member: ClassicMember | ConsumerMember, image: ClusterImage) -> dict[str, set[int]]:
     """A member's partitions, by topic."""
     if isinstance(member, ClassicMember):
-        return _decoded(member.assignment)
+        return _decode_assignment(member.assignment)
 
     assigned: dict[str, set[int]] = {}
     for topic_id, index in member.assigned:
@@ -119,7 +119,7 @@ def _assigned(member: ClassicMember | ConsumerMember, image: ClusterImage) -> di
     return assigned
 
 
-def _decoded(assignment: bytes) -> dict[str, set[int]]:
+def _decode_assignment(assignment: bytes) -> dict[str, set[int]]:
     """Empty if it can't be read: a group's leader may put any bytes there."""
     if len(assignment) > MAX_ASSIGNMENT_BYTES:
         return {}

@@ -95,7 +95,7 @@ class ObjectStore:
         self._scans = Scans(parts, self._uploads.found, self.backlog.found)
 
         self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders, rewrites)
-        self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health, self.snapshots.unprotected)
+        self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health, self.snapshots.find_unprotected_keys)
 
         # The image calls these in order. `Rewrites` comes first, because `Uploads` asks it about the changed segment.
         self._subscribers = (

@@ -58,7 +58,7 @@ class Listings:
             yield
         return missing
 
-    def unnamed(self) -> Iterator[tuple[str, Iterable[str]]]:
+    def find_unreferenced_keys(self) -> Iterator[tuple[str, Iterable[str]]]:
         """After all partitions were compared: the keys that the metadata didn't refer to, by partition."""
         while self._others:
             yield self._others.popitem()

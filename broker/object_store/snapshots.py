@@ -98,8 +98,8 @@ class _Copy:
 class Snapshots:
     """Takes the snapshots that a restore begins with, and deletes the expired ones.
 
-    An old snapshot is deleted only after a new snapshot was read back. `unprotected` keeps the sweeper from deleting
-    the segments of any snapshot, including a snapshot in progress.
+    An old snapshot is deleted only after a new snapshot was read back. `find_unprotected_keys` keeps the sweeper from
+    deleting the segments of any snapshot, including a snapshot in progress.
     """
 
     def __init__(
@@ -469,7 +469,7 @@ class Snapshots:
                 return previous
         return PreviousSnapshot(taken_ms)
 
-    async def unprotected(self, keys: list[str]) -> list[str]:
+    async def find_unprotected_keys(self, keys: list[str]) -> list[str]:
         """Those keys that no snapshot refers to, not even one of another cluster. Raises StoreError."""
         if not keys:
             return []

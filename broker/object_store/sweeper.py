@@ -129,7 +129,7 @@ class Sweeper:
         self._unnamed_since_s[kind] = {}
 
         due = []
-        for prefix, keys in listings.unnamed():
+        for prefix, keys in listings.find_unreferenced_keys():
             known = before.pop(prefix, {})
             unnamed = self._unnamed_since_s[kind].setdefault(prefix, {})
             for key in keys:

@@ -117,7 +117,7 @@ class OverviewPages:
     async def answer(self, request: HttpRequest) -> HttpResponse:
         """The file or the stream that is asked for."""
         if self._waiting[request.path] >= MAX_WAITING:
-            return _refused(503, f"{MAX_WAITING} clients are already waiting for this page. Try again later.")
+            return _build_refusal(503, f"{MAX_WAITING} clients are already waiting for this page. Try again later.")
         self._waiting[request.path] += 1
         try:
             return await self._answer(request)
@@ -145,14 +145,16 @@ class OverviewPages:
             if request.path == "/settings":
                 return await self._settings(request, access)
         except BadQuery as error:
-            return _refused(400, f"{error}.")
+            return _build_refusal(400, f"{error}.")
 
         body, content_type = STATIC[request.path]
         return HttpResponse(200, body, content_type, SECURITY_HEADERS)
 
     def _live(self, request: HttpRequest, access: Access) -> HttpResponse:
         if sum(picture.viewers for picture in self._pictures.values()) >= MAX_VIEWERS:
-            return _refused(503, f"{MAX_VIEWERS} pages are already open. Close one, or open the page of another node.")
+            return _build_refusal(
+                503, f"{MAX_VIEWERS} pages are already open. Close one, or open the page of another node."
+            )
         return HttpResponse(200, b"", "text/event-stream", SECURITY_HEADERS, self._events(request, access))
 
     async def _events(self, request: HttpRequest, access: Access) -> AsyncGenerator[bytes, None]:
@@ -184,16 +186,16 @@ class OverviewPages:
 
     async def _records(self, request: HttpRequest, access: Access) -> HttpResponse:
         if not (self._node.settings.has_logins or request.certificate or may_read(request)):
-            return _refused(403, "Records are only shown to a browser on the node's own machine.")
+            return _build_refusal(403, "Records are only shown to a browser on the node's own machine.")
 
         given = parameters(request.query)
         name = given.get("topic", "")
         if error := access.refusal(Operation.READ, ResourceType.TOPIC, name):
-            return _refused(403, f"{error}.")
+            return _build_refusal(403, f"{error}.")
 
         topic = self._image.topics_by_name.get(name)
         if topic is None:
-            return _refused(404, f"There is no topic {name}.")
+            return _build_refusal(404, f"There is no topic {name}.")
 
         if request.path == "/schemas":
             return await self._schemas(request, name, wanted_versions(given))
@@ -232,7 +234,7 @@ class OverviewPages:
         if quota is None or not node.knows_clients:
             return await read()
         if (pause_s := node.meters.pause_s(quota, node.clock.monotonic())) > 0:
-            return _refused(429, f"The quota consumer_byte_rate is used up. Try again in {math.ceil(pause_s)} s.")
+            return _build_refusal(429, f"The quota consumer_byte_rate is used up. Try again in {math.ceil(pause_s)} s.")
         response = await read()
         pause_s = node.meters.charge(quota, len(response.body), node.clock.monotonic())
         node.metrics.throttled_seconds[CONSUMER_BYTE_RATE,] += pause_s
@@ -242,7 +244,7 @@ class OverviewPages:
     async def _members(self, request: HttpRequest, access: Access) -> HttpResponse:
         name = parameters(request.query).get("group", "")
         if error := access.refusal(Operation.DESCRIBE, ResourceType.GROUP, name):
-            return _refused(403, f"{error}.")
+            return _build_refusal(403, f"{error}.")
         topics = self._node.slicer.each(list(self._image.topics_by_name))
         seen = {topic async for topic in topics if access.sees(topic)}
         return await self._as_viewer(request, self._describing, lambda admin: members_of(admin, name, seen))
@@ -250,9 +252,9 @@ class OverviewPages:
     async def _producers(self, request: HttpRequest, access: Access) -> HttpResponse:
         name = parameters(request.query).get("topic", "")
         if not access.sees(name):
-            return _refused(403, "You may not describe this topic.")
+            return _build_refusal(403, "You may not describe this topic.")
         if name not in self._image.topics_by_name:
-            return _refused(404, f"There is no topic {name}.")
+            return _build_refusal(404, f"There is no topic {name}.")
         if not access.sees():  # many viewers lack this right, and the page asks without being told to
             refusal = {"producers": [], "producerCount": 0, "problem": "This needs the right to describe the cluster."}
             return HttpResponse(200, json.dumps(refusal).encode(), "application/json", SECURITY_HEADERS)
@@ -261,9 +263,9 @@ class OverviewPages:
     async def _settings(self, request: HttpRequest, access: Access) -> HttpResponse:
         name = parameters(request.query).get("topic", "")
         if not access.sees(name):
-            return _refused(403, "You may not describe this topic.")
+            return _build_refusal(403, "You may not describe this topic.")
         if name not in self._image.topics_by_name:
-            return _refused(404, f"There is no topic {name}.")
+            return _build_refusal(404, f"There is no topic {name}.")
 
         # Many viewers lack this right, and the page asks without being told to.
         if not access.allows(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, name):
@@ -284,7 +286,7 @@ class OverviewPages:
             body = await thread.run(viewer, as_json)
         except (ClientError, KafkaError, TimeoutError) as error:
             is_missing = isinstance(error, BrokerError) and error.code == ErrorCode.GROUP_ID_NOT_FOUND
-            return _refused(404 if is_missing else 503, str(error) or "The cluster took too long to answer.")
+            return _build_refusal(404 if is_missing else 503, str(error) or "The cluster took too long to answer.")
         return HttpResponse(200, body, "application/json", SECURITY_HEADERS)
 
 
@@ -293,7 +295,7 @@ def _is_remote(request: HttpRequest) -> bool:
     return bool(request.host) and not is_loopback(request.host)
 
 
-def _refused(status: int, why: str) -> HttpResponse:
+def _build_refusal(status: int, why: str) -> HttpResponse:
     return HttpResponse(status, f"{why}\n".encode(), headers=SECURITY_HEADERS)
 
 

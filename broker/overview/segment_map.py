@@ -86,7 +86,7 @@ class SegmentMap:
             "inSync": health.in_sync,
             "hasLeader": health.has_leader,
             "gaps": nlargest(MAX_GAPS, gaps_of(partition), key=lambda gap: gap[1] - gap[0]),
-            "hidden": self._activity.hidden(topic, index),
+            "hidden": self._activity.get_hidden_offsets(topic, index),
         }
 
         older: Sums = {}

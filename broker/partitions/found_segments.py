@@ -19,7 +19,7 @@ from walrusmq.broker.metadata.commands import AllocateProducerIds, Command
 from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.proposer import propose_with_retries
-from walrusmq.broker.metadata.tails import end_of, extended, stored_of
+from walrusmq.broker.metadata.tails import end_of, extend_over_tails, stored_of
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.metadata.transaction_facts import compaction_command
 from walrusmq.broker.node_parts import NodeParts
@@ -289,7 +289,7 @@ class StartupRepair:
         segment, still_open = await self._store.background.run(sealing)
         if tails and segment.size_bytes < tails[-1].end_position and segment.end_offset == tails[-1].end_offset:
             # The file is then too short for its segment, and is repaired from the tails.
-            segment = extended(segment, tails)
+            segment = extend_over_tails(segment, tails)
             still_open = tails[-1].transactions
 
         keeps_epoch = leader_epoch is not None and leader_epoch <= opened.leader_epoch

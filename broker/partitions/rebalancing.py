@@ -229,7 +229,7 @@ class Rebalancing:
                 await self._requested.roll_over(topic_id, partition, next_leader, RolloverReason.REBALANCE, assigned)
             except ReplicaNotAvailable as error:
                 logger.warning("no more partitions move to node %d for now: %s", next_leader, error)
-                balance.refused(next_leader)
+                balance.record_refusal(next_leader)
                 self._retry_later()
                 return
             except (NotLeaderOrFollower, RequestTimedOut) as error:

@@ -151,7 +151,7 @@ class Balance:
         """Whether some leaders wait for share groups to leave."""
         return bool(self._kept_leaders)
 
-    def refused(self, node_id: int) -> None:
+    def record_refusal(self, node_id: int) -> None:
         """Record that a node refused a segment. It gets no more until `start_over`, or until the nodes change."""
         self._refused.add(node_id)
 

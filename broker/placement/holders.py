@@ -56,8 +56,10 @@ def wanted_holders(
     # First come the nodes that must have the segment, then those that have it, then those that are worth waiting for.
     live = [node_id for node_id in staying if image.is_live(node_id)]
     willing = [node_id for node_id in able if not is_draining(image, node_id)]
-    required = _required(image, partition, config, may_lead=[*able, *present], may_follow=[*live, *willing])
-    expected = _expected(image, partition, segment, config, count)
+    required = _find_required_holders(
+        image, partition, config, may_lead=[*able, *present], may_follow=[*live, *willing]
+    )
+    expected = _find_expected_holders(image, partition, segment, config, count)
     awaited = []
     if _can_wait(image, partition, segment, config):
         down = [node_id for node_id in (*staying, *expected) if not image.is_live(node_id)]
@@ -104,7 +106,7 @@ def placement_key(partition: PartitionImage, segment: SealedSegment) -> Hashable
     )
 
 
-def _required(
+def _find_required_holders(
     image: ClusterImage,
     partition: PartitionImage,
     config: LogConfig,
@@ -125,7 +127,7 @@ def _required(
     return required
 
 
-def _expected(
+def _find_expected_holders(
     image: ClusterImage, partition: PartitionImage, segment: SealedSegment, config: LogConfig, count: int
 ) -> list[int]:
     """The nodes that were meant to have the segment. They may have most of its bytes already."""

@@ -26,7 +26,7 @@ LAP_STEP = 49
 SEGMENT_STEP = 89
 """Steps that visit all draws, and spread even the first few over the whole range. A hash is even only on average."""
 UNIT = 1 << 30
-"""The length of one replica on the line of `Layout._sampled`."""
+"""The length of one replica on the line of `Layout._sample_followers`."""
 CACHED_LAYOUTS = 16
 
 Rack = str | int
@@ -124,7 +124,7 @@ class Layout:
             if len(sizes) == 1 and len(self.racks) >= count:
                 self._draws[leader, count] = [self._same_position(leader, count)] * DRAWS
             else:
-                self._draws[leader, count] = self._sampled(leader, count)
+                self._draws[leader, count] = self._sample_followers(leader, count)
         return self._draws[leader, count]
 
     def _same_position(self, leader: int, count: int) -> tuple[int, ...]:
@@ -134,7 +134,7 @@ class Layout:
         first = racks.index(own)
         return tuple(racks[(first + step) % len(racks)][own.index(leader)] for step in range(count))
 
-    def _sampled(self, leader: int, count: int) -> list[tuple[int, ...]]:
+    def _sample_followers(self, leader: int, count: int) -> list[tuple[int, ...]]:
         """With any racks, use systematic sampling, once for each draw.
 
         The nodes lie on a line, rack by rack, and each is as long as its share. The draw picks a point on the leader,
@@ -198,7 +198,7 @@ def ring_after(node_ids: Iterable[int], node_id: int) -> list[int]:
 
 def layout_of(image: ClusterImage) -> Layout:
     """The layout of the registered nodes."""
-    return _cached(tuple((node.id, node.rack or node.id, node.is_leaving) for node in image.nodes.values()))
+    return _build_layout(tuple((node.id, node.rack or node.id, node.is_leaving) for node in image.nodes.values()))
 
 
 def draw_of(image: ClusterImage, topic_id: bytes, partition: int, segment_id: int, config: LogConfig) -> int:
@@ -207,5 +207,5 @@ def draw_of(image: ClusterImage, topic_id: bytes, partition: int, segment_id: in
 
 
 @lru_cache(CACHED_LAYOUTS)
-def _cached(positions: tuple[tuple[int, Rack, bool], ...]) -> Layout:
+def _build_layout(positions: tuple[tuple[int, Rack, bool], ...]) -> Layout:
     return Layout([Position(*position) for position in positions])

@@ -23,7 +23,7 @@ class LeaderMove(NamedTuple):
     next_leader: int
 
 
-def evened(
+def even_out_leaders(
     topics: Sequence[tuple[bytes, Leaders]], nodes: set[int], fixed: Mapping[int, int] = {}
 ) -> Steps[list[LeaderMove]]:
     """The fewest moves after which the nodes' leader counts differ by at most one.

@@ -48,7 +48,7 @@ def places_of_new_topic(
     starts = [place for place, node in enumerate(ring) if led_counts[node] == minimum]
     start = starts[int.from_bytes(topic_id[:4]) % len(starts)]
 
-    placed = yield from _placed(image, topic_id, ring, start, factor, range(partitions))
+    placed = yield from _place_on_ring(image, topic_id, ring, start, factor, range(partitions))
     led_counts.update(partition.assigned[0] for partition in placed)
     return placed
 
@@ -59,7 +59,7 @@ def places_of_more_partitions(image: ClusterImage, topic: TopicImage, added: int
     first = topic.partitions[0].assigned[0]
     start = ring.index(first) if first in ring else 0
     present = len(topic.partitions)
-    return _placed(image, topic.id, ring, start, topic.partitions[0].copies, range(present, present + added))
+    return _place_on_ring(image, topic.id, ring, start, topic.partitions[0].copies, range(present, present + added))
 
 
 def checked_nodes(nodes: Sequence[int], image: ClusterImage) -> list[int]:
@@ -95,7 +95,7 @@ def _live_ring(image: ClusterImage) -> list[int]:
     return ring
 
 
-def _placed(
+def _place_on_ring(
     image: ClusterImage, topic_id: bytes, ring: Sequence[int], start: int, factor: int, partitions: range
 ) -> Steps[list[NewPartition]]:
     """Give partition 0 the leader ``ring[start]``, and each later partition the next."""

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from walrusmq.broker.placement.disks import Disks
 from walrusmq.broker.placement.layout import Layout
-from walrusmq.broker.placement.leader_counts import NO_NODE, evened
+from walrusmq.broker.placement.leader_counts import NO_NODE, even_out_leaders
 from walrusmq.runtime.time_slicer import Steps
 
 TOLERATED_PARTITIONS = 1.5
@@ -131,7 +131,7 @@ class ReplicaLoads:
             leaders[partition.topic_id].append(NO_NODE if partition.keeps_leader else partition.planned[0])
             yield
 
-        for topic_id, place, leader in (yield from evened(list(leaders.items()), set(self._takers), fixed)):
+        for topic_id, place, leader in (yield from even_out_leaders(list(leaders.items()), set(self._takers), fixed)):
             partition = topics[topic_id][place]
             if self._may_lead(partition, leader) and self._may_have(partition, [leader]):
                 nodes = self._led_by(partition, leader)

@@ -78,7 +78,7 @@ class TopicPlanner:
             partitions = yield from self._assigned_by_hand(requested)
             factor = len(partitions[0].assigned)
         else:
-            factor, partitions = yield from self._placed(requested, topic_id, given)
+            factor, partitions = yield from self._place_partitions(requested, topic_id, given)
 
         own = configs_in_effect(requested.name, given, self._settings)
         return CreateTopic(
@@ -109,7 +109,7 @@ class TopicPlanner:
             self._names_by_metric_name = {_metric_name(other): other for other in self._image.topics_by_name}
         return self._names_by_metric_name.get(_metric_name(name))
 
-    def _placed(
+    def _place_partitions(
         self, requested: CreatableTopic, topic_id: bytes, configs: dict[str, str]
     ) -> Steps[tuple[int, list[NewPartition]]]:
         """The number of replicas, and each partition's nodes."""

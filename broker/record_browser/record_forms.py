@@ -34,7 +34,7 @@ IN_LIST = DisplayLimits(256, 2 << 10, 16, 128)
 WHOLE = DisplayLimits(64 << 10, 1 << 20, 200, 4 << 10)
 
 
-def shown(record: Record, room: DisplayLimits, decoder: Decoder | None = None) -> Json:
+def format_record(record: Record, room: DisplayLimits, decoder: Decoder | None = None) -> Json:
     """Format a record for ``/browse``. Its headers are pairs, since a name may repeat."""
     headers = [
         [_data(name.encode(errors="surrogateescape"), room.header_bytes), _data(value, room.header_bytes)]
@@ -43,7 +43,7 @@ def shown(record: Record, room: DisplayLimits, decoder: Decoder | None = None) -
     contents = {"key": _data(record.key, room.key_bytes), "value": _data(record.value, room.value_bytes)}
     for part, max_bytes in (("key", room.key_bytes), ("value", room.value_bytes)):
         if decoder and (data := contents[part]) and (decoded := decoder.decode(record, is_key=part == "key")):
-            text = {"text": _decoded(decoded.text, max_bytes), "isCut": len(decoded.text) > max_bytes}
+            text = {"text": _decode_text(decoded.text, max_bytes), "isCut": len(decoded.text) > max_bytes}
             data["decoded"] = {"schema": decoded.schema, "type": decoded.schema_type} | text
     return _place(record) | contents | {"headers": headers, "headerCount": len(record.headers)}
 
@@ -62,17 +62,17 @@ def _data(data: bytes | None, max_bytes: int) -> Json | None:
     if data is None:
         return None
 
-    content = {"hex": data[:max_bytes].hex()} if is_binary(data, max_bytes) else {"text": _decoded(data, max_bytes)}
+    content = {"hex": data[:max_bytes].hex()} if is_binary(data, max_bytes) else {"text": _decode_text(data, max_bytes)}
     return {"size": len(data), "isCut": len(data) > max_bytes, **content}
 
 
 def is_binary(data: bytes, max_bytes: int) -> bool:
     """Whether the page shows the first bytes in hex."""
     start = data[:max_bytes]
-    return _decoded(data, max_bytes) is None or len(start.translate(None, CONTROLS)) < len(start)
+    return _decode_text(data, max_bytes) is None or len(start.translate(None, CONTROLS)) < len(start)
 
 
-def _decoded(data: bytes, max_bytes: int) -> str | None:
+def _decode_text(data: bytes, max_bytes: int) -> str | None:
     """Decode the first bytes, or return None if they aren't UTF-8. A truncated last character is left out."""
     try:
         return getincrementaldecoder("utf-8")().decode(data[:max_bytes], final=len(data) <= max_bytes)
@@ -85,6 +85,6 @@ def as_text(data: bytes | None) -> str | None:
     if data is None:
         return None
     max_bytes = MAX_CHARACTERS * 4
-    if (text := _decoded(data, max_bytes)) is None:
+    if (text := _decode_text(data, max_bytes)) is None:
         text = "0x" + data[:max_bytes].hex()
     return text if len(text) <= MAX_CHARACTERS and len(data) <= max_bytes else text[:MAX_CHARACTERS] + "…"

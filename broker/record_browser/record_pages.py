@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
-from walrusmq.broker.record_browser.record_forms import IN_LIST, WHOLE, Json, plain, shown
+from walrusmq.broker.record_browser.record_forms import IN_LIST, WHOLE, Json, format_record, plain
 from walrusmq.broker.record_browser.record_query import UNKNOWN, RecordQuery
 from walrusmq.broker.record_browser.record_walk import PageState, Walk
 from walrusmq.client.admin.admin import Admin
@@ -67,7 +67,7 @@ class RecordPageRequest:
     async def page(self, admin: Admin) -> Json:
         """The answer of ``/browse``, with the oldest record first. Raises a ClientError."""
         query = self._query
-        show = partial(shown, room=WHOLE if query.is_whole else IN_LIST, decoder=self._decoder)
+        show = partial(format_record, room=WHOLE if query.is_whole else IN_LIST, decoder=self._decoder)
         records = await self._read(admin._cluster, show)
 
         walks = self._walks

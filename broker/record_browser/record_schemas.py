@@ -112,7 +112,7 @@ class Decoder:
         async with self._learning:
             for record, is_key in product(records, (False, True)):
                 self._pace.step()
-                framed = _framed(record, is_key=is_key)
+                framed = _find_schema_frame(record, is_key=is_key)
                 if framed is not None and framed.schema not in self._schemas and self._misses[is_key] < MAX_MISSES:
                     await self._look_up(framed.schema, is_key=is_key)
 
@@ -140,7 +140,7 @@ class Decoder:
 
     def decode(self, record: Record, *, is_key: bool) -> Decoded | None:
         """The key or the value as JSON, if it fits a schema that `learn` has found."""
-        framed = _framed(record, is_key=is_key)
+        framed = _find_schema_frame(record, is_key=is_key)
         if framed is None or (found := self._schemas.get(framed.schema)) is None:
             return None
 
@@ -176,6 +176,6 @@ class Decoder:
         self.problem = self.problem or f"Some records aren't decoded: {why.rstrip('.')}."
 
 
-def _framed(record: Record, *, is_key: bool) -> Framed | None:
+def _find_schema_frame(record: Record, *, is_key: bool) -> Framed | None:
     data = record.key if is_key else record.value
     return None if data is None else unframe(data, record.headers, is_key=is_key)

@@ -84,10 +84,10 @@ class Call:
 
     def subject(self, given: str, operation: Operation = Operation.DESCRIBE) -> str:
         """Resolve a name or an alias to a subject. Raises Refused unless the client may do ``operation`` on it."""
-        self.require(operation, subject := self.resolved(given))
+        self.require(operation, subject := self.resolve_subject(given))
         return subject
 
-    def resolved(self, given: str) -> str:
+    def resolve_subject(self, given: str) -> str:
         """Like `subject`, for a caller that checks the permissions itself."""
         subject = within(self.context, given)
         if alias := self.shard.configs.get(subject, {}).get("alias"):
@@ -116,7 +116,7 @@ class Call:
         """Whether the client may read all versions of a subject."""
         return self.may(Operation.DESCRIBE, subject)
 
-    async def imported(self, versions: Iterable[Version]) -> list[Version]:
+    async def find_imports(self, versions: Iterable[Version]) -> list[Version]:
         """Return the versions that a readable subject refers to. The client may read those versions too.
 
         Indirect references count too.
@@ -175,7 +175,7 @@ class Call:
             fields["schema"] = await self.parser.run(Sources.other_form, source)
         return fields
 
-    async def described(self, version: Version) -> Json:
+    async def describe_version(self, version: Version) -> Json:
         """The fields that describe a version."""
         place: dict[str, Any] = {"subject": version.subject, "version": version.number, "id": version.id}
         return place | await self.schema_of(version) | ({"deleted": True} if version.is_deleted else {})

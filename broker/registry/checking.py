@@ -47,17 +47,21 @@ async def incompatibilities(call: Call, subject: str, content: Content, versions
         else:
             if not level.startswith("FORWARD"):
                 problems = await call.parser.run(Sources.problems, new, old)
-                reasons += [_worded(problem, f"The new schema can't read data of {name}") for problem in problems]
+                reasons += [
+                    _describe_problem(problem, f"The new schema can't read data of {name}") for problem in problems
+                ]
             if not level.startswith("BACKWARD"):
                 problems = await call.parser.run(Sources.problems, old, new)
-                reasons += [_worded(problem, f"Readers with {name} can't read the new data") for problem in problems]
+                reasons += [
+                    _describe_problem(problem, f"Readers with {name} can't read the new data") for problem in problems
+                ]
 
         if reasons:
             return [*reasons[:MAX_PROBLEMS], f"The compatibility level is {level}."]
     return []
 
 
-def _worded(problem: Problem, direction: str) -> str:
+def _describe_problem(problem: Problem, direction: str) -> str:
     reason = problem.reason.rstrip(".")
     way_out = problem.way_out.rstrip(".")
     return f"{direction}: {problem.field}: {reason} ({problem.rule}). {way_out[:1].upper()}{way_out[1:]}."
@@ -71,8 +75,8 @@ async def _misused_reserved_fields(call: Call, subject: str, content: Content, s
     if call.shard.config(subject).get("validateFields") is not True:
         return []
     latest = call.shard.latest(subject)
-    reserved = _reserved(content)
-    dropped = _reserved(latest.content) - reserved if latest else ()
+    reserved = _read_reserved_fields(content)
+    dropped = _read_reserved_fields(latest.content) - reserved if latest else ()
     used = reserved & await call.parser.run(Sources.field_names, source)
     return [
         *(f"It has the reserved field {name} removed from its metadata. Keep it there." for name in sorted(dropped)),
@@ -80,5 +84,5 @@ async def _misused_reserved_fields(call: Call, subject: str, content: Content, s
     ]
 
 
-def _reserved(content: Content) -> set[str]:
+def _read_reserved_fields(content: Content) -> set[str]:
     return set(map(str.strip, content.properties.get(RESERVED_PROPERTY, "").split(","))) - {""}

@@ -34,7 +34,7 @@ async def set_config(call: Call, given: str = GLOBAL) -> Json:
     """
     scope = _changeable(call, given)
     fields = call.fields()
-    changed = {name: _checked(name, value) for name, value in fields.items() if value is not None}
+    changed = {name: _check_field(name, value) for name, value in fields.items() if value is not None}
     changed = {name: value for name, value in changed.items() if value is not None}
 
     if changed.get("alias"):  # an alias redirects clients, so it needs the permission on its target too
@@ -42,10 +42,10 @@ async def set_config(call: Call, given: str = GLOBAL) -> Json:
     call.require_writable(scope)
     call.require_room()
 
-    before = _renamed(call.shard.configs.get(scope, {}), "compatibilityLevel", "compatibility")
+    before = _rename_field(call.shard.configs.get(scope, {}), "compatibilityLevel", "compatibility")
     after = {name: value for name, value in before.items() if fields.get(name, value) is not None} | changed
     if after:
-        call.changes.append(subject_record(CONFIG, scope, _renamed(after, "compatibility", "compatibilityLevel")))
+        call.changes.append(subject_record(CONFIG, scope, _rename_field(after, "compatibility", "compatibilityLevel")))
     else:
         call.changes += call.shard.removal(CONFIG, scope)
     return after if fields else {"compatibility": call.shard.config(scope)["compatibilityLevel"]} | after
@@ -83,7 +83,7 @@ async def set_mode(call: Call, given: str = GLOBAL) -> Json:
             versions = shard.in_scope(scope)
             if not all(version.is_deleted for version in versions):
                 raise Refused(Code.NOT_PERMITTED, "Cannot import since found existing subjects. Set force=true.")
-            call.changes += shard.removal_of(_unused(call, versions))
+            call.changes += shard.removal_of(_find_unused_versions(call, versions))
 
     call.changes.append(subject_record(MODE, scope, {"mode": wanted}))
     return {"mode": wanted}
@@ -97,11 +97,11 @@ async def delete_mode(call: Call, given: str = GLOBAL) -> Json:
     return call.shard.modes.get(scope, {"mode": call.shard.mode(scope)})
 
 
-def _renamed(fields: Json, old: str, new: str) -> Json:
+def _rename_field(fields: Json, old: str, new: str) -> Json:
     return {new if name == old else name: value for name, value in fields.items()}
 
 
-def _unused(call: Call, versions: list[Version]) -> list[Version]:
+def _find_unused_versions(call: Call, versions: list[Version]) -> list[Version]:
     """Return the versions that no remaining version refers to.
 
     The others must stay, or an import could replace them, and so change the meaning of their referrers.
@@ -136,7 +136,7 @@ def _changeable(call: Call, given: str) -> str:
     return scope
 
 
-def _checked(name: str, value: Any) -> Any:
+def _check_field(name: str, value: Any) -> Any:
     """A field's value as it is stored. None for an unknown field."""
     if name == "compatibility":
         if str(value).upper() not in LEVELS:

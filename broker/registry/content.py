@@ -49,14 +49,16 @@ class Content(NamedTuple):
             return cls(schema_type, text)
         metadata = checked_metadata(fields.get("metadata"))
         rules = checked_rules(fields.get("ruleSet"))
-        return cls(schema_type, text, _references(fields.get("references") or []), packed(metadata), packed(rules))
+        return cls(
+            schema_type, text, _references(fields.get("references") or []), pack_json(metadata), pack_json(rules)
+        )
 
     def fields(self) -> Json:
         """The reverse of `of`."""
         optional = {
             "references": [reference._asdict() for reference in self.references],
-            "metadata": unpacked(self.metadata),
-            "ruleSet": unpacked(self.rules),
+            "metadata": unpack_json(self.metadata),
+            "ruleSet": unpack_json(self.rules),
         }
         present = {name: value for name, value in optional.items() if value}
         return {"schemaType": self.schema_type, **present, "schema": self.text}
@@ -64,7 +66,7 @@ class Content(NamedTuple):
     @property
     def properties(self) -> dict[str, str]:
         """The ``properties`` in the schema's metadata."""
-        return dict(unpacked(self.metadata).get("properties", {}))
+        return dict(unpack_json(self.metadata).get("properties", {}))
 
     @property
     def size(self) -> int:
@@ -83,21 +85,21 @@ class Content(NamedTuple):
         return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
 
     def _annotations(self) -> str:
-        metadata = unpacked(self.metadata)
-        rules = unpacked(self.rules)
+        metadata = unpack_json(self.metadata)
+        rules = unpack_json(self.rules)
         parts = [metadata.get(name) for name in ("tags", "properties", "sensitive")]
         for rule in (rule for name in _RULE_LISTS for rule in rules.get(name, ())):
             parts += [*map(rule.get, _RULE_FIELDS), "\1" if rule.get("disabled") else "\0"]
         return "".join(_strings(parts))
 
 
-def packed(value: Json) -> str:
+def pack_json(value: Json) -> str:
     """Encode JSON canonically, so that equal values give equal strings. An empty value gives the empty string."""
     return json.dumps(value, sort_keys=True, separators=(",", ":")) if value else ""
 
 
-def unpacked(text: str) -> Json:
-    """The reverse of `packed`."""
+def unpack_json(text: str) -> Json:
+    """The reverse of `pack_json`."""
     return dict(json.loads(text)) if text else {}
 
 

@@ -189,7 +189,7 @@ class Registry:
             body=bytes(request.body),
             context=route.context,
         )
-        body = await self._encoded(await route.answer(call, *route.arguments))
+        body = await self._encode_answer(await route.answer(call, *route.arguments))
         assert route.may_change or not call.changes, "changes are made under the lock"
         for batch in batches(call.changes, MAX_BATCH_RECORDS):
             await self._store(request, shard, list(batch))
@@ -217,7 +217,7 @@ class Registry:
             _refuse_to_repeat(request, error)
         raise error
 
-    async def _encoded(self, answer: Any) -> bytes:
+    async def _encode_answer(self, answer: Any) -> bytes:
         if not isinstance(answer, list):
             return answer.encode() if isinstance(answer, Text) else _json(answer)
         parts = []

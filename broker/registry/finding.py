@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from walrusmq.broker.registry.call import Call
-from walrusmq.broker.registry.content import Content, merged_metadata, packed, unpacked
+from walrusmq.broker.registry.content import Content, merged_metadata, pack_json, unpack_json
 from walrusmq.broker.registry.errors import Code, Refused
 from walrusmq.broker.registry.names import split
 from walrusmq.broker.registry.parsing import source_of
@@ -106,6 +106,6 @@ def _may_match(asked: Content, version: Version, *, may_be_resolved: bool = Fals
         return True
 
     implied = {"properties": {VERSION_PROPERTY: str(version.number)}}  # Either side may leave this out.
-    asked_metadata = merged_metadata(implied, unpacked(asked.metadata))
-    stored_metadata = merged_metadata(implied, unpacked(stored.metadata))
-    return packed(asked_metadata) == packed(stored_metadata)
+    asked_metadata = merged_metadata(implied, unpack_json(asked.metadata))
+    stored_metadata = merged_metadata(implied, unpack_json(stored.metadata))
+    return pack_json(asked_metadata) == pack_json(stored_metadata)

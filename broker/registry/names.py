@@ -26,7 +26,7 @@ def split(subject: str) -> tuple[str, str]:
     return context, name
 
 
-def joined(context: str, name: str) -> str:
+def join_subject(context: str, name: str) -> str:
     """The reverse of `split`. With an empty name, it stands for the context itself."""
     return name if context == DEFAULT_CONTEXT else f":{context}:{name}"
 
@@ -37,7 +37,7 @@ def within(context: str, subject: str) -> str:
         context, subject = split(subject)
         if context != DEFAULT_CONTEXT:
             break
-    return joined(context, subject)
+    return join_subject(context, subject)
 
 
 def topic_of(subject: str) -> str:

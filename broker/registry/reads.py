@@ -58,7 +58,7 @@ async def schemas(call: Call) -> list[Json]:
     async for subject in call.slicer.each(await _with_prefix(call, usual="")):
         versions = call.shard.versions(subject, deleted=call.flag("deleted"))
         found += versions[-1:] if call.flag("latestOnly") else versions
-    return [await call.described(version) async for version in call.slicer.each(call.page(found))]
+    return [await call.describe_version(version) async for version in call.slicer.each(call.page(found))]
 
 
 async def versions(call: Call, given: str) -> list[int]:
@@ -71,10 +71,10 @@ async def versions(call: Call, given: str) -> list[int]:
 
 
 async def version(call: Call, given: str, number: str) -> Json:
-    subject = call.resolved(given)
+    subject = call.resolve_subject(given)
     deleted = call.flag("deleted")
     await call.require_readable(subject, version_number(number), deleted=deleted)
-    return await call.described(call.version(subject, number, deleted=deleted))
+    return await call.describe_version(call.version(subject, number, deleted=deleted))
 
 
 async def text_of_version(call: Call, given: str, number: str) -> Text:
@@ -97,7 +97,7 @@ async def latest_with_metadata(call: Call, given: str) -> Json:
         raise no_subject(subject)
     async for candidate in call.slicer.each(reversed(found)):
         if wanted.items() <= candidate.content.properties.items():
-            return await call.described(candidate)
+            return await call.describe_version(candidate)
     raise Refused(Code.NO_SCHEMA, "Schema not found")
 
 
@@ -181,7 +181,7 @@ async def _uses(call: Call, number: str) -> list[Version]:
 async def _first_seen(call: Call, versions: Iterable[Version]) -> Version:
     """Return the first version that the client may read, directly or through a reference. Raises Refused if none."""
     found = next((version for version in versions if call.sees(version.subject)), None)
-    found = found or next(iter(await call.imported(versions)), None)
+    found = found or next(iter(await call.find_imports(versions)), None)
     if found is None:
         why = f"this needs {Operation.DESCRIBE.name} on the topic of a subject that has the schema"
         raise Refused(Code.FORBIDDEN, f"User is denied operation: {why}.")

@@ -7,7 +7,7 @@ from typing import Any
 
 from walrusmq.broker.coordination.records import RecordTable, StateRecord, UnknownRecord
 from walrusmq.broker.registry.content import Content, Json
-from walrusmq.broker.registry.names import joined
+from walrusmq.broker.registry.names import join_subject
 from walrusmq.protocol.records.batch import Record
 
 SCHEMA = "SCHEMA"
@@ -35,8 +35,8 @@ class RawRecords(RecordTable):
 def key_of(kind: str, subject: str, version: int | None = None) -> bytes:
     """A key, with its fields in Confluent's order."""
     if version is None:
-        return _encoded({"keytype": kind, "subject": subject or None, "magic": 0})
-    return _encoded({"keytype": kind, "subject": subject, "version": version, "magic": 1})
+        return _encode_fields({"keytype": kind, "subject": subject or None, "magic": 0})
+    return _encode_fields({"keytype": kind, "subject": subject, "version": version, "magic": 1})
 
 
 def schema_record(
@@ -48,20 +48,20 @@ def schema_record(
         del value["schemaType"]
     if guid != content.guid():
         value["guid"] = guid
-    return StateRecord(key_of(SCHEMA, subject, version), _encoded(value))
+    return StateRecord(key_of(SCHEMA, subject, version), _encode_fields(value))
 
 
 def subject_record(kind: str, subject: str, fields: Json) -> StateRecord:
     """Build a record of the kind CONFIG, MODE or DELETE_SUBJECT."""
-    return StateRecord(key_of(kind, subject), _encoded({**({"subject": subject} if subject else {}), **fields}))
+    return StateRecord(key_of(kind, subject), _encode_fields({**({"subject": subject} if subject else {}), **fields}))
 
 
 def counter_record(context: str, fields: Json) -> StateRecord:
     """Build the record that keeps a context's highest schema id."""
-    return StateRecord(key_of(NOOP, joined(context, COUNTER)), _encoded(fields))
+    return StateRecord(key_of(NOOP, join_subject(context, COUNTER)), _encode_fields(fields))
 
 
-def decoded(data: bytes) -> Json:
+def decode_fields(data: bytes) -> Json:
     """Decode a record's key or value. Raises UnknownRecord."""
     try:
         fields = json.loads(data.decode())
@@ -72,5 +72,5 @@ def decoded(data: bytes) -> Json:
     return fields
 
 
-def _encoded(fields: Any) -> bytes:
+def _encode_fields(fields: Any) -> bytes:
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()

@@ -18,8 +18,8 @@ from walrusmq.broker.registry.content import (
     is_number,
     merged_metadata,
     merged_rules,
-    packed,
-    unpacked,
+    pack_json,
+    unpack_json,
 )
 from walrusmq.broker.registry.errors import Code, Refused, no_subject, no_version
 from walrusmq.broker.registry.finding import (
@@ -38,7 +38,7 @@ from walrusmq.protocol.acls import Operation
 
 
 async def register(call: Call, given: str) -> Json:
-    subject = call.resolved(given)
+    subject = call.resolve_subject(given)
     imported = await _find_imported(call, subject, Operation.WRITE)
     fields = call.fields()
     if fields.get("schemaType") == "PROTOBUF" and re.fullmatch(r"[A-Za-z0-9+/]+=*", str(fields.get("schema"))):
@@ -46,7 +46,7 @@ async def register(call: Call, given: str) -> Json:
         # read the text form.
         call.query.setdefault("format", ["serialized"])
     if imported is not None:
-        return await call.described(imported)
+        return await call.describe_version(imported)
 
     check_subject(subject)
     shard = call.shard
@@ -56,7 +56,7 @@ async def register(call: Call, given: str) -> Json:
     if shard.mode(subject) == "IMPORT" and wanted_id > 0:
         return await _import(call, subject, fields, wanted_id, wanted_number)
 
-    sent = await _asked(call, subject, fields)
+    sent = await _read_content(call, subject, fields)
     known = await _find(call, subject, sent, shard.versions(subject))
     is_numbered = wanted_number == LATEST
     if known is None:
@@ -67,14 +67,14 @@ async def register(call: Call, given: str) -> Json:
         known = await as_counterpart(call, subject, versions[:-1] if is_writable else versions, sent)
     if known is not None and wanted_id in (0, LATEST, known.id):
         if wanted_number in (0, known.number) or (wanted_number == LATEST and known is shard.latest(subject)):
-            return await call.described(known)
+            return await call.describe_version(known)
         is_numbered = True
 
     # Validate strictly only now, so that producers of a schema that is already registered keep working.
     asked = await canonical(call, subject, sent, is_new=True)
     last = shard.latest(subject, deleted=True)
     number = 1 if last is None else last.number + 1
-    content = _completed(call, subject, asked, number, is_numbered=is_numbered)
+    content = _complete_content(call, subject, asked, number, is_numbered=is_numbered)
 
     call.require_writable(subject)
     if wanted_id > 0:
@@ -104,18 +104,18 @@ async def register(call: Call, given: str) -> Json:
 
 
 async def look_up(call: Call, given: str) -> Json:
-    subject = call.resolved(given)
+    subject = call.resolve_subject(given)
     deleted = call.flag("deleted")
     found = await _find_imported(call, subject, Operation.DESCRIBE)
     fields = call.fields()
     if not (versions := call.shard.versions(subject, deleted=deleted)):
         raise no_subject(subject)
     if found is None and Content.of(fields).text.strip():
-        sent = await _asked(call, subject, fields, deleted=True)
+        sent = await _read_content(call, subject, fields, deleted=True)
         found = await _find(call, subject, sent, versions) or await as_counterpart(call, subject, versions, sent)
     if found is None:
         raise Refused(Code.NO_SCHEMA, "Schema not found")
-    return await call.described(found)
+    return await call.describe_version(found)
 
 
 async def check(call: Call, given: str, number: str | None = None) -> Json:
@@ -127,8 +127,8 @@ async def check(call: Call, given: str, number: str | None = None) -> Json:
     if wanted not in (None, LATEST) and (old is None or old.is_deleted):
         raise no_version(wanted or 0)
 
-    asked = await canonical(call, subject, await _asked(call, subject, fields), is_new=True)
-    content = _completed(call, subject, asked, 0)
+    asked = await canonical(call, subject, await _read_content(call, subject, fields), is_new=True)
+    content = _complete_content(call, subject, asked, 0)
     against = checked_versions(call, subject, content) if wanted is None or old is None else [old]
     reasons = await incompatibilities(call, subject, content, against)
 
@@ -141,7 +141,7 @@ async def check(call: Call, given: str, number: str | None = None) -> Json:
 async def _import(call: Call, subject: str, fields: Json, schema_id: int, number: int) -> Json:
     """Register a schema under a given id. Its text is kept exactly, since records may refer to it by its GUID."""
     shard = call.shard
-    content = await _asked(call, subject, fields, deleted=True)
+    content = await _read_content(call, subject, fields, deleted=True)
     printed = await canonical(call, subject, content)
     is_descriptor = content.schema_type == "PROTOBUF" and not {";", "{"} & set(content.text)
     if is_descriptor or call.flag("normalize"):
@@ -169,7 +169,7 @@ async def _import(call: Call, subject: str, fields: Json, schema_id: int, number
     if old is not None and old.id != schema_id:
         raise Refused(Code.NOT_PERMITTED, f"Version {number} of subject {subject} exists, and has the id {old.id}.")
     if old is not None and not old.is_deleted:
-        return await call.described(old)
+        return await call.describe_version(old)
 
     guid = holders[0].guid if holders else _imported_guid(call, fields, content)
     return await _add(call, Version(subject, number, schema_id, guid, content, is_deleted=False))
@@ -191,7 +191,7 @@ async def _add(call: Call, new: Version) -> Json:
     if not is_number(new.number):
         raise Refused(Code.NOT_PERMITTED, f"Subject {new.subject} has used up its version numbers.")
     call.changes.append(schema_record(new.subject, new.number, new.id, new.guid, new.content))
-    return await call.described(new)
+    return await call.describe_version(new)
 
 
 def _number(fields: Json, name: str) -> int:
@@ -202,7 +202,7 @@ def _number(fields: Json, name: str) -> int:
     return int(number)
 
 
-async def _asked(call: Call, subject: str, fields: Json, *, deleted: bool = False) -> Content:
+async def _read_content(call: Call, subject: str, fields: Json, *, deleted: bool = False) -> Content:
     """Return the content in a request. Without a schema text, it is the latest version with new metadata or rules."""
     content = Content.of(fields)
     if not content.text.strip():
@@ -224,7 +224,9 @@ async def _asked(call: Call, subject: str, fields: Json, *, deleted: bool = Fals
 
 async def _find(call: Call, subject: str, sent: Content, versions: Sequence[Version]) -> Version | None:
     """Find the version that matches what the client has sent. Raises Refused for an invalid schema without a match."""
-    exact = await with_text(call, versions, sent) or await with_text(call, versions, _completed(call, subject, sent, 0))
+    exact = await with_text(call, versions, sent) or await with_text(
+        call, versions, _complete_content(call, subject, sent, 0)
+    )
     if exact and not normalizes(call, subject):  # A client that normalizes may number Protobuf's messages differently.
         return exact
 
@@ -238,7 +240,7 @@ async def _find(call: Call, subject: str, sent: Content, versions: Sequence[Vers
         return exact
 
     found = await in_any_spelling(call, versions, asked)
-    completed = _completed(call, subject, asked, 0)
+    completed = _complete_content(call, subject, asked, 0)
     return found if found or completed == asked else await in_any_spelling(call, versions, completed)
 
 
@@ -250,8 +252,8 @@ async def _find_imported(call: Call, subject: str, operation: Operation) -> Vers
     Serializers register or look up each import before their own schema. Returns the imported version, or None if the
     client has the permission.
     """
-    if not call.may(operation, subject) and (versions := await call.imported(call.shard.versions(subject))):
-        sent = await _asked(call, subject, fields := call.fields())
+    if not call.may(operation, subject) and (versions := await call.find_imports(call.shard.versions(subject))):
+        sent = await _read_content(call, subject, fields := call.fields())
         if str(fields.get("schema") or "").strip():
             found = await _find(call, subject, sent, versions) or await as_counterpart(call, subject, versions, sent)
             if found is not None:
@@ -260,7 +262,7 @@ async def _find_imported(call: Call, subject: str, operation: Operation) -> Vers
     return None
 
 
-def _completed(call: Call, subject: str, asked: Content, number: int, *, is_numbered: bool = False) -> Content:
+def _complete_content(call: Call, subject: str, asked: Content, number: int, *, is_numbered: bool = False) -> Content:
     """Fill in missing metadata and rules from the latest version, and apply the subject's defaults and overrides."""
     config = call.shard.config(subject)
     latest = call.shard.latest(subject)
@@ -268,15 +270,15 @@ def _completed(call: Call, subject: str, asked: Content, number: int, *, is_numb
 
     metadata = merged_metadata(
         checked_metadata(config.get("defaultMetadata")),
-        unpacked(asked.metadata or before.metadata),
+        unpack_json(asked.metadata or before.metadata),
         checked_metadata(config.get("overrideMetadata")),
     )
     rules = merged_rules(
         checked_rules(config.get("defaultRuleSet")),
-        unpacked(asked.rules or before.rules),
+        unpack_json(asked.rules or before.rules),
         checked_rules(config.get("overrideRuleSet")),
     )
 
     if number and (is_numbered or VERSION_PROPERTY in metadata.get("properties", ())):
         metadata = merged_metadata(metadata, {"properties": {VERSION_PROPERTY: str(number)}})
-    return asked._replace(metadata=packed(metadata), rules=packed(rules))
+    return asked._replace(metadata=pack_json(metadata), rules=pack_json(rules))

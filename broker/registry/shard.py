@@ -15,7 +15,7 @@ from walrusmq.broker.coordination.records import StateRecord, UnknownRecord
 from walrusmq.broker.registry import records
 from walrusmq.broker.registry.content import MAX_NUMBER, Content, Json, is_number
 from walrusmq.broker.registry.errors import Code, Refused
-from walrusmq.broker.registry.names import DEFAULT_CONTEXT, GLOBAL, joined, split, within
+from walrusmq.broker.registry.names import DEFAULT_CONTEXT, GLOBAL, join_subject, split, within
 from walrusmq.broker.registry.records import CLEAR_SUBJECT, CONFIG, COUNTER, DELETE_SUBJECT, MODE, NOOP, SCHEMA
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.time_slicer import Steps
@@ -149,7 +149,7 @@ class RegistryShard:
 
     def replay(self, record: StateRecord, offset: int, producer_id: int) -> None:
         """Apply a record. An invalid one raises UnknownRecord, and changes nothing except perhaps the highest id."""
-        key = records.decoded(record.key)
+        key = records.decode_fields(record.key)
         kind = str(key.get("keytype"))
         subject = key.get("subject") or GLOBAL
         number = key.get("version")
@@ -159,7 +159,7 @@ class RegistryShard:
         if kind not in (SCHEMA, CONFIG, MODE, DELETE_SUBJECT, CLEAR_SUBJECT) and not is_counter:
             return
 
-        value = records.decoded(record.value) if record.value else None  # Karapace's tombstones are empty
+        value = records.decode_fields(record.value) if record.value else None  # Karapace's tombstones are empty
         try:
             if kind == SCHEMA:
                 self._replay_schema(subject, key["version"], value, is_in_turn=key.get("seq", offset) == offset)
@@ -305,7 +305,7 @@ class RegistryShard:
 
 def _scopes(subject: str) -> list[str]:
     """List the names whose settings apply to a subject, from the global ones to the subject itself."""
-    return list(dict.fromkeys((":.__GLOBAL:", GLOBAL, joined(split(subject)[0], ""), subject)))
+    return list(dict.fromkeys((":.__GLOBAL:", GLOBAL, join_subject(split(subject)[0], ""), subject)))
 
 
 def _discard(index: dict[Any, dict[K, Any]], key: Any, member: K) -> None:

@@ -79,7 +79,7 @@ class BeforeReplication:
         transfers.keep(current, segment.generation)
         try:
             if request.is_complete:
-                replica = await transfers.verified(current)
+                replica = await transfers.verify_replica(current)
                 await transfers.run(name, partial(replica.finish, request.written_ms))
             elif request.file == LOG and 0 <= request.position <= end <= segment.size_bytes:
                 replica = await transfers.begin_replica(current)

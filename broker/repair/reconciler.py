@@ -235,7 +235,7 @@ class Reconciler:
         wanted = wanted_holders(self._image, partition, segment, config, self._given_up, is_settled=self._is_settled)
         return set(wanted) != set(segment.holders)
 
-    def _wanted(self, current: LocalSegment, passed_over: Container[int] = ()) -> list[int]:
+    def _find_wanted_holders(self, current: LocalSegment, passed_over: Container[int] = ()) -> list[int]:
         topic = self._image.topics[current.topic_id]
         config = self._log_config(topic)
         return wanted_holders(
@@ -253,7 +253,7 @@ class Reconciler:
     async def _choose_takers(self, current: LocalSegment, config: LogConfig) -> None:
         """Find the emptiest nodes, if there is a choice. A segment with too few replicas doesn't wait for that."""
         segment = current.segment
-        wanted = self._wanted(current)
+        wanted = self._find_wanted_holders(current)
         newcomers = set(wanted) - {*segment.holders, *segment.absent_members}
         has_choice = bool(newcomers) and len(wanted) < len(layout_of(self._image).nodes)
         if not (has_choice and config.rotates_leader and segment.size_bytes and self._has_min_insync(current)):
@@ -262,7 +262,7 @@ class Reconciler:
         name = name_of(current)
         await self._takers.update()
         if find_sealed(self._image, name) == current and self._takers.choose(name, segment.size_bytes):
-            self._takers.count(set(self._wanted(current)) - set(segment.holders), segment.size_bytes)
+            self._takers.count(set(self._find_wanted_holders(current)) - set(segment.holders), segment.size_bytes)
 
     def _min_insync(self, current: LocalSegment) -> int:
         topic = self._image.topics[current.topic_id]
@@ -321,7 +321,7 @@ class Reconciler:
 
     async def _can_all_transfer(self, current: LocalSegment) -> bool:
         """Whether the nodes concerned have been upgraded far enough to copy a segment."""
-        for node_id in (*current.segment.holders, *self._wanted(current)):
+        for node_id in (*current.segment.holders, *self._find_wanted_holders(current)):
             if self._image.is_live(node_id) and not await self._changes.before_replication.can_transfer(node_id):
                 return False
         return True
@@ -338,7 +338,7 @@ class Reconciler:
         while find_sealed(image, name_of(current)) == current:
             refusing = {node_id for node_id, answer in answers.items() if isinstance(answer, KafkaError)}
             awaited = self._unready(answers) - set(present) if self._has_min_insync(current) else set()
-            wanted = self._wanted(current, refusing - awaited)
+            wanted = self._find_wanted_holders(current, refusing - awaited)
             unasked = [node_id for node_id in wanted if node_id not in answers and image.is_live(node_id)]
             if not unasked:
                 if awaited:  # keep what the others have copied, and drop nobody yet

@@ -55,24 +55,24 @@ class Scrubber:
 
     async def _scrub_all(self) -> None:
         await self._throttle.spend(PAUSE_BYTES)
-        async for name in self._parts.slicer.each(self._held()):
+        async for name in self._parts.slicer.each(self._list_held_segments()):
             try:
                 if name is not None:
                     await self._scrub(*name)
             except OSError as error:
                 logger.warning("a segment can't be scrubbed: %s", error)
 
-    def _held(self) -> Iterator[tuple[bytes, int, int] | None]:
+    def _list_held_segments(self) -> Iterator[tuple[bytes, int, int] | None]:
         """The segments that this node holds, with None in between so that the caller can yield to other work.
 
         Each start of the node begins at another segment, since a pass may take days.
         """
         image = self._parts.image
         shift = self._parts.me.incarnation
-        for topic in _shifted(list(image.topics.values()), shift):
-            for index in _shifted(list(range(len(topic.partitions))), shift):
+        for topic in _rotate_list(list(image.topics.values()), shift):
+            for index in _rotate_list(list(range(len(topic.partitions))), shift):
                 yield None
-                for segment in _shifted(topic.partitions[index].sealed, shift):
+                for segment in _rotate_list(topic.partitions[index].sealed, shift):
                     yield (topic.id, index, segment.id) if self._store.holds(segment) else None
 
     async def _scrub(self, topic_id: bytes, index: int, segment_id: int) -> None:
@@ -103,6 +103,6 @@ class Scrubber:
                 return
 
 
-def _shifted(items: list[T], shift: int) -> list[T]:
+def _rotate_list(items: list[T], shift: int) -> list[T]:
     place = shift * SPREAD % len(items) if items else 0
     return items[place:] + items[:place]

@@ -120,7 +120,7 @@ def find_sealed(image: ClusterImage, name: SegmentName) -> LocalSegment | None:
     return None if place is None else LocalSegment(topic.name, topic.id, name.partition, sealed[place])
 
 
-def _described(failures: dict[int, Exception]) -> list[str]:
+def _describe_failures(failures: dict[int, Exception]) -> list[str]:
     return [f"node {source}: {error}" for source, error in failures.items()]
 
 
@@ -261,7 +261,7 @@ class Transfers:
     async def was_repaired(self, held: LocalSegment) -> bool:
         """Verify this node's replica. Returns True if it is corrupt and a repair will follow. Raises OSError."""
         try:
-            await self.verified(held)
+            await self.verify_replica(held)
         except CorruptMessage as corruption:
             return self._store.resources.report_corruption(self.folder_of(held), held.segment, str(corruption))
         return False
@@ -282,7 +282,9 @@ class Transfers:
         ]
         down = [f"node {node_id} is down" for node_id in others if not image.is_live(node_id)]
         failures = await self._pull_gaps(held, replica, list(filter(image.is_live, others)))
-        if await self.run(name_of(held), replica.lacks_gaps) and (why := "; ".join(down + _described(failures))):
+        if await self.run(name_of(held), replica.lacks_gaps) and (
+            why := "; ".join(down + _describe_failures(failures))
+        ):
             raise ReplicaNotAvailable(f"segment {segment.id} needs the .gaps file of another holder ({why})")
 
     async def caught_up(self, name: SegmentName, applied_index: int) -> LocalSegment:
@@ -353,12 +355,12 @@ class Transfers:
 
     async def _verify(self, held: LocalSegment) -> None:
         try:
-            await self.verified(held)
+            await self.verify_replica(held)
         except CorruptMessage as corruption:
             self._store.resources.report_corruption(self.folder_of(held), held.segment, str(corruption))
             raise
 
-    async def verified(self, held: LocalSegment) -> SealedReplica:
+    async def verify_replica(self, held: LocalSegment) -> SealedReplica:
         """Read all of this node's replica. Raises CorruptMessage, OSError."""
         replica = SealedReplica(self._store.files, self.folder_of(held), held.segment)
         while not replica.is_whole:
@@ -378,7 +380,7 @@ class Transfers:
                 failures = await self._pull_gaps(held, replica, sources)
                 is_cut_off = sources and all(isinstance(failures.get(source), TransportError) for source in sources)
                 if is_cut_off and not self._objects_of(held):
-                    raise ReplicaNotAvailable(f"no node can be reached ({'; '.join(_described(failures))})")
+                    raise ReplicaNotAvailable(f"no node can be reached ({'; '.join(_describe_failures(failures))})")
 
                 while not replica.is_whole:
                     self._check_wanted(held)
@@ -583,7 +585,7 @@ class Transfers:
         size = await self.size_of(held)
         for start, stored in self._objects_of(held):
             while (position := max(size, start)) < start + stored.size_bytes:
-                if not (data := await self._stored().read_log(stored, position - start)):
+                if not (data := await self._require_store().read_log(stored, position - start)):
                     break
                 if position and not size:
                     await self.run(name_of(held), partial(replica.write_unverified, 0, b""))
@@ -594,17 +596,17 @@ class Transfers:
     async def _read_stored(self, held: LocalSegment, position: int) -> bytes:
         for start, stored in self._objects_of(held):
             if start <= position < start + stored.size_bytes:
-                return await self._stored().read_log(stored, position - start)
+                return await self._require_store().read_log(stored, position - start)
         return b""
 
-    def _stored(self) -> StoredLogs:
+    def _require_store(self) -> StoredLogs:
         if self.stored is None:
             raise KafkaStorageError("this node has no remote.storage.url")
         return self.stored
 
     async def _written_ms(self, source: int, held: LocalSegment) -> int:
         if source == STORE:
-            return await self._stored().written_ms(held.segment) if held.segment.stored_key else -1
+            return await self._require_store().written_ms(held.segment) if held.segment.stored_key else -1
         try:
             return await self._replica_reads.written_ms(source, LogName(*held.key))
         except TransportError as error:

@@ -89,7 +89,7 @@ class StoredGroups:
                 self.offsets.set(group_id, key, committed_of(value))
                 self.pending.overtake(group_id, key)
 
-    def emptied(self, now_ms: int) -> Iterator[StateRecord]:
+    def remove_members(self, now_ms: int) -> Iterator[StateRecord]:
         """The records that take all members out of their groups."""
         for key, value in self._others.values():
             if isinstance(value, GroupMetadataValue):
@@ -110,7 +110,7 @@ class StoredGroups:
                 value.empty_since_ms = now_ms
                 yield StateRecord(key, value)
 
-    def lowered(self, image: ClusterImage) -> Iterator[StateRecord]:
+    def rewind_offsets(self, image: ClusterImage) -> Iterator[StateRecord]:
         """The records that move a group's progress back, wherever it is past a partition's restored end."""
         yield from self._lowered_share_states(image)
 

@@ -168,8 +168,8 @@ def _adopt(survey: Survey, parts: NodeParts, founder: NodeIdentity, url: Restore
     new_image.give_to(image, founder.node_id, now_ms, [*(description.origins if description else ()), origin])
 
     for index, groups in enumerate(survey.groups):
-        lowered = list(groups.lowered(image))
-        plan.changes[index] = [*groups.emptied(now_ms), *lowered]
+        lowered = list(groups.rewind_offsets(image))
+        plan.changes[index] = [*groups.remove_members(now_ms), *lowered]
         plan.pending[index] = groups.pending.producer_ids
         plan.lowered_offsets += len(lowered)
     return plan

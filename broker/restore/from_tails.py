@@ -42,7 +42,7 @@ def use_tails(partition: PartitionImage, unreadable: Container[str]) -> list[Sea
         if free := [tail for tail in takewhile(is_free, own) if tail.end_offset > partition.log_start_offset]:
             used += _insert(partition, free)
 
-    partition.sealed = list(_renumbered(partition.sealed))
+    partition.sealed = list(_renumber_segments(partition.sealed))
     if partition.sealed:
         partition.open = replace(partition.open, id=max(partition.open.id, partition.sealed[-1].id + 1))
     return used
@@ -60,13 +60,13 @@ def _insert(partition: PartitionImage, tails: Sequence[Tail]) -> list[SealedSegm
 
     if replaced and first.first_offset > max(replaced[0].first_offset, partition.log_start_offset):
         earlier = tuple(abort for abort in replaced[0].crossing_aborts if abort.marker_offset < first.first_offset)
-        chain.insert(0, _lost(replaced[0], replaced[0].first_offset, first.first_offset, earlier))
+        chain.insert(0, _build_lost_segment(replaced[0], replaced[0].first_offset, first.first_offset, earlier))
 
-    aborts = last.unfinished(last.end_offset)
+    aborts = last.abort_open_transactions(last.end_offset)
     if partition.open.id == last.segment_id:
         partition.open = replace(partition.open, first_offset=last.end_offset, transactions=last.transactions)
     elif replaced and replaced[-1].end_offset > last.end_offset:
-        chain.append(_lost(replaced[-1], last.end_offset, replaced[-1].end_offset, aborts))
+        chain.append(_build_lost_segment(replaced[-1], last.end_offset, replaced[-1].end_offset, aborts))
     else:
         if replaced and (whole := replaced[-1]).size_bytes == last.end_position and not whole.generation:
             # The tails have all of the segment, so the later segments tell how its transactions end.
@@ -77,14 +77,16 @@ def _insert(partition: PartitionImage, tails: Sequence[Tail]) -> list[SealedSegm
     return new
 
 
-def _lost(segment: SealedSegment, first_offset: int, end_offset: int, aborts: tuple[Abort, ...]) -> SealedSegment:
+def _build_lost_segment(
+    segment: SealedSegment, first_offset: int, end_offset: int, aborts: tuple[Abort, ...]
+) -> SealedSegment:
     """The part of an unreadable segment that no tail has. It keeps the key, so it is reported for the same reason."""
     return replace(
         segment, first_offset=first_offset, end_offset=end_offset, max_timestamp=NO_TIMESTAMP, crossing_aborts=aborts
     )
 
 
-def _renumbered(sealed: Sequence[SealedSegment]) -> Iterator[SealedSegment]:
+def _renumber_segments(sealed: Sequence[SealedSegment]) -> Iterator[SealedSegment]:
     """Raise ids just enough that each is higher than the one before."""
     last_id = 0
     for segment in sealed:

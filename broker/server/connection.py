@@ -35,7 +35,7 @@ from walrusmq.broker.server.request_memory import (
     Buffer,
     ConnectionLimits,
     RequestMemory,
-    enlarged,
+    choose_next_size,
 )
 from walrusmq.broker.server.response_writer import ResponseWriter, Slot
 from walrusmq.metrics.counters import Metrics
@@ -414,7 +414,7 @@ class Connection(ClientSocket):
                 if self._frame_need > MAX_OTHER_REQUEST_BYTES and not _is_produce(frame, PREFIX_BYTES):
                     self.refuse(f"{self._frame_need} bytes is too large for any request but Produce")
                     return
-                self._enlarge_frame(enlarged(len(frame), self._frame_need))
+                self._enlarge_frame(choose_next_size(len(frame), self._frame_need))
             return
 
         view = memoryview(frame)
@@ -499,7 +499,7 @@ class Connection(ClientSocket):
         return backlog
 
     def _pause_if_memory_is_short(self) -> None:
-        self.memory.changed()
+        self.memory.adapt_receive_buffer()
         if self.memory.is_short:
             self._pause_reading()
             self.memory.wait(self)

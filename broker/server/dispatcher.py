@@ -112,7 +112,7 @@ class Dispatcher:
             try:
                 outcome = fast_path.outcome(view, start, end)
             except Exception:
-                self._failed(connection, fast_path.route, None)
+                self._close_after_bug(connection, fast_path.route, None)
                 return
 
             if outcome is not None:
@@ -158,7 +158,7 @@ class Dispatcher:
             self._serve_long(connection, route, correlation_id, context, frame, position)
             return
         except MalformedMessage as error:
-            connection.refuse(_malformed(route, error))
+            connection.refuse(_describe_malformed_request(route, error))
             return
 
         try:
@@ -166,7 +166,7 @@ class Dispatcher:
             if route.new_fast_path is not None:
                 connection.fast_path = route.new_fast_path(request, frame, context, route)
         except Exception:
-            self._failed(connection, route, None)
+            self._close_after_bug(connection, route, None)
             return
 
         self._respond(connection, None, route, correlation_id, len(frame), outcome)
@@ -205,7 +205,7 @@ class Dispatcher:
                 encoding = self._encode_in_slices(route, correlation_id, outcome)
                 self._respond(connection, slot, route, correlation_id, request_bytes, encoding)
             except Exception:
-                self._failed(connection, route, slot)
+                self._close_after_bug(connection, route, slot)
             else:
                 outgoing.add(parts, slot)
 
@@ -342,7 +342,7 @@ class Dispatcher:
                     steps = codec(route.request, route.version).decode_in_steps(kept, position)
                     request, _ = await self._slicer.run(elements.counting(steps))
                 except MalformedMessage as error:
-                    connection.refuse(_malformed(route, error), slot)
+                    connection.refuse(_describe_malformed_request(route, error), slot)
                     return NO_RESPONSE
                 except TooManyHeldElements as error:
                     connection.refuse(str(error), slot)
@@ -399,7 +399,7 @@ class Dispatcher:
         task.add_done_callback(done)
         return task
 
-    def _failed(self, connection: Connection, route: Route, slot: Slot | None) -> None:
+    def _close_after_bug(self, connection: Connection, route: Route, slot: Slot | None) -> None:
         """Log an exception that no handler should raise, and close the connection. The node keeps running."""
         logger.exception("a %s request failed", API_BY_KEY[route.api_key].name)
         connection.close_in_order(slot)
@@ -427,5 +427,5 @@ def _with_header(parts: list[Any], route: Route, correlation_id: int) -> list[An
     return parts
 
 
-def _malformed(route: Route, error: MalformedMessage) -> str:
+def _describe_malformed_request(route: Route, error: MalformedMessage) -> str:
     return f"a malformed {API_BY_KEY[route.api_key].name} v{route.version} request: {error}"

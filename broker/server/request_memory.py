@@ -58,7 +58,7 @@ class ConnectionLimits:
     """Overrides of ``connections_per_address`` for single addresses."""
 
 
-def enlarged(size_bytes: int, needed_bytes: int) -> int:
+def choose_next_size(size_bytes: int, needed_bytes: int) -> int:
     """The size of the next buffer for a frame that has filled its buffer.
 
     The buffer doubles until it reaches `LARGEST_POOLED_BYTES`. The next one fits the whole frame.
@@ -189,7 +189,7 @@ class RequestMemory:
         buffer = self.pool.borrow(min(need_bytes, max(0 if self.is_short else FIRST_BUFFER_BYTES, 2 * have_bytes)))
         if start == 0 and received is self.receive_view and len(buffer) == RECEIVE_BUFFER_BYTES:
             buffer, self._receive_buffer = self._receive_buffer, buffer
-            self.changed()
+            self.adapt_receive_buffer()
         else:
             memoryview(buffer)[:have_bytes] = received[start:end]  # assigning to a bytearray would copy twice
         return buffer
@@ -202,7 +202,7 @@ class RequestMemory:
         if len(buffer) == RECEIVE_BUFFER_BYTES:
             buffer, self._receive_buffer = self._receive_buffer, buffer
         self.pool.give_back(buffer)
-        self.changed()
+        self.adapt_receive_buffer()
 
     def keep(self, frame: memoryview) -> memoryview:
         """Keep the bytes of a request that is served in slices, until `let_go`.
@@ -215,9 +215,9 @@ class RequestMemory:
     def let_go(self, frame: memoryview) -> None:
         """Release what `keep` returned."""
         self.kept_bytes -= len(frame)
-        self.changed()
+        self.adapt_receive_buffer()
 
-    def changed(self) -> None:
+    def adapt_receive_buffer(self) -> None:
         """Adapt the receive buffer after memory was taken or released."""
         view = memoryview(self._receive_buffer)
         self.receive_view = view[:SHORT_RECEIVE_BYTES] if self.is_short else view
@@ -228,6 +228,6 @@ class RequestMemory:
 
     def resume(self) -> None:
         """Resume waiting connections while there is enough memory."""
-        self.changed()
+        self.adapt_receive_buffer()
         while self._waiting and not self.is_short:
             self._waiting.popleft().resume_after_memory()

@@ -6,7 +6,7 @@ import re
 from itertools import combinations, count
 from typing import Any, NamedTuple, Protocol
 
-from walrusmq.broker.settings.sources import SettingError, Source, shown
+from walrusmq.broker.settings.sources import SettingError, Source, quote_text
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import PLAIN_SCHEMES, PROTOCOLS, NamedAddress
 from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT, Address, HostPort, is_ip_address
@@ -93,9 +93,9 @@ def client_listeners(settings: Settings) -> tuple[ClientListener, ...]:
 
     Raises SettingError.
     """
-    named = _named(settings, "listeners")
+    named = _parse_named_addresses(settings, "listeners")
     if settings.listeners and not named:
-        raise SettingError(f"{_quoted(settings, 'listeners')}, which leaves no listener for clients")
+        raise SettingError(f"{_quote_setting(settings, 'listeners')}, which leaves no listener for clients")
 
     is_listen_given = settings.is_given(LISTEN) and LISTEN not in settings.given_as
     if is_listen_given and _is_listen_under_kafkas_name(settings, named):
@@ -105,7 +105,7 @@ def client_listeners(settings: Settings) -> tuple[ClientListener, ...]:
 
     protocols = {name: _protocol(settings, name) for name in addresses}
     usual = LISTEN if LISTEN in addresses else PLAINTEXT
-    advertised = _advertised(settings, protocols)
+    advertised = _find_advertised_addresses(settings, protocols)
     whole = {name: address for name, address in advertised.items() if address.host and address.port}
     return tuple(
         ClientListener(
@@ -124,7 +124,7 @@ def follow_listeners(settings: Settings) -> None:
     main, *others = settings.client_listeners
     settings.advertised_by_others = {listener.key: listener.advertised for listener in others}
 
-    given = _advertised(settings, {listener.name: listener.protocol for listener in (main, *others)})
+    given = _find_advertised_addresses(settings, {listener.name: listener.protocol for listener in (main, *others)})
     settings.advertised_in_part = {
         listener.key: given.get(listener.name) or _implied_address(listener) for listener in (main, *others)
     }
@@ -282,30 +282,30 @@ def _lead(settings: Settings, name: str, other: str) -> int:
     return order.index(settings.source(name)) - order.index(settings.source(other))
 
 
-def _named(settings: Settings, setting: str) -> dict[str, Address]:
+def _parse_named_addresses(settings: Settings, setting: str) -> dict[str, Address]:
     """The addresses in a list by name, without those for Kafka's controllers."""
     entries: tuple[NamedAddress, ...] = settings.value(setting) or ()
     for_controllers = re.findall(r"[\w-]+", settings.without_effect.get("controller.listener.names", "").upper())
     named: dict[str, Address] = {}
     for name, address in entries:
-        meant = PLAINTEXT if name.lower() in PLAIN_SCHEMES and _mapped(settings, name) is None else name
+        meant = PLAINTEXT if name.lower() in PLAIN_SCHEMES and _look_up_protocol(settings, name) is None else name
         if meant in named:
             advice = f"give each its own name, and the names a protocol in {PROTOCOL_MAP}"
-            raise SettingError(f"{_quoted(settings, setting)}, which has {meant} twice: {advice}")
+            raise SettingError(f"{_quote_setting(settings, setting)}, which has {meant} twice: {advice}")
         if meant not in for_controllers or (meant, len(entries)) == (PLAINTEXT, 1):
             named[meant] = address
     return named
 
 
-def _advertised(settings: Settings, protocols: dict[str, str]) -> dict[str, Address]:
+def _find_advertised_addresses(settings: Settings, protocols: dict[str, str]) -> dict[str, Address]:
     advertised = {
         name: address._replace(host="") if address.host in (ALL_INTERFACES, "::") else address
-        for name, address in _named(settings, "advertised.listeners").items()
+        for name, address in _parse_named_addresses(settings, "advertised.listeners").items()
     }
     if PLAINTEXT in advertised and PLAINTEXT not in protocols and LISTEN in protocols:
         advertised[LISTEN] = advertised.pop(PLAINTEXT)
     for name in advertised.keys() - protocols.keys():
-        raise SettingError(f"{_quoted(settings, 'advertised.listeners')}, but listeners has no {name}")
+        raise SettingError(f"{_quote_setting(settings, 'advertised.listeners')}, but listeners has no {name}")
 
     main = next(iter(protocols))
     lead = _lead(settings, "advertised.listener", "advertised.listeners")
@@ -324,16 +324,16 @@ def _implied_address(listener: ClientListener) -> Address:
 def _protocol(settings: Settings, name: str) -> str:
     if name == LISTEN:
         return PLAINTEXT
-    protocol = _mapped(settings, name) or name
+    protocol = _look_up_protocol(settings, name) or name
     if protocol not in PROTOCOLS:
         advice = f"add {name}:PLAINTEXT or {name}:SSL to {PROTOCOL_MAP}"
         if name == "CONTROLLER":
             advice = "leave it out, since nodes reach each other at internal.listen"
-        raise SettingError(f"{_quoted(settings, 'listeners')}, but {name} has no protocol: {advice}")
+        raise SettingError(f"{_quote_setting(settings, 'listeners')}, but {name} has no protocol: {advice}")
     return protocol
 
 
-def _mapped(settings: Settings, name: str) -> str | None:
+def _look_up_protocol(settings: Settings, name: str) -> str | None:
     """The protocol that the map gives a name. Entries that don't mention the name aren't checked."""
     protocols: dict[str, str] = {}
     for entry in settings.listener_security_protocol_map.upper().split(","):
@@ -342,9 +342,9 @@ def _mapped(settings: Settings, name: str) -> str | None:
         is_about_name = key == name if is_valid else name in re.findall(r"[\w-]+", entry)
         if is_about_name and (not is_valid or protocols.setdefault(name, protocol) != protocol):
             allowed = f"NAME:PROTOCOL for each name, with one of {', '.join(PROTOCOLS)}"
-            raise SettingError(f"{_quoted(settings, PROTOCOL_MAP)}, but must be {allowed}")
+            raise SettingError(f"{_quote_setting(settings, PROTOCOL_MAP)}, but must be {allowed}")
     return protocols.get(name)
 
 
-def _quoted(settings: Settings, name: str) -> str:
-    return f"{name} is {shown(settings.text(name) or '')} ({settings.origin(name)})"
+def _quote_setting(settings: Settings, name: str) -> str:
+    return f"{name} is {quote_text(settings.text(name) or '')} ({settings.origin(name)})"

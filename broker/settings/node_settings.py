@@ -32,9 +32,9 @@ from walrusmq.broker.settings.sources import (
     as_texts,
     is_secret_name,
     is_switched_on,
-    named,
     origin_in_words,
     read_value,
+    read_variables,
     settings_file_path,
     unknown_setting,
 )
@@ -147,7 +147,7 @@ class Settings(
 
         if settings.file and not properties:
             settings._adopt_file(settings.file)
-        settings._set_all(named(environ, SETTINGS), Source.ENVIRONMENT)
+        settings._set_all(read_variables(environ, SETTINGS), Source.ENVIRONMENT)
         settings._set_all(as_texts(given or {}), Source.FLAG)
         if settings.without_effect:
             names = ", ".join(settings.without_effect)

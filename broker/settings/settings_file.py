@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import PurePath
 from typing import Any
 
-from walrusmq.broker.settings.sources import ENVIRONMENT_PREFIX, MAX_SHOWN_CHARACTERS, SettingError, as_text, shown
+from walrusmq.broker.settings.sources import ENVIRONMENT_PREFIX, MAX_SHOWN_CHARACTERS, SettingError, as_text, quote_text
 from walrusmq.runtime.saved_text import UnreadableText, read_text
 
 #: The limit for a file without its comment lines. All settings together take a quarter of it.
@@ -45,7 +45,7 @@ def read_settings_file(path: str) -> list[tuple[str, str]]:
         lines = read_text(path).split("\n")
     except (OSError, UnreadableText) as error:
         why = error.strerror if isinstance(error, OSError) else error
-        named = path if path.isprintable() and len(path) <= MAX_SHOWN_CHARACTERS else shown(path)
+        named = path if path.isprintable() and len(path) <= MAX_SHOWN_CHARACTERS else quote_text(path)
         raise SettingError(f"can't read the settings file {named}: {why}") from error
 
     _check_size(lines, path)

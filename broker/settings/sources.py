@@ -204,7 +204,7 @@ def read_value(setting: Setting, given_name: str, text: str, source: Source, whe
 
     has_login = re.search("[@?#]", text) if isinstance(setting.type, UrlText) else re.search("://[^/@]*+@", text)
     is_hidden = setting.is_secret or has_login
-    reported = f"{given_name} is {HIDDEN if is_hidden else shown(text)} ({where})"
+    reported = f"{given_name} is {HIDDEN if is_hidden else quote_text(text)} ({where})"
 
     plain = text if setting.is_secret else unquoted(text)
     # An empty value must not disable an authorizer that another source has enabled.
@@ -272,7 +272,7 @@ def is_switched_on(environ: Mapping[str, str], variable: str, *, default: bool =
     try:
         return Boolean().parse(plain_text(variable, Boolean(), text)) if text else default
     except ValueError:
-        raise SettingError(f"{variable} is {shown(text)}, but must be true or false") from None
+        raise SettingError(f"{variable} is {quote_text(text)}, but must be true or false") from None
 
 
 def settings_file_path(text: str) -> str | None:
@@ -280,10 +280,10 @@ def settings_file_path(text: str) -> str | None:
     try:
         return text if os.path.exists(text) else expand_path(text) or None
     except UnreadableText as error:
-        raise SettingError(f"can't read the settings file {shown(text)}: {error}") from None
+        raise SettingError(f"can't read the settings file {quote_text(text)}: {error}") from None
 
 
-def shown(text: str) -> str:
+def quote_text(text: str) -> str:
     """Quote and escape a user's text for an error message. It is cut if it is long or seems to contain a secret."""
     slipped = _SLIPPED_SECRET.search(text, 0, MAX_SHOWN_CHARACTERS)
     end = slipped.end() if slipped else MAX_SHOWN_CHARACTERS
@@ -295,7 +295,7 @@ def is_secret_name(name: str) -> bool:
     return _SECRET_NAME.search(name[-MAX_SHOWN_CHARACTERS:]) is not None
 
 
-def named(environ: Mapping[str, str], known: Mapping[str, Setting]) -> Iterable[tuple[str, str]]:
+def read_variables(environ: Mapping[str, str], known: Mapping[str, Setting]) -> Iterable[tuple[str, str]]:
     """The variables that are settings, by dotted name. Raises UnknownSetting for a probable spelling mistake."""
     for variable, text in environ.items():
         variable = variable.removeprefix("\ufeff")  # the first line of an env file with a byte order mark
@@ -362,7 +362,7 @@ def unknown_setting(
     advice = f"did you mean {_spelling(known[nearest], source)}?" if nearest else "`walrusmq config` lists all settings"
     if name.endswith(".sasl.jaas.config"):
         advice = OWN_USERS
-    return UnknownSetting(f"there is no setting {shown(name)}{where}: {advice}")
+    return UnknownSetting(f"there is no setting {quote_text(name)}{where}: {advice}")
 
 
 def _nearest(name: str, known: Iterable[str], likeness: float = 0.6) -> str | None:

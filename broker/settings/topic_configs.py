@@ -85,7 +85,7 @@ def validate(name: str, value: str | None, settings: Settings | None = None) -> 
     """Raise ``InvalidConfig`` unless the value is valid for this topic setting."""
     config = find_topic_config(name)
     if config is None:
-        raise InvalidConfig(_unknown(name))
+        raise InvalidConfig(_describe_unknown_name(name))
     if value is None:
         raise InvalidConfig(f"Null value not supported for topic configs: {name}")
 
@@ -227,12 +227,12 @@ def inherited_text(name: str, settings: Settings) -> str:
     """The value of a config if the topic doesn't set it."""
     config = find_topic_config(name)
     assert config is not None, "the config's name was already validated"
-    return _inherited(config, settings)[0].value or ""
+    return _list_synonyms(config, settings)[0].value or ""
 
 
 def topic_defaults(settings: Settings) -> dict[str, str]:
     """The value of each config that has an effect, for a topic that doesn't set it."""
-    return {name: text for name, config in TOPIC_CONFIGS.items() if (text := _inherited(config, settings)[0].value)}
+    return {name: text for name, config in TOPIC_CONFIGS.items() if (text := _list_synonyms(config, settings)[0].value)}
 
 
 def describe(configs: Mapping[str, str], settings: Settings) -> list[ConfigRow]:
@@ -245,7 +245,7 @@ def describe(configs: Mapping[str, str], settings: Settings) -> list[ConfigRow]:
     return [_with_own(row, configs[row.name]) if row.name in configs else row for row in settings.inherited_configs]
 
 
-def _inherited(config: TopicConfig, settings: Settings) -> tuple[Synonym, ...]:
+def _list_synonyms(config: TopicConfig, settings: Settings) -> tuple[Synonym, ...]:
     if config.node_config is None:
         return (Synonym(config.name, config.default, ConfigSource.DEFAULT),)
     if config.name == STORED and settings.remote_storage_url is None:
@@ -255,7 +255,7 @@ def _inherited(config: TopicConfig, settings: Settings) -> tuple[Synonym, ...]:
 
 def _inherited_row(config: TopicConfig, settings: Settings) -> ConfigRow:
     """The config of a topic that doesn't set it."""
-    inherited = _inherited(config, settings)
+    inherited = _list_synonyms(config, settings)
     value = inherited[0].value
     source = inherited[0].source
     if config.name in _UNSET_IN_KAFKA or config.node_config is None:
@@ -274,7 +274,7 @@ def _with_own(row: ConfigRow, own: str) -> ConfigRow:
     return row._replace(value=value, source=source, synonyms=(Synonym(row.name, value, source), *row.synonyms))
 
 
-def _unknown(name: str) -> str:
+def _describe_unknown_name(name: str) -> str:
     """The message for an unknown name: Kafka's words, and the name that was probably meant."""
     import difflib
 

@@ -237,7 +237,7 @@ def _settings(value_type: ValueType, table: str) -> Iterator[Setting]:
         yield Setting(name, kind, None if default is None else kind.parse(default), MEANING, True, bool(star))
 
 
-def _fixed(because: str, setting: Setting) -> Setting:
+def _allow_only_default(because: str, setting: Setting) -> Setting:
     """The same setting, with only its default allowed."""
     meaning = f"{MEANING} Only the default is accepted: {because}."
     return setting._replace(type=Fixed(setting.type, setting.render(setting.default), because), meaning=meaning)
@@ -246,7 +246,7 @@ def _fixed(because: str, setting: Setting) -> Setting:
 SETTINGS_WITHOUT_EFFECT: dict[str, Setting] = {
     **{setting.name: setting for value_type, table in _ACCEPTED.items() for setting in _settings(value_type, table)},
     **{
-        setting.name: _fixed(because, setting)
+        setting.name: _allow_only_default(because, setting)
         for because, value_type, table in _ONLY_DEFAULT
         for setting in _settings(value_type, table)
     },

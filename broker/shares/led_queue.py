@@ -354,7 +354,9 @@ class LedQueue:
         state.has_changed = False
         self._in_write = (self._in_write or []) + self._in_next_write
         self._in_next_write = []
-        self._parts.store.write(self.key, self.state_epoch, state.start_offset, state.stored(), self._written)
+        self._parts.store.write(
+            self.key, self.state_epoch, state.start_offset, state.list_runs_to_store(), self._written
+        )
 
     def _written(self, error: KafkaError | None) -> None:
         if error is not None:

@@ -141,7 +141,7 @@ def acknowledgements_of(batches: Iterable[AcknowledgementBatch], *, has_renewals
 
 
 class SharePartition:
-    """One group's state of one partition. Changes apply at once; `stored` returns the part to persist."""
+    """One group's state of one partition. Changes apply at once; `list_runs_to_store` returns the part to persist."""
 
     __slots__ = (
         "_counts",
@@ -182,7 +182,7 @@ class SharePartition:
                 self._extend(last + 1, DONE)
         self._merge_runs()
 
-    def stored(self) -> list[StoredRun]:
+    def list_runs_to_store(self) -> list[StoredRun]:
         """The runs to store with the start offset.
 
         Locks aren't stored, so a locked record is stored as available, and its current delivery isn't counted.

@@ -147,15 +147,15 @@ class TransactionCoordinator:
         """Add partitions, by topic, to the producer's transaction. Raises PolicyViolation if they are too many."""
         await self._ask(transactional_id, lambda now, at_ms: rules.with_partitions(now, producer, added, at_ms), client)
 
-    async def verified(self, transactional_id: str, producer: Identity) -> Transaction:
+    async def verify_producer(self, transactional_id: str, producer: Identity) -> Transaction:
         """The id's state, if this is its current producer."""
-        return await self._ask(transactional_id, lambda present, _: rules.verified(present, producer), None)
+        return await self._ask(transactional_id, lambda present, _: rules.verify_producer(present, producer), None)
 
     async def end(self, transactional_id: str, producer: Identity, client: Client, *, is_commit: bool) -> None:
         """Handle EndTxn before KIP-890, where the producer keeps its epoch. Raises OldConnection."""
 
         def rule(present: Transaction | None, now_ms: int) -> Transaction:
-            return rules.ended(present, producer, now_ms, is_commit=is_commit)
+            return rules.end_transaction(present, producer, now_ms, is_commit=is_commit)
 
         await self._ask(transactional_id, rule, client, may_be_late=True)
 
@@ -186,7 +186,7 @@ class TransactionCoordinator:
 
         def rule(present: Transaction | None, now_ms: int) -> Transaction:
             if not adds:
-                return rules.verified(present, producer)
+                return rules.verify_producer(present, producer)
             added: dict[str, list[int]] = {}
             for topic, index in partitions:
                 added.setdefault(topic, []).append(index)
@@ -259,14 +259,14 @@ class TransactionCoordinator:
                 raise InvalidTxnState(f"the transaction of producer {producer_id} is being committed")
             if present is not None and present.state is State.ONGOING and present.identity != (producer_id, epoch):
                 raise InvalidProducerEpoch(f"the transaction of producer {producer_id} has epoch {present.epoch}")
-            return _aborted(present, now_ms)
+            return _abort_if_ongoing(present, now_ms)
 
         await self._ask(key, rule, None)
         return True
 
     async def time_out(self, transactional_id: str) -> None:
         """Abort an id's ongoing transaction now, as its deadline would. Raises TransactionalIdNotFound."""
-        await self._ask(transactional_id, _aborted, None)
+        await self._ask(transactional_id, _abort_if_ongoing, None)
 
     async def fence(self, transactional_id: str) -> None:
         """Fence an id's producer, as the InitProducerId of a new instance would. Raises TransactionalIdNotFound."""
@@ -280,7 +280,7 @@ class TransactionCoordinator:
 
     def describe(self, transactional_id: str) -> Transaction:
         """An id's stored state. Raises TransactionalIdNotFound."""
-        return _found(self._shard(transactional_id).get(transactional_id))
+        return _require_transaction(self._shard(transactional_id).get(transactional_id))
 
     def transactions(self) -> Steps[list[tuple[str, Transaction]]]:
         """All ids here, with their states. Raises CoordinatorLoadInProgress while some aren't loaded."""
@@ -356,7 +356,7 @@ class TransactionCoordinator:
             logger.warning("idle transactional ids couldn't be removed: %s", error)
 
     async def _remove(self, shard: TransactionShard, keys: Sequence[str], since_ms: int) -> None:
-        to = self.shards.waiting(shard, _moved())
+        to = self.shards.waiting(shard, _not_coordinator_error())
         if self.shards.is_current(shard):
             shard.remove(keys, since_ms, to)
             self.shards.act(shard)
@@ -365,7 +365,7 @@ class TransactionCoordinator:
 
     async def _initialize(self, key: str, expected: Identity, timeout_ms: int, client: Client | None) -> Identity:
         def rule(new_id: int | None, present: Transaction | None, now_ms: int) -> Transaction:
-            return rules.initialized(present, expected, timeout_ms, new_id, now_ms)
+            return rules.init_producer(present, expected, timeout_ms, new_id, now_ms)
 
         return await self._ask_with_new_id(key, rule, client, repeats_after_abort=True)
 
@@ -412,7 +412,7 @@ class TransactionCoordinator:
 
     def _submit(self, key: str, request: Request) -> Deferred:
         shard = self._shard(key)
-        request.to = to = self.shards.waiting(shard, _moved())
+        request.to = to = self.shards.waiting(shard, _not_coordinator_error())
         shard.ask(key, request, self.shards.now_ms())
         self.shards.act(shard)
         return to
@@ -451,16 +451,16 @@ def _check_id(transactional_id: str) -> None:
         raise InvalidRequest(f"a transactional id must have 1 to {MAX_ID_LENGTH} characters")
 
 
-def _found(present: Transaction | None) -> Transaction:
+def _require_transaction(present: Transaction | None) -> Transaction:
     if present is None:
         raise TransactionalIdNotFound("there is no such transactional id")
     return present
 
 
-def _aborted(present: Transaction | None, now_ms: int) -> Transaction:
-    present = _found(present)
-    return rules.fenced(present, now_ms) if present.state is State.ONGOING else present
+def _abort_if_ongoing(present: Transaction | None, now_ms: int) -> Transaction:
+    present = _require_transaction(present)
+    return rules.fence_producer(present, now_ms) if present.state is State.ONGOING else present
 
 
-def _moved() -> NotCoordinator:
+def _not_coordinator_error() -> NotCoordinator:
     return NotCoordinator("this node no longer coordinates the transactional id")

@@ -18,8 +18,8 @@ from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.transactions.transaction import (
     State,
     Transaction,
-    completed,
-    fenced,
+    complete_transaction,
+    fence_producer,
     transaction_of,
     transaction_record,
 )
@@ -185,7 +185,7 @@ class TransactionShard:
         due_ms = self._due_ms(entry)
         stored = entry.stored
         if stored is not None and due_ms is not None and now_ms >= due_ms:
-            self._write(key, entry, fenced(stored, now_ms) if stored.state is State.ONGOING else stored, None)
+            self._write(key, entry, fence_producer(stored, now_ms) if stored.state is State.ONGOING else stored, None)
         self._drop_if_unused(key, entry)
 
     def remove(self, keys: Sequence[str], since_ms: int, to: object) -> None:
@@ -322,7 +322,7 @@ class TransactionShard:
         assert decided is not None
 
         def sent(now_ms: int) -> None:
-            self._apply(key, entry, completed(decided, now_ms))
+            self._apply(key, entry, complete_transaction(decided, now_ms))
             entry.store_at_ms = now_ms + STORE_LATER_MS
             self._answer_end_txn(entry)
             self._run_waiting(key, entry, now_ms)

@@ -128,7 +128,7 @@ class Transaction(NamedTuple):
         return index in self.partitions.get(topic, ())
 
 
-def initialized(
+def init_producer(
     present: Transaction | None, expected: Identity, timeout_ms: int, new_id: int | None, now_ms: int
 ) -> Transaction:
     """InitProducerId. ``expected`` is NOBODY for a new instance of the producer, which fences the old one (KIP-360).
@@ -136,7 +136,7 @@ def initialized(
     An ongoing transaction is aborted first: the returned state is then PREPARE_ABORT, and the request must be repeated.
     """
     if present is None:
-        return Transaction(_given(new_id), 0, timeout_ms, now_ms, is_first_instance=True)
+        return Transaction(_require_new_id(new_id), 0, timeout_ms, now_ms, is_first_instance=True)
     if expected not in (NOBODY, present.identity, present.previous):
         raise ProducerFenced(f"a newer producer has replaced epoch {expected.epoch} of producer {expected.producer_id}")
     if present.is_ending:
@@ -144,17 +144,17 @@ def initialized(
 
     is_first = present.is_first_instance and expected != NOBODY
     if present.state is State.ONGOING:
-        return fenced(present, now_ms)._replace(previous=expected, is_first_instance=is_first)
+        return fence_producer(present, now_ms)._replace(previous=expected, is_first_instance=is_first)
 
     is_repeated = expected != NOBODY and expected == present.previous
     epoch = present.epoch if is_repeated else present.epoch + 1
     started = Transaction(present.producer_id, epoch, timeout_ms, now_ms, previous=expected, is_first_instance=is_first)
     if epoch > MAX_EPOCH:
-        return started._replace(producer_id=_given(new_id), epoch=0)
+        return started._replace(producer_id=_require_new_id(new_id), epoch=0)
     return started._replace(number=present.number)
 
 
-def verified(present: Transaction | None, producer: Identity) -> Transaction:
+def verify_producer(present: Transaction | None, producer: Identity) -> Transaction:
     """Check that a producer is the current one, and that its last transaction has ended."""
     present = _current(present, producer)
     if present.is_ending:
@@ -166,7 +166,7 @@ def with_partitions(
     present: Transaction | None, producer: Identity, added: Mapping[str, Iterable[int]], now_ms: int
 ) -> Transaction:
     """Add partitions, by topic. That begins a transaction unless one is ongoing."""
-    present = verified(present, producer)
+    present = verify_producer(present, producer)
     held = present.partitions
     grown = {topic: held.get(topic, frozenset()).union(indexes) for topic, indexes in added.items()}
     grown = {topic: indexes for topic, indexes in grown.items() if len(indexes) > len(held.get(topic, ()))}
@@ -176,12 +176,12 @@ def with_partitions(
     return begun._replace(number=next_number(present.number), is_first_instance=present.is_first_instance)
 
 
-def ended(present: Transaction | None, producer: Identity, now_ms: int, *, is_commit: bool) -> Transaction:
+def end_transaction(present: Transaction | None, producer: Identity, now_ms: int, *, is_commit: bool) -> Transaction:
     """EndTxn before KIP-890. The epoch stays the same, so a retry can't be told from a new request."""
     present = _current(present, producer)
     if present.state is State.ONGOING:
-        return _decided(present, now_ms, is_commit=is_commit)
-    return _repeated(present, is_commit=is_commit)
+        return _decide_outcome(present, now_ms, is_commit=is_commit)
+    return _repeat_end(present, is_commit=is_commit)
 
 
 def ended_with_new_epoch(
@@ -192,21 +192,21 @@ def ended_with_new_epoch(
         check_not_aborted(present, producer)
 
     if present is not None and producer == present.previous and producer != NOBODY and present.state is not State.EMPTY:
-        present = _repeated(present, is_commit=is_commit)
+        present = _repeat_end(present, is_commit=is_commit)
         if present.epoch > MAX_EPOCH:  # an abort after a timeout has used up the last epoch
-            return present._replace(producer_id=_given(new_id), epoch=0, number=NO_NUMBER, updated_ms=now_ms)
+            return present._replace(producer_id=_require_new_id(new_id), epoch=0, number=NO_NUMBER, updated_ms=now_ms)
         return present
 
-    present = verified(present, producer)
+    present = verify_producer(present, producer)
     if present.state is not State.ONGOING:
         if is_commit:
             raise InvalidTxnState("there is no transaction to commit")
         # Allow an abort without a transaction: the producer can't know whether its first batch began one.
         present = present._replace(started_ms=now_ms)
 
-    next_id = _given(new_id) if present.epoch == MAX_EPOCH else NONE
+    next_id = _require_new_id(new_id) if present.epoch == MAX_EPOCH else NONE
     raised = present._replace(epoch=present.epoch + 1, previous=producer, next_producer_id=next_id)
-    return _decided(raised, now_ms, is_commit=is_commit)
+    return _decide_outcome(raised, now_ms, is_commit=is_commit)
 
 
 def check_not_aborted(present: Transaction | None, producer: Identity) -> None:
@@ -218,17 +218,17 @@ def check_not_aborted(present: Transaction | None, producer: Identity) -> None:
         raise TransactionAbortable(f"the transaction was aborted: its timeout is {present.timeout_ms} ms")
 
 
-def fenced(present: Transaction, now_ms: int) -> Transaction:
+def fence_producer(present: Transaction, now_ms: int) -> Transaction:
     """Abort an ongoing transaction, and raise the epoch.
 
     The producer can continue once it has fetched the new epoch.
     """
     assert present.state is State.ONGOING
     raised = present._replace(epoch=present.epoch + 1, previous=present.identity)
-    return _decided(raised, now_ms, is_commit=False)
+    return _decide_outcome(raised, now_ms, is_commit=False)
 
 
-def completed(present: Transaction, now_ms: int) -> Transaction:
+def complete_transaction(present: Transaction, now_ms: int) -> Transaction:
     """Complete a transaction, now that all its markers are acknowledged."""
     assert present.is_ending
     producer_id, epoch = present.identity
@@ -243,11 +243,11 @@ def completed(present: Transaction, now_ms: int) -> Transaction:
     )
 
 
-def _decided(present: Transaction, now_ms: int, *, is_commit: bool) -> Transaction:
+def _decide_outcome(present: Transaction, now_ms: int, *, is_commit: bool) -> Transaction:
     return present._replace(state=State.PREPARE_COMMIT if is_commit else State.PREPARE_ABORT, updated_ms=now_ms)
 
 
-def _repeated(present: Transaction, *, is_commit: bool) -> Transaction:
+def _repeat_end(present: Transaction, *, is_commit: bool) -> Transaction:
     """An EndTxn for a transaction that is already decided succeeds if it asks for the same outcome."""
     if present.state is State.EMPTY or is_commit != (present.state in _COMMITTED):
         raise InvalidTxnState(
@@ -266,7 +266,7 @@ def _current(present: Transaction | None, producer: Identity) -> Transaction:
     return present
 
 
-def _given(new_id: int | None) -> int:
+def _require_new_id(new_id: int | None) -> int:
     if new_id is None:
         raise NeedsProducerId("the coordinator has no producer id to give out yet")
     return new_id

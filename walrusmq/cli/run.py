@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.broker.settings import SETTINGS, SettingError
-from walrusmq.broker.settings.sources import named
+from walrusmq.broker.settings.sources import read_variables
 from walrusmq.cli.connecting.registries import URL_VARIABLE
 from walrusmq.cli.dev.command import MAX_NODES
 from walrusmq.cli.dev.stored_addresses import LOOPBACK, MAX_PORT, STEP
@@ -127,7 +127,9 @@ def _settings(given: Sequence[tuple[str, str]]) -> dict[str, str]:
     """Merge ``WALRUS_*`` variables and ``--set`` into arguments for a test broker. ``--set`` takes precedence."""
     try:
         from_variables = [
-            (name, text) for name, text in named(os.environ, SETTINGS) if text and not OF_A_DEPLOYMENT.fullmatch(name)
+            (name, text)
+            for name, text in read_variables(os.environ, SETTINGS)
+            if text and not OF_A_DEPLOYMENT.fullmatch(name)
         ]
     except SettingError as error:
         raise Failed(str(error)) from None

@@ -296,7 +296,7 @@ class AssignedGroup(ABC):
 
     def retire(self) -> None:
         """End the group: fail the waiting requests, and give back its memory."""
-        self._rounds.end(self._gone())
+        self._rounds.end(self._gone_error())
         self.members.clear()
         self._limits.memory.give_back(self._owner, self._charged_bytes)
         self._update = self.next_deadline_ms = None
@@ -436,5 +436,5 @@ class AssignedGroup(ABC):
         """Remove this group from its shard, because its first round stored nothing."""
         self._give_way(self, None)
 
-    def _gone(self) -> KafkaError:
+    def _gone_error(self) -> KafkaError:
         return NotCoordinator(f"group {self.group_id} is gone, or has changed its type")

@@ -55,7 +55,7 @@ def uniform(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> St
     loads = [0] * len(subscribers)
     total_replica_size = []
     for pool in pools:
-        total_replica_size.append((yield from _kept(pool, sizes, owners, loads)))
+        total_replica_size.append((yield from _keep_owned_partitions(pool, sizes, owners, loads)))
 
     # Each partition without an owner goes to the member with the fewest.
     for pool, held in zip(pools, total_replica_size, strict=True):
@@ -108,7 +108,9 @@ def by_range(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> S
     return target
 
 
-def shared(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Steps[list[set[PartitionId]]]:
+def share_all_partitions(
+    subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]
+) -> Steps[list[set[PartitionId]]]:
     """For share groups: each member gets all partitions of its topics, so that an idle one can take any record.
 
     If that exceeds `MAX_SHARED_PAIRS`, each member gets a slice, and all partitions get the same number of members.
@@ -134,7 +136,7 @@ def shared(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Ste
 
 
 ASSIGNORS: dict[str, Assignor] = {"uniform": uniform, "range": by_range}
-SHARE_ASSIGNORS: dict[str, Assignor] = {"simple": shared}
+SHARE_ASSIGNORS: dict[str, Assignor] = {"simple": share_all_partitions}
 
 
 def _pools(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Steps[list[_Pool]]:
@@ -162,7 +164,7 @@ def _pools(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Ste
     return sorted((pool for pool in pools.values() if pool.members), key=lambda pool: len(pool.members))
 
 
-def _kept(
+def _keep_owned_partitions(
     pool: _Pool, sizes: Mapping[bytes, int], owners: Mapping[PartitionId, int], loads: list[int]
 ) -> Steps[dict[int, list[PartitionId]]]:
     """Return the partitions of a pool that each member already has, and add them to ``loads``.

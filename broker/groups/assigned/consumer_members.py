@@ -166,7 +166,7 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
         """The member with this instance id, if there is one."""
         return None if instance_id is None else self._by_instance.get(instance_id)
 
-    def known(self, member_id: str, instance_id: str | None) -> ConsumerMember:
+    def require_member(self, member_id: str, instance_id: str | None) -> ConsumerMember:
         """The member that a request comes from. Raises UnknownMemberId, FencedInstanceId."""
         member = self._members.get(member_id) if instance_id is None else self.static(instance_id)
         if member is None:

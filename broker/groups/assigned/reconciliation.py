@@ -24,7 +24,7 @@ Owned = Set[PartitionId] | None
 """The partitions that a member says it has. None if it doesn't say."""
 
 
-def reconciled(
+def reconcile_member(
     member: ConsumerMember, known_epoch: int, owned: Owned, target: Target, held: Set[PartitionId]
 ) -> Steps[ConsumerMember]:
     """Return the member after its next step towards the target, or the same object if no step is possible now.

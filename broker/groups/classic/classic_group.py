@@ -69,7 +69,7 @@ class ClassicGroup(Generations):
         self._takeovers: list[_Takeover] = []
 
     @classmethod
-    def restored(cls, group_id: str, value: GroupMetadataValue, limits: GroupLimits, now_ms: int) -> ClassicGroup:
+    def from_stored(cls, group_id: str, value: GroupMetadataValue, limits: GroupLimits, now_ms: int) -> ClassicGroup:
         """Restore a stored group. Its members' sessions restart."""
         group = cls(group_id, limits, now_ms)
         group.generation = value.generation

@@ -100,7 +100,7 @@ def stored_value(group: GroupView, now_ms: int, assignments: Mapping[str, bytes]
     )
 
 
-def described(group: GroupView) -> DescribedGroup:
+def describe_group(group: GroupView) -> DescribedGroup:
     """The group as DescribeGroups shows it: with the members' metadata once it is stable."""
     is_stable = group.state is GroupState.STABLE
     return DescribedGroup(
@@ -122,7 +122,7 @@ def described(group: GroupView) -> DescribedGroup:
     )
 
 
-def joined(
+def build_join_response(
     group: GroupView, member: ClassicMember, with_members: bool, leader: str, skip_assignment: bool
 ) -> JoinGroupResponse:
     """The JoinGroup response for the current generation. The leader gets it ``with_members``."""
@@ -187,7 +187,7 @@ class PendingResponses:
         skip_assignment: bool = False,
     ) -> None:
         """Send a member the current generation. The leader gets it ``with_members``."""
-        self.reply(to, joined(group, member, with_members, leader or group.leader or "", skip_assignment))
+        self.reply(to, build_join_response(group, member, with_members, leader or group.leader or "", skip_assignment))
 
     def reply_sync(self, group: GroupView, to: object, member: ClassicMember) -> None:
         """Give a member its assignment."""

@@ -58,7 +58,7 @@ def _join(
     if joining.instance_id is None and is_new and needs_member_id:
         return refused_join(joining.member_id, MemberIdRequired("join again with this member id"))
     if joining.instance_id is not None and not is_new:
-        members.known(joining.member_id, joining.instance_id)
+        members.require_member(joining.member_id, joining.instance_id)
 
     converted, owned = yield from migration.from_classic(joining, group.rules.image)
     check_texts(converted)
@@ -137,7 +137,7 @@ def _leave(group: ConsumerGroup, identities: Sequence[tuple[str, str | None]]) -
     for member_id, instance_id in identities:
         try:
             member = None if member_id else group.members.static(instance_id)
-            group.remove((member or group.members.known(member_id, instance_id)).member_id)
+            group.remove((member or group.members.require_member(member_id, instance_id)).member_id)
             codes.append(0)
         except KafkaError as error:
             codes.append(int(error.code))
@@ -146,7 +146,7 @@ def _leave(group: ConsumerGroup, identities: Sequence[tuple[str, str | None]]) -
 
 
 def _sender(group: ConsumerGroup, request: SyncGroupRequest | HeartbeatRequest) -> ConsumerMember:
-    member = group.members.known(request.member_id, request.group_instance_id)
+    member = group.members.require_member(request.member_id, request.group_instance_id)
     if member.classic is None:
         raise UnknownMemberId(f"member {member.member_id} doesn't use the classic protocol")
     if member.epoch != request.generation_id:

@@ -17,7 +17,7 @@ from walrusmq.broker.groups.assigned.assignors import PartitionId
 from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember, MemberProgress
 from walrusmq.broker.groups.assigned.consumer_records import epoch_record, member_records
 from walrusmq.broker.groups.assigned.consumer_rules import ConsumerRules
-from walrusmq.broker.groups.assigned.reconciliation import Owned, check_commit_epoch, reconciled, wrong_epoch
+from walrusmq.broker.groups.assigned.reconciliation import Owned, check_commit_epoch, reconcile_member, wrong_epoch
 from walrusmq.broker.groups.assigned.targets import FIRST_EPOCH, Plan
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.classic.generations import TOO_LARGE
@@ -96,7 +96,7 @@ class ConsumerGroup(AssignedGroup):
     def retire(self) -> None:
         """End the group: fail the waiting requests, and give back its memory."""
         super().retire()
-        self._retire_predecessor(self._gone())
+        self._retire_predecessor(self._gone_error())
 
     def check_commit(
         self,
@@ -110,7 +110,7 @@ class ConsumerGroup(AssignedGroup):
         if self._predecessor is not None:
             self._predecessor.check_commit(member_id, instance_id, generation, now_ms)
         elif generation >= 0 or self.members:
-            check_commit_epoch(self.members.known(member_id, None), generation, partitions)
+            check_commit_epoch(self.members.require_member(member_id, None), generation, partitions)
 
     def check_owner(self, member_id: str, partitions: Iterable[PartitionId]) -> None:
         """Raise StaleMemberEpoch if another member has one of these partitions, and so may process the same records."""
@@ -126,7 +126,7 @@ class ConsumerGroup(AssignedGroup):
     def check_fetch(self, member_id: str | None, epoch: int) -> None:
         """Raise a KafkaError if an OffsetFetch request names a member, but not with its current epoch."""
         if member_id is not None or epoch >= 0:
-            member = self.members.known(member_id or "", None)
+            member = self.members.require_member(member_id or "", None)
             if epoch != member.epoch:
                 raise wrong_epoch(member, epoch)
 
@@ -151,7 +151,7 @@ class ConsumerGroup(AssignedGroup):
     def reconcile(self, member: ConsumerMember, known_epoch: int, owned: Owned) -> Steps[ConsumerMember]:
         """Move a member towards its target, and extend its session. Returns the updated member."""
         yield from self.catch_up()
-        moved = yield from reconciled(member, known_epoch, owned, self.planner.plan.target, self.members.held)
+        moved = yield from reconcile_member(member, known_epoch, owned, self.planner.plan.target, self.members.held)
         if moved is not member:
             self.members.put(moved)
             self.release(moved)
@@ -181,7 +181,7 @@ class ConsumerGroup(AssignedGroup):
         """Confirm this round's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._successor is not None:
             self._report_causes()
-            self._give_way(self, ClassicGroup.restored(self.group_id, self._successor, self._limits, now_ms or 0))
+            self._give_way(self, ClassicGroup.from_stored(self.group_id, self._successor, self._limits, now_ms or 0))
             return
         if self._predecessor is not None and now_ms is not None:
             self._retire_predecessor(RebalanceInProgress(f"group {self.group_id} has become a consumer group"))

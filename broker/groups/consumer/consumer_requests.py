@@ -114,19 +114,19 @@ def _leave(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest) -> Step
 def _stay(
     group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest, client: Client
 ) -> Steps[ConsumerGroupHeartbeatResponse]:
-    owned = yield from _owned(request)
+    owned = yield from _read_owned_partitions(request)
     if request.member_epoch == JOIN_EPOCH:
         blank = ConsumerMember(
             request.member_id, request.instance_id, client_id=client.client_id, client_host=client.host
         )
-        joining = yield from _updated(blank, request, client.viewer)
+        joining = yield from _update_member(blank, request, client.viewer)
         yield from group.upgrade()
         before = group.admit(joining)
     else:
         old = _sender(group, request)
         has_reconnected = group.connections.get(old.member_id) is not client.connection
         check_heartbeat_epoch(old, request.member_epoch, owned, has_reconnected=has_reconnected)
-        before = yield from _updated(old, request, client.viewer)
+        before = yield from _update_member(old, request, client.viewer)
         if before is not old:
             group.change(old, before)
 
@@ -145,7 +145,7 @@ def _stay(
 
 
 def _sender(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest) -> ConsumerMember:
-    member = group.members.known(request.member_id, request.instance_id)
+    member = group.members.require_member(request.member_id, request.instance_id)
     if member.classic is not None:
         raise UnknownMemberId(f"member {member.member_id} uses the classic protocol")
     return member
@@ -157,7 +157,7 @@ def _is_full(request: ConsumerGroupHeartbeatRequest) -> bool:
     return has_subscription and request.rebalance_timeout_ms != UNCHANGED and request.topic_partitions is not None
 
 
-def _owned(request: ConsumerGroupHeartbeatRequest) -> Steps[Owned]:
+def _read_owned_partitions(request: ConsumerGroupHeartbeatRequest) -> Steps[Owned]:
     if request.topic_partitions is None:
         return None
     owned = set()
@@ -168,7 +168,7 @@ def _owned(request: ConsumerGroupHeartbeatRequest) -> Steps[Owned]:
     return owned
 
 
-def _updated(
+def _update_member(
     member: ConsumerMember, request: ConsumerGroupHeartbeatRequest, viewer: Viewer | None
 ) -> Steps[ConsumerMember]:
     """Return the member updated from a heartbeat, or the same object if nothing changes. Raises a KafkaError."""

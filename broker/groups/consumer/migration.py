@@ -38,7 +38,7 @@ def from_classic(member: ClassicMember, image: ImageState) -> Steps[tuple[Consum
 
     Raises InconsistentGroupProtocol.
     """
-    subscription = yield from _decoded(ConsumerProtocolSubscription, member.protocols[0][1])
+    subscription = yield from _decode_member_data(ConsumerProtocolSubscription, member.protocols[0][1])
     converted = ConsumerMember(
         member_id=member.member_id,
         instance_id=member.instance_id,
@@ -62,7 +62,7 @@ def upgrade(group: ClassicGroup, members: ConsumerRoster, image: ImageState) -> 
     for old in group.members.values():
         try:
             member, owned = yield from from_classic(old, image)
-            assigned = (yield from _assigned(old.assignment, image)) - members.held
+            assigned = (yield from _read_assignment(old.assignment, image)) - members.held
         except InconsistentGroupProtocol as error:
             raise GroupIdNotFound(f"{refusal}: {error}") from error
         members.put(member.at(group.generation, MemberProgress.STABLE, assigned))
@@ -118,10 +118,10 @@ def classic_assignment(member: ConsumerMember, image: ImageState) -> Steps[bytes
     return b"".join(parts)
 
 
-def _assigned(data: bytes, image: ImageState) -> Steps[set[PartitionId]]:
+def _read_assignment(data: bytes, image: ImageState) -> Steps[set[PartitionId]]:
     if not data:
         return set()
-    assignment = yield from _decoded(ConsumerProtocolAssignment, data)
+    assignment = yield from _decode_member_data(ConsumerProtocolAssignment, data)
     if assignment.user_data:
         raise InconsistentGroupProtocol("its assignor sends data of its own, which the broker's assignors can't")
     return (yield from _partition_ids(assignment.assigned_partitions, image))
@@ -134,7 +134,7 @@ def _version_of(data: bytes) -> int:
     return min(version, LATEST_VERSION)
 
 
-def _decoded(kind: type[T], data: bytes) -> Steps[T]:
+def _decode_member_data(kind: type[T], data: bytes) -> Steps[T]:
     try:
         message, _ = yield from codec(kind, _version_of(data)).decode_in_steps(data, _VERSION.size)
     except MalformedMessage as error:

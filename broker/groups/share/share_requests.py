@@ -56,7 +56,7 @@ def heartbeat(group: ShareGroup, request: ShareGroupHeartbeatRequest, client: Cl
 
 def _leave(group: ShareGroup, request: ShareGroupHeartbeatRequest) -> Steps[ShareGroupHeartbeatResponse]:
     yield  # `submit` takes a generator, even for a single step
-    group.remove(group.members.known(request.member_id, None).member_id)
+    group.remove(group.members.require_member(request.member_id, None).member_id)
     return ShareGroupHeartbeatResponse(member_id=request.member_id, member_epoch=LEAVE_EPOCH)
 
 
@@ -65,12 +65,12 @@ def _join_or_stay(
 ) -> Steps[ShareGroupHeartbeatResponse]:
     if request.member_epoch == JOIN_EPOCH:
         blank = ConsumerMember(request.member_id, client_id=client.client_id, client_host=client.host)
-        before = group.admit(_updated(blank, request))
+        before = group.admit(_update_member(blank, request))
     else:
-        old = group.members.known(request.member_id, None)
+        old = group.members.require_member(request.member_id, None)
         if request.member_epoch not in (old.epoch, old.previous_epoch):
             raise FencedMemberEpoch(f"the member's epoch is {old.epoch}, not {request.member_epoch}: join again")
-        before = _updated(old, request)
+        before = _update_member(old, request)
         if before is not old:
             group.change(old, before)
 
@@ -88,7 +88,7 @@ def _join_or_stay(
     return response
 
 
-def _updated(member: ConsumerMember, request: ShareGroupHeartbeatRequest) -> ConsumerMember:
+def _update_member(member: ConsumerMember, request: ShareGroupHeartbeatRequest) -> ConsumerMember:
     """Return the member updated from a heartbeat, or the same object if nothing changes. Raises InvalidRequest."""
     names = request.subscribed_topic_names
     rack_id = request.rack_id or member.rack_id

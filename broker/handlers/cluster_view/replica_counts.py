@@ -84,11 +84,11 @@ class Replicas:
                 in_sync=tuple(placement.writing_nodes),
                 isr_size=sum(map(self._image.is_live, placement.isr_nodes)),
                 min_insync=needed,
-                awaited=self._awaited(partition, config, needed),
+                awaited=self._find_awaited_nodes(partition, config, needed),
             )
         return known
 
-    def _awaited(self, partition: PartitionImage, config: LogConfig, needed: int) -> tuple[int, ...]:
+    def _find_awaited_nodes(self, partition: PartitionImage, config: LogConfig, needed: int) -> tuple[int, ...]:
         image = self._image
         members = partition.open.members
         dead = tuple(node_id for node_id in members if node_id in image.nodes and not image.is_live(node_id))

@@ -35,7 +35,7 @@ class Others:
         return await answer
 
     def waiting(self, index: int, *nodes: int) -> asyncio.Task[None]:
-        return asyncio.create_task(self.elsewhere.reached(index, list(nodes)))
+        return asyncio.create_task(self.elsewhere.wait_for_entry(index, list(nodes)))
 
     def is_at(self, applied_index: int) -> None:
         self.answers.pop(0).set_result(AwaitAppliedResponse(applied_index=applied_index))

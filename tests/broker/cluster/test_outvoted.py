@@ -48,5 +48,5 @@ async def test_the_intact_node_exports_what_was_forgotten_and_complains_until_th
         lines = CliRunner().invoke(dump, [str(kept), "--export"]).stdout_bytes.splitlines()
         assert [DumpReader(None).parse(line).value for line in lines] == [b"forgotten", b"\xff"]
         shutil.rmtree(kept)
-        assert not node.monitoring.readiness.outvoted()
+        assert not node.monitoring.readiness.describe_outvoted()
         assert not node.store.names_set_aside()

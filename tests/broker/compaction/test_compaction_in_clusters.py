@@ -137,7 +137,8 @@ async def test_a_round_planned_before_a_partition_left_and_came_back_touches_not
             await one.partitions.cleaner.compact_all()
             await seal(nodes, b"b")
             rounds = one.partitions.cleaner._loaded_rounds()
-            waiting = await rounds.due(*(await one.partitions.cleaner._compacted())[0])  # as if queued behind a round
+            compacted = await one.partitions.cleaner._list_compacted_partitions()
+            waiting = await rounds.due(*compacted[0])  # as if queued behind a round
             assert waiting is not None
             await one.services.requested_rollovers.roll_over(topic_id, 0, 2)
             await until(lambda: holders(two) == {2})

@@ -19,7 +19,7 @@ async def test_a_write_with_an_unknown_outcome_counts_after_the_load_that_waits_
         await make_coordinator(wire)
         await create_topic(wire, "t")
         assert await commit(wire, "g", 1) == 0
-        partition, request = node.coordinator.shards.log.led(0), commit_request("g", 2)
+        partition, request = node.coordinator.shards.log.get_led_partition(0), commit_request("g", 2)
         with disk.held("fdatasync"):
             wire.send(request, 9)
             await until(lambda: partition.log_end_offset == 2)

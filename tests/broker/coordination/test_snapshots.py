@@ -136,7 +136,7 @@ async def test_a_sealed_log_gets_a_new_snapshot_but_an_idle_partition_stays_idle
     async with started(tmp_path) as (node, wire):
         await commit_many(wire)
         await written(node)
-        partition = node.coordinator.shards.log.led(0)
+        partition = node.coordinator.shards.log.get_led_partition(0)
         await node.coordinator.shards._ownerships[0].snapshots.write()
         assert await commit(wire, "busy", 1) == 0
         for grows in (True, False):

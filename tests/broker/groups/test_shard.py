@@ -36,7 +36,9 @@ def new_shard(limits: GroupLimits, now_ms: int = 0) -> GroupShard:
 
 def seen(shard: GroupShard) -> tuple[dict, set]:
     """The offsets that count, and the keys that have pending ones."""
-    offsets = {(g, index): each.offset for g in GROUPS for index, each in shard.committed(g).get("t", {}).items()}
+    offsets = {
+        (g, index): each.offset for g in GROUPS for index, each in shard.get_committed_offsets(g).get("t", {}).items()
+    }
     return offsets, {(g, index) for g in GROUPS for _, index in shard.pending.of(g)}
 
 
@@ -101,7 +103,7 @@ def loaded_from(log: list, limits: GroupLimits, chance: random.Random) -> GroupS
             record = GROUP_RECORDS.encode(entry[0], 0, offset)
             live.add(offset, record.key, record.value, entry[1])
         if chance.random() < 0.05:
-            parts, live = run_to_end(live.packed(chance.choice([1, 50, 5000]))), LiveRecords()
+            parts, live = run_to_end(live.pack_parts(chance.choice([1, 50, 5000]))), LiveRecords()
             run_to_end(live.add_packed(parts))
     for offset, key, value, producer_id in live:
         shard.replay(GROUP_RECORDS.decode(Record(offset, 0, key, value)), offset, producer_id)

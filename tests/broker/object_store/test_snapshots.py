@@ -51,9 +51,9 @@ async def test_a_snapshot_that_was_garbled_once_still_protects_its_objects(tmp_p
         async with node.object_store.snapshots._taking:
             shutil.rmtree(path.parent)
             other.write_bytes(intact[:-1])
-            assert await node.object_store.snapshots.unprotected([key]) == [key]
+            assert await node.object_store.snapshots.find_unprotected_keys([key]) == [key]
             other.write_bytes(intact)
-            assert not await node.object_store.snapshots.unprotected([key])
+            assert not await node.object_store.snapshots.find_unprotected_keys([key])
 
 
 async def test_the_old_cluster_keeps_what_a_restored_one_has_not_copied_yet(tmp_path, monkeypatch):

@@ -24,7 +24,7 @@ from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.placement import balance
 from walrusmq.broker.placement.balance import Balance, Move
 from walrusmq.broker.placement.disks import Disks
-from walrusmq.broker.placement.leader_counts import evened
+from walrusmq.broker.placement.leader_counts import even_out_leaders
 from walrusmq.runtime.time_slicer import run_to_end
 
 SETTINGS = settings(Path("unused"))
@@ -128,7 +128,7 @@ def test_a_node_that_refuses_a_partition_is_skipped_until_the_nodes_change() -> 
     cluster.plan_moves()
     moves = run_to_end(cluster.balance.plan(cluster.image, SETTINGS, Disks({}))).moves
     assert {move.next_leader for move in moves} == {2, 3}
-    cluster.balance.refused(3)
+    cluster.balance.record_refusal(3)
     cluster.settle()
     assert cluster.led == [3, 3, 0]
     cluster.apply(register(3))
@@ -145,7 +145,7 @@ def test_many_partitions_move_in_several_rounds(monkeypatch: pytest.MonkeyPatch)
 
 def test_the_moves_of_a_large_topic_are_planned_in_small_steps() -> None:
     leaders = [1] * 300
-    left = [leaders.count(1) for _ in evened([(topic_id(1), leaders)], {1, 2, 3})]
+    left = [leaders.count(1) for _ in even_out_leaders([(topic_id(1), leaders)], {1, 2, 3})]
 
     assert left[-1] == 100
     assert max(before - after for before, after in pairwise(left)) == 1
@@ -155,7 +155,7 @@ def test_the_moves_of_a_large_topic_are_planned_in_small_steps() -> None:
 def test_any_cluster_is_balanced_with_the_fewest_moves(topics: list[list[int]], nodes: set[int]) -> None:
     named = [(topic_id(number), list(leaders)) for number, leaders in enumerate(topics)]
     before = Counter(leader for leaders in topics for leader in leaders)
-    moves = run_to_end(evened(named, nodes))
+    moves = run_to_end(even_out_leaders(named, nodes))
     for topic, partition, taker in moves:
         leaders = topics[int.from_bytes(topic, "big")]
         assert leaders[partition] in nodes

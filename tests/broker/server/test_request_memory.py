@@ -3,7 +3,7 @@ from walrusmq.broker.server.request_memory import (
     MAX_POOLED_BYTES,
     MIN_BUFFER_BYTES,
     BufferPool,
-    enlarged,
+    choose_next_size,
 )
 
 
@@ -40,7 +40,7 @@ def test_a_growing_frame_is_never_copied_in_large_pieces() -> None:
     size = MIN_BUFFER_BYTES
     while size < needed:
         copied.append(size)
-        size = enlarged(size, needed)
+        size = choose_next_size(size, needed)
     assert max(copied) == LARGEST_POOLED_BYTES
 
 

@@ -43,7 +43,7 @@ def test_a_slow_record_takes_one_place_in_the_window_however_many_pass_it() -> N
         assert state.acquire("quick", 1_000_000, 500, 0) == [(first, first + 98, 1)]
         assert state.next_offset is None
         state.acknowledge("quick", [(first, first + 99, Verdict.ACCEPT)], 0)
-    assert (state.start_offset, len(state.stored())) == (0, 1)
+    assert (state.start_offset, len(state.list_runs_to_store())) == (0, 1)
 
 
 def test_records_that_keep_coming_back_go_out_in_smaller_numbers_and_at_last_alone() -> None:
@@ -69,7 +69,7 @@ def test_a_million_accepted_records_leave_no_runs() -> None:
         state.acquire("a", first + 1000, None, 0)
         state.acquire("b", first + 2000, None, 0)
         state.acknowledge("b", [(first + 1000, first + 2000, Verdict.ACCEPT)], 0)
-        assert state.stored() == [(first + 1000, first + 1999, State.DONE, 0)]
+        assert state.list_runs_to_store() == [(first + 1000, first + 1999, State.DONE, 0)]
         state.acknowledge("a", [(first, first + 1000, Verdict.ACCEPT)], 0)
     assert (state.start_offset, state.runs()) == (1_000_000, [])
 
@@ -233,12 +233,12 @@ class World:
             self.finish_dead_letters,
             self.restart,
         ]
-        self.stored = 0, self.state.stored()
+        self.stored = 0, self.state.list_runs_to_store()
         for step in self.chance.choices(steps, [20, 10, 3, 5, 1, 5, 1], k=400):
             step(self.chance.choice("abc"))
             state, entries = self.state, self.model.entries
             if state.has_changed:  # a change that doesn't say so is lost at the next restart
-                state.has_changed, self.stored = False, (state.start_offset, state.stored())
+                state.has_changed, self.stored = False, (state.start_offset, state.list_runs_to_store())
             found = [Entry(State.DONE)] * state.start_offset
             for run in state.runs():
                 found += [Entry(run.state, run.deliveries, run.holder, run.expires_ms)] * (run.end - run.first)

@@ -41,17 +41,17 @@ def a_load_resumes_nothing(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_timeout_keeps_the_epoch(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(shard_module, "fenced", lambda present, _: present._replace(state=State.PREPARE_ABORT))
+    patch.setattr(shard_module, "fence_producer", lambda present, _: present._replace(state=State.PREPARE_ABORT))
 
 
 def the_second_protocol_keeps_the_epoch(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
-        rules, "ended_with_new_epoch", lambda present, me, _, now, **how: rules.ended(present, me, now, **how)
+        rules, "ended_with_new_epoch", lambda present, me, _, now, **how: rules.end_transaction(present, me, now, **how)
     )
 
 
 def any_decided_transaction_counts_as_a_retry(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(rules, "_repeated", lambda present, **_: present)
+    patch.setattr(rules, "_repeat_end", lambda present, **_: present)
 
 
 def markers_leave_before_the_decision_is_stored(patch: pytest.MonkeyPatch) -> None:

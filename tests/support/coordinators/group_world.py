@@ -209,7 +209,7 @@ class GroupWorld:
         self._generation = 0
         self._roster = set()
         if self._stored is not None:
-            self.group = ClassicGroup.restored("g", self._stored, self._limits, self.now_ms)
+            self.group = ClassicGroup.from_stored("g", self._stored, self._limits, self.now_ms)
             self._generation = self._stored.generation
             self._roster = {member.member_id for member in self._stored.members}
             self._instances = {m.group_instance_id: m.member_id for m in self._stored.members if m.group_instance_id}

@@ -285,7 +285,7 @@ class Producer:
     def _initialize(self) -> Story:
         me, ids = self._me, self._world.producer_ids
         state = yield from self._call(
-            lambda present, now_ms: rules.initialized(present, me, TIMEOUT_MS, next(ids), now_ms),
+            lambda present, now_ms: rules.init_producer(present, me, TIMEOUT_MS, next(ids), now_ms),
             repeats_after_abort=True,
         )
         if state is not None:
@@ -316,7 +316,8 @@ class Producer:
             )
         else:
             state = yield from self._call(
-                lambda present, now_ms: rules.ended(present, me, now_ms, is_commit=is_commit), may_be_late=True
+                lambda present, now_ms: rules.end_transaction(present, me, now_ms, is_commit=is_commit),
+                may_be_late=True,
             )
         if state is not None:
             self._adopt_epoch(state)

@@ -100,7 +100,7 @@ async def committed(node: Node, group: str) -> int | None:
     await until(lambda: not node.coordinator.is_loading)
     shard = node.coordinator.shard(group)
     assert group not in shard.pending
-    found = shard.committed(group).get("t", {}).get(0)
+    found = shard.get_committed_offsets(group).get("t", {}).get(0)
     return None if found is None else found.offset
 
 

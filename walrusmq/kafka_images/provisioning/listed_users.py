@@ -18,7 +18,7 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.users import DeleteCredential, setting
 from walrusmq.broker.settings import SettingError, Settings
-from walrusmq.broker.settings.sources import shown
+from walrusmq.broker.settings.sources import quote_text
 from walrusmq.protocol.errors import ResourceNotFound
 from walrusmq.protocol.scram import Credential, ScramMechanism
 from walrusmq.runtime.files import Files
@@ -70,7 +70,7 @@ async def set_listed(settings: Settings, image: ClusterImage, proposer: Proposer
     if settings.listed_users and others:
         logger.warning(
             "users that Kafka's settings don't list can log in too, until `walrusmq users delete NAME`: %s",
-            shown(", ".join(others)),
+            quote_text(", ".join(others)),
         )
 
 

@@ -8,7 +8,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from walrusmq.broker.settings.protection import GUARDS, is_blank_guard
-from walrusmq.broker.settings.sources import MAX_SHOWN_CHARACTERS, SettingError, Source, is_service_link, shown
+from walrusmq.broker.settings.sources import MAX_SHOWN_CHARACTERS, SettingError, Source, is_service_link, quote_text
 from walrusmq.runtime.properties import backslash_advice, entries, unescaped
 from walrusmq.runtime.saved_text import UnreadableText, read_password, read_text, unquoted
 
@@ -82,7 +82,7 @@ class KafkaSetup:
 
         As in Java, a repeated name keeps its last value. Raises SettingError.
         """
-        named = path if path.isprintable() and len(path) <= MAX_SHOWN_CHARACTERS else shown(path)
+        named = path if path.isprintable() and len(path) <= MAX_SHOWN_CHARACTERS else quote_text(path)
         try:
             for number, name, text in entries(read_text(path)):
                 self._add_line(number, name, text, where=f"file {named}")
@@ -105,7 +105,7 @@ class KafkaSetup:
         """Add the variables, which win over a file. Raises SettingError."""
         for variable, name in kafka_variables(environ).items():
             if (start := _NAME.findall(variable)[0]) != variable:  # the rest is its value, and may be a password
-                raise SettingError(f"the variable {shown(start)} has no = right after its name: write NAME=value")
+                raise SettingError(f"the variable {quote_text(start)} has no = right after its name: write NAME=value")
             if variable.startswith(("KAFKA_CFG_", "KAFKA_TLS_")):
                 self.is_bitnami = True
 

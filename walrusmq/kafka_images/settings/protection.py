@@ -12,7 +12,7 @@ from typing import NamedTuple
 from walrusmq.broker.settings.listeners import OVERRIDE, PLAINTEXT, PROTOCOL_MAP
 from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechanisms_in
 from walrusmq.broker.settings.protection import maps_to_protection
-from walrusmq.broker.settings.sources import KAFKAS_NAMES, OWN_USERS, SettingError, Source, shown
+from walrusmq.broker.settings.sources import KAFKAS_NAMES, OWN_USERS, SettingError, Source, quote_text
 from walrusmq.broker.settings.value_types import PROTOCOLS
 from walrusmq.broker.settings.without_effect import KEYSTORE_ADVICE, TRUSTSTORE_ADVICE
 from walrusmq.kafka_images.settings import jaas
@@ -341,7 +341,7 @@ def _jaas_file(setup: KafkaSetup) -> dict[str, Section]:
     if path is None or cause is None:
         return {}
 
-    named = f"the JAAS file {shown(path)} ({cause.where})"
+    named = f"the JAAS file {quote_text(path)} ({cause.where})"
     try:
         text = read_text(path)
     except (OSError, UnreadableText) as error:

@@ -5,7 +5,7 @@ import pytest
 from support.seeds import seeds
 
 from walrusmq.broker.groups.assigned import assignors
-from walrusmq.broker.groups.assigned.assignors import ASSIGNORS, Subscriber, by_range, shared, uniform
+from walrusmq.broker.groups.assigned.assignors import ASSIGNORS, Subscriber, by_range, share_all_partitions, uniform
 from walrusmq.runtime.time_slicer import run_to_end
 
 
@@ -69,20 +69,20 @@ def test_a_share_group_beyond_the_limit_uses_every_member_and_every_partition_ev
     for _ in range(10):
         sizes = random_sizes(chance)
         subscriptions = [list(sizes)] * chance.randint(1, 40)
-        target = assign(shared, subscriptions, sizes, target)
+        target = assign(share_all_partitions, subscriptions, sizes, target)
         sharers, loads = Counter(each for own in target for each in own), [len(own) for own in target]
         assert set(sharers) == {(topic, index) for topic, size in sizes.items() for index in range(size)}
         assert set(sharers.values()) == {min(len(target), max(limit // len(sharers), -(-len(target) // len(sharers))))}
         assert max(loads) - 1 <= min(loads) > 0
-        assert assign(shared, subscriptions, sizes, target) == target
+        assert assign(share_all_partitions, subscriptions, sizes, target) == target
 
 
 @pytest.mark.parametrize(("members", "partitions"), [(2, 2), (3, 50), (200, 100)])
 def test_each_member_of_a_share_group_gets_all_partitions(members, partitions):
-    target = assign(shared, [[b"a"]] * members, {b"a": partitions})
+    target = assign(share_all_partitions, [[b"a"]] * members, {b"a": partitions})
     assert target == [{(b"a", index) for index in range(partitions)}] * members
 
 
 def test_members_of_a_share_group_get_only_their_own_topics():
-    target = assign(shared, [[b"a"], [b"a", b"b"], [], [b"a"]], {b"a": 1, b"b": 2})
+    target = assign(share_all_partitions, [[b"a"], [b"a", b"b"], [], [b"a"]], {b"a": 1, b"b": 2})
     assert target == [{(b"a", 0)}, {(b"a", 0), (b"b", 0), (b"b", 1)}, set(), {(b"a", 0)}]

@@ -8,7 +8,7 @@ import pytest
 
 from walrusmq.broker.coordination.effects import Reply
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
-from walrusmq.broker.groups.classic.group_messages import Store, described, stored_value
+from walrusmq.broker.groups.classic.group_messages import Store, describe_group, stored_value
 from walrusmq.broker.groups.members import MAX_NAME_LENGTH, GroupLimits, GroupsMemory, GroupState
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import (
@@ -292,7 +292,7 @@ def test_an_oversized_group_drops_the_last_member_to_rejoin() -> None:
     driver = Driver()
     driver.stable("a", "b")
     value = stored_value(driver.group, driver.now_ms, None)
-    driver.group = ClassicGroup.restored("g", value, GroupLimits(max_size=1), driver.now_ms)
+    driver.group = ClassicGroup.from_stored("g", value, GroupLimits(max_size=1), driver.now_ms)
     assert driver.join("a", member_id="a") is None
     answer = driver.join("b", member_id="b")
     assert answer is not None
@@ -446,7 +446,7 @@ def test_a_restored_group_keeps_its_members() -> None:
     driver.stable("a", "b", instances=True)
     value = stored_value(driver.group, driver.now_ms, None)
     driver.now_ms += 100_000
-    driver.group = ClassicGroup.restored("g", value, driver.limits, driver.now_ms)
+    driver.group = ClassicGroup.from_stored("g", value, driver.limits, driver.now_ms)
     driver.heartbeat("a", "i-a")
     answer = driver.sync("b")
     assert answer is not None
@@ -471,12 +471,12 @@ def test_a_retired_group_fails_pending_and_new_requests() -> None:
 def test_a_description_only_has_metadata_and_assignments_once_the_group_is_stable() -> None:
     driver = Driver()
     driver.join("a")
-    answer = described(driver.group)
+    answer = describe_group(driver.group)
     assert (answer.group_state, answer.protocol_data) == ("CompletingRebalance", "")
     assert answer.members[0].member_metadata == b""
     driver.sync("a", a=b"all")
     driver.end_stores()
-    answer = described(driver.group)
+    answer = describe_group(driver.group)
     assert (answer.group_state, answer.protocol_type, answer.protocol_data) == ("Stable", "consumer", "range")
     assert (answer.members[0].member_metadata, answer.members[0].member_assignment) == (b"r", b"all")
 

@@ -12,7 +12,7 @@ from support.seeds import seeds
 
 from walrusmq.broker.groups.assigned import assigned_group, consumer_records, reconciliation, subscriptions
 from walrusmq.broker.groups.assigned.consumer_members import ConsumerRoster
-from walrusmq.broker.groups.assigned.reconciliation import reconciled
+from walrusmq.broker.groups.assigned.reconciliation import reconcile_member
 from walrusmq.broker.groups.consumer import consumer_group
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.protocol.errors import KafkaError, NotCoordinator
@@ -150,8 +150,8 @@ MISTAKES = {
     "no waiting for revocation": (reconciliation, "_may_own", lambda *_: False),
     "no waiting for the owner": (
         consumer_group,
-        "reconciled",
-        lambda *given: reconciled(*given[:4], given[0].assigned),
+        "reconcile_member",
+        lambda *given: reconcile_member(*given[:4], given[0].assigned),
     ),
     "refused changes stay": (ConsumerRoster, "undo_changes", ConsumerRoster.keep_changes),
     "moves aren't stored": (consumer_records, "_position", lambda member: member.epoch),
