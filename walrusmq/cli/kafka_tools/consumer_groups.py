@@ -221,14 +221,6 @@ async def _fetch_leader_epochs(admin: Admin, group: str) -> dict[TopicPartition,
     }
 
 
-async def _fetch_epochs(admin: Admin, group: GroupDescription) -> Any:
-    """The full description of a group of KIP-848, which has the epochs and the target assignment."""
-    from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-
-    request = ConsumerGroupDescribeRequest(group_ids=[group.group])
-    return (await ask(admin, f"describing group {group.group}", request, "groups", coordinator=group.group)).groups[0]
-
-
 async def _print_members(admin: Admin, group: GroupDescription, *, is_verbose: bool) -> None:
     rows: dict[str, dict[str, object]] = {}
     for member in group.members:
@@ -243,7 +235,7 @@ async def _print_members(admin: Admin, group: GroupDescription, *, is_verbose: b
         }
 
     if is_verbose and group.protocol == "consumer":
-        found = await _fetch_epochs(admin, group)
+        found = await offset_resets.fetch_full_description(admin, group.group)
         for member in found.members:
             target = {topic.topic_name: topic.partitions for topic in member.target_assignment.topic_partitions}
             row = rows.get(member.member_id, {})  # the member may have joined just now
@@ -278,7 +270,7 @@ async def _print_state(admin: Admin, group: GroupDescription, *, is_verbose: boo
         "#MEMBERS": len(group.members),
     }
     if is_verbose and group.protocol == "consumer":
-        found = await _fetch_epochs(admin, group)
+        found = await offset_resets.fetch_full_description(admin, group.group)
         row |= {"GROUP-EPOCH": found.group_epoch, "TARGET-ASSIGNMENT-EPOCH": found.assignment_epoch}
 
     columns = _fit([row], "GROUP") | _fit([row], "COORDINATOR (ID)", 25) | {"ASSIGNMENT-STRATEGY": 20, "STATE": 20}

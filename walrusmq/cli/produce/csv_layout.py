@@ -6,7 +6,7 @@ import csv
 import re
 from collections import Counter
 from contextlib import suppress
-from enum import Enum, auto
+from enum import IntEnum, auto
 from typing import Literal
 
 from walrusmq.runtime.saved_text import UnreadableText
@@ -14,13 +14,14 @@ from walrusmq.runtime.saved_text import UnreadableText
 DELIMITERS = ",;\t|"
 
 _NUMBER_OR_DATE = re.compile(r"[-+]?[0-9][0-9.,:/ TZ+-]*")
+_ADDRESS = re.compile(r"[\w.+-]++@[\w-]++\.\S++|https?://\S++")
 _TOTAL = re.compile(r"(?:(?:grand |sub-?)?totals?|sum)\b:?", re.IGNORECASE)
 
 Quoting = Literal[0, 3]
 """``csv.QUOTE_MINIMAL`` or ``csv.QUOTE_NONE``."""
 
 
-class Kind(Enum):
+class Kind(IntEnum):
     """What a cell looks like. Dates count as numbers."""
 
     EMPTY = auto()
@@ -37,6 +38,17 @@ def classify(cell: str) -> Kind:
     if _NUMBER_OR_DATE.fullmatch(text):
         return Kind.NUMBER
     return Kind.PHRASE if " " in text else Kind.WORD
+
+
+def is_data(cell: str) -> bool:
+    """Whether a cell is a number, a date or an address, which nobody uses as a column's name."""
+    return classify(cell) is Kind.NUMBER or _ADDRESS.fullmatch(cell) is not None
+
+
+def is_subtotal(cells: list[str]) -> bool:
+    """Whether a row that isn't empty has the label of a total and lacks cells. That is no data anywhere in a file."""
+    texts = [*filter(None, map(str.strip, cells))]
+    return len(texts) < len(cells) and _TOTAL.fullmatch(texts[0]) is not None
 
 
 class Sample:
@@ -59,8 +71,10 @@ class Sample:
         """How many rows have the most usual number of cells above one, and that number. Without such rows, (0, 1)."""
 
     def find_names_below(self, line: int) -> int | None:
-        """The first row below this line that could be the header, and is followed by rows with numbers."""
-        return next((at for at in self._rows if at > line and self._has_names(at) and self.count_numbered(at)), None)
+        """The first row below this one that is more likely to be the header."""
+        fits = len(self._rows.get(line, [])) == self.shape[1]
+        named = (at for at in self._rows if at > line and self._has_names(at))
+        return next((at for at in named if not fits or self.count_numbered(at)), None)
 
     def _has_names(self, line: int) -> bool:
         """Whether this row has text, and no number, in each column."""
@@ -95,6 +109,11 @@ class Footers:
         self._first_kinds: set[Kind] = set()
         self._has_lone_cells = False
 
+    def is_usual(self, cells: list[str]) -> bool:
+        """A quick test that spares most rows the others: the row is full, and begins as an earlier one did."""
+        first = cells[0].strip()
+        return all(map(str.strip, cells)) and classify(first) in self._first_kinds and not _TOTAL.match(first)
+
     def learn(self, cells: list[str]) -> None:
         """Note a row that is data."""
         self._first_kinds.add(classify(cells[0]))
@@ -102,15 +121,17 @@ class Footers:
 
     def could_be_one(self, cells: list[str], *, follows_gap: bool) -> bool:
         """Whether a row that isn't empty looks like a footer, should it be the last."""
-        texts = [*filter(None, map(str.strip, cells))]
-        if len(texts) == len(cells):
-            return bool(_TOTAL.fullmatch(texts[0]))
-        if _TOTAL.match(texts[0]):
-            return True
-
-        kind = classify(cells[0])
-        if kind is Kind.NUMBER or not self._first_kinds:
+        if classify(cells[0]) is Kind.NUMBER:
             return False
-        if len(texts) > 1:
-            return self._first_kinds == {Kind.NUMBER} and kind is not Kind.EMPTY
-        return follows_gap or kind not in self._first_kinds or (len(cells) > 2 and not self._has_lone_cells)
+
+        texts = [*filter(None, map(str.strip, cells))]
+        is_full = len(texts) == len(cells)
+        if (_TOTAL.fullmatch if is_full else _TOTAL.match)(texts[0]):
+            return True
+        if self._first_kinds == {Kind.NUMBER} and cells[0].strip() and not any(map(str.isdigit, cells[0])):
+            return True  # a label below a column of numbers
+        if is_full or len(texts) > 1 or not self._first_kinds:
+            return False
+
+        is_unusual = classify(cells[0]) not in self._first_kinds or (len(cells) > 2 and not self._has_lone_cells)
+        return follows_gap or is_unusual

@@ -7,8 +7,19 @@ import json
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from typing import NoReturn
 
-from walrusmq.cli.produce.csv_layout import DELIMITERS, Footers, Kind, Quoting, Sample, classify, find_delimiter
+from walrusmq.cli.produce.csv_layout import (
+    DELIMITERS,
+    Footers,
+    Kind,
+    Quoting,
+    Sample,
+    classify,
+    find_delimiter,
+    is_data,
+    is_subtotal,
+)
 from walrusmq.runtime.saved_text import UnreadableText
 from walrusmq.schemas.json_text import read_exactly, shown
 from walrusmq.schemas.schema import FieldForm
@@ -98,8 +109,11 @@ class CsvReader:
             raise UnreadableText(f"there is no header in line {self._header_line}")
 
         if self._footer:
-            advice = f"remove it, or add --header-line {self._names_line} to send every row below the header"
-            raise UnreadableText(f"line {self._footer[0][0]} looks like a row of totals or a footer: {advice}")
+            self._refuse_footer(self._footer[0][0])
+
+    def _refuse_footer(self, line: int) -> NoReturn:
+        advice = f"remove it, or add --header-line {self._names_line} to send every row below the header"
+        raise UnreadableText(f"line {line} looks like a row of totals or a footer: {advice}")
 
     def _read_sample(self) -> Iterator[Row]:
         if self._sample is None:
@@ -149,9 +163,15 @@ class CsvReader:
 
     def _hold_footer(self, cells: list[str]) -> Iterator[Row]:
         """Yield this row and those held back, unless they could all be the file's footer."""
+        if not self._footer and self._footers.is_usual(cells):
+            yield dict(zip(self._names, cells, strict=True))
+            return
+
         self._footer.append((self.line, cells))
         is_guessing = self._header_line is None and len(self._footer) <= MAX_FOOTER_ROWS
         if is_guessing and self._footers.could_be_one(cells, follows_gap=self._follows_gap):
+            if is_subtotal(cells):
+                self._refuse_footer(self.line)
             return
 
         for line, held in self._footer:
@@ -258,13 +278,13 @@ class CsvReader:
             if columns.issubset(names):
                 raise UnreadableText(f"this is a CSV export of {tool}: export JSON, and add --json. {anyway}")
 
-        number = next((name for name in names if classify(name) is Kind.NUMBER), None)
+        datum = next(filter(is_data, names), None)
         below = self._start.find_names_below(self.line)
-        if below and (number or "" in names):
+        if below and (datum or "" in names):
             raise UnreadableText(f"{place} looks like a title: add --header-line {below} if that line is the header")
-        if number:
+        if datum:
             advice = "add a first line that names the columns, or send each line as it is with --format lines"
-            raise UnreadableText(f"{place} looks like data, since it has {shown(number)}: {advice}. {anyway}")
+            raise UnreadableText(f"{place} looks like data, since it has {shown(datum)}: {advice}. {anyway}")
 
     def _check_names(self, names: list[str]) -> None:
         place = f"line {self.line}"
