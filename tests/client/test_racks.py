@@ -14,6 +14,7 @@ from support.nodes.replicated_topic import replicated_topic
 from support.waiting import PATIENCE_S, until
 
 from walrusmq import blocking
+from walrusmq.cli import main
 from walrusmq.client import Consumer, TopicPartition
 from walrusmq.client.consumer import preferred_replicas
 from walrusmq.protocol.errors import ErrorCode
@@ -46,8 +47,15 @@ def brokers() -> Iterator[tuple[ForeignBroker, ForeignBroker]]:
         yield leader, follower
 
 
-async def test_a_blocking_consumer_reads_in_its_rack(tmp_path: Path) -> None:
+@pytest.mark.parametrize("reader", ["blocking", "command"])
+async def test_a_consumer_reads_in_its_rack(
+    tmp_path: Path, reader: str, capfdbinary: pytest.CaptureFixture[bytes]
+) -> None:
     def read(bootstrap: str) -> list[bytes | None]:
+        if reader == "command":
+            assert main(["consume", "t", "--rack", "b", "-b", bootstrap]) == 0
+            return capfdbinary.readouterr().out.splitlines()
+
         with blocking.Consumer(bootstrap, "t", rack="b") as consumer:
             return [record.value for record in consumer.read(until="end")]
 

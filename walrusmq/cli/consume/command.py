@@ -109,6 +109,18 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
         raise click.BadParameter(str(error)) from None
 
 
+def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str | None:
+    if rack is None:
+        return None
+
+    from walrusmq.client.consumer.preferred_replicas import check_rack
+
+    try:
+        return check_rack(rack)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
 @command("consume", examples=EXAMPLES)
 @click.argument("topics", metavar="TOPIC...", nargs=-1, required=True)
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new records until Ctrl-C.")
@@ -122,6 +134,7 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
     callback=_group,
     help="Read as a member of this share group, and acknowledge the printed records.",
 )
+@click.option("--rack", callback=_check_rack, metavar="NAME", help="Read from the replicas in this rack or zone.")
 @click.option(
     "--from-beginning",
     cls=Option,
@@ -203,6 +216,7 @@ async def consume(
     most: int | None,
     group: str | None,
     share_group: str | None,
+    rack: str | None,
     from_beginning: bool,
     since: datetime | None,
     last: int | None,
@@ -242,7 +256,7 @@ async def consume(
         line = DecodingLine(line, bootstrap, None)
 
     if share_group is not None:
-        if uncommitted or any(option is not None for option in (group, partition, last, start, since)):
+        if uncommitted or any(option is not None for option in (group, partition, last, start, since, rack)):
             raise click.UsageError(
                 "--share-group goes only with --from-beginning, --follow, --max, --json and --format"
             )
@@ -279,7 +293,7 @@ async def consume(
 
     printer = Printer(line, group)
     isolation: IsolationLevel = "read_uncommitted" if uncommitted else "read_committed"
-    settings: dict[str, Any] = {"auto_offset_reset": since or "earliest", "isolation_level": isolation}
+    settings: dict[str, Any] = {"auto_offset_reset": since or "earliest", "isolation_level": isolation, "rack": rack}
     if group is not None:  # a member offers every assignor, so that one matches those of the other members
         settings["assignors"] = tuple(ASSIGNORS)
     if not follow:
@@ -394,7 +408,7 @@ class Partitions:
     async def assign(self, consumer: Consumer) -> None:
         """Start reading the online partitions. A leader that has just died is still listed, so keep checking."""
         while new := self._online - consumer.assignment():
-            async with _running(self._add(consumer, new)) as adding:
+            async with _run_during_block(self._add(consumer, new)) as adding:
                 while new <= self._online and await _still_runs(adding):
                     await self.refresh()
                 if adding.done():
@@ -519,7 +533,10 @@ class ConsumeRun:
                 ends = await self._consumer.end_offsets(self._consumer.assignment())
                 self._ends = ends | self._partitions.counted_from
 
-            async with _running(self._print(maximum, wanted)) as printing, _running(self._monitor()) as monitoring:
+            async with (
+                _run_during_block(self._print(maximum, wanted)) as printing,
+                _run_during_block(self._monitor()) as monitoring,
+            ):
                 done, _ = await asyncio.wait([printing, monitoring], return_when=asyncio.FIRST_COMPLETED)
                 BAR.hide()
                 for task in done:
@@ -642,7 +659,7 @@ class ConsumeRun:
 
 
 @contextlib.asynccontextmanager
-async def _running(work: Coroutine[Any, Any, None]) -> AsyncIterator[asyncio.Task[None]]:
+async def _run_during_block(work: Coroutine[Any, Any, None]) -> AsyncIterator[asyncio.Task[None]]:
     """Run a task that ends with the block."""
     task = asyncio.create_task(work)
     try:
