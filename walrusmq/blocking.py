@@ -334,7 +334,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
 
     def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
         self._refuse_in_listener()
-        self._client._closing_during(sys.exception())  # the client's thread can't see this thread's exception
+        self._client._note_closing_error(sys.exception())  # the client's thread can't see this thread's exception
         super()._close(close)
 
     def _read(self, read: Callable[[], Coroutine[Any, Any, R]]) -> R:
@@ -344,7 +344,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
         return self._run(read(), partial(self._client._give_back, threading.current_thread()))
 
     def _iterate(self, iterator: AsyncIterator[R]) -> Iterator[R]:
-        return self._client._watched(iterate(iterator, self._read), threading.current_thread())
+        return self._client._watch_loop(iterate(iterator, self._read), threading.current_thread())
 
     beginning_offsets = waiting(AsyncConsumer.beginning_offsets)
     end_offsets = waiting(AsyncConsumer.end_offsets)

@@ -182,22 +182,22 @@ class ConsumerDriver:
 
     def __init__(self, connection: dict[str, Any], **options: Any) -> None:
         _refuse('auto_offset_reset="none"', options["auto_offset_reset"] == "none")
-        self._options: dict[str, Any] = (
-            connection
-            | _pick(options, CONSUMER)
-            | {
-                "group": options["group_id"],
-                "rack": options["client_rack"],
-                "auto_offset_reset": options["auto_offset_reset"],
-                "assignors": [assignor.name for assignor in options["partition_assignment_strategy"]],
-                "rebalance_timeout_ms": options["rebalance_timeout_ms"] or options["max_poll_interval_ms"],
-                "unreachable_timeout_ms": None,  # FastStream can't replace a consumer that has given up
-            }
-        )
+
+        translated = {
+            "group": options["group_id"],
+            "rack": options["client_rack"],
+            "auto_offset_reset": options["auto_offset_reset"],
+            "assignors": [assignor.name for assignor in options["partition_assignment_strategy"]],
+            "rebalance_timeout_ms": options["rebalance_timeout_ms"] or options["max_poll_interval_ms"],
+            "unreachable_timeout_ms": None,  # FastStream can't replace a consumer that has given up
+        }
+        self._options: dict[str, Any] = connection | _pick(options, CONSUMER) | translated
         self._max_records = options["max_poll_records"]
+
         self._topics: list[str] = []
         self._partitions: list[TopicPartition] = []
         self._consumer: Consumer[Any, Any] = Consumer()
+
         self._unhandled: dict[TopicPartition, set[int]] = {}
         """The offsets that FastStream has got but not handled: at most a batch, or a few for each worker."""
         self._has_handler = False
@@ -206,6 +206,7 @@ class ConsumerDriver:
         if pattern is not None:  # aiokafka matches the start of a name
             self._options["pattern"] = f"(?:{pattern}).*"
         self._topics = topics
+
         if type(listener).__module__.startswith("faststream."):  # FastStream's wrapper logs aiokafka's private state
             listener = getattr(listener, "listener", None)
         if listener is not None:

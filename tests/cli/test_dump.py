@@ -75,6 +75,27 @@ def test_it_shows_batches_records_and_index(log: Path, capsys: Captured) -> None
     assert lines[-1] == f"ok {log}: orders/0, offsets 2-41, 40 records, {BATCHES * BATCH_BYTES:,} bytes"
 
 
+@pytest.mark.parametrize("options", [["--json", "--records"], ["--export"]])
+def test_json_in_a_pipe_has_the_exact_data(tmp_path: Path, capsys: Captured, options: list[str]) -> None:
+    async def write_segment() -> None:
+        async with running_node(folder) as node, await Wire.to(node) as wire:
+            await create_topic(wire, "orders", retention_ms="-1")
+            await put([node], "orders", text.encode(), b"\xff\x00")
+
+    folder = tmp_path / "10\xa0kg \u200d"
+    text = "10\xa0kg\r\n\t\x1b[31m\x7f\x85\u2028\u200d\U000e0041\\x1b é"
+    asyncio.run(write_segment())
+    log = next(folder.glob("topics/*/*.log"))
+
+    assert main(["dump", str(log), *options]) == 0
+
+    lines = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+    first, second = [line for line in lines if line.get("type", "record") == "record"]
+    assert (first["value"], second["value_base64"]) == (text, "/wA=")
+    if "--json" in options:
+        assert lines[-1]["path"] == str(log)
+
+
 def test_each_of_several_files_is_named_above_its_batches(log: Path, capsys: Captured) -> None:
     logs = log.with_name("0000000001.log"), log
     assert main(["dump", *map(str, logs)]) == 0

@@ -26,6 +26,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.output.terminal import show_document
 from walrusmq.cli.parsing.commands import command, tell
 from walrusmq.cli.serve.log_lines import AimedCommands, KeyValueFormatter, aim_logged_commands
+from walrusmq.client import BrokerError
 from walrusmq.runtime import shell_commands
 from walrusmq.runtime.shell_commands import CLUSTER_COMMANDS
 from walrusmq.testing import Broker
@@ -182,3 +183,15 @@ def test_names_and_headers_reach_a_pipe_exactly(broker: Broker, capsys: pytest.C
 
     assert main(["groups", "list", *address]) == 0
     assert f"\n{name} " in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("name", ["my topic", "..", "x" * 250], ids=["space", "dots", "long"])
+def test_the_refusal_of_a_topics_name_gives_the_rule(
+    name: str, broker: Broker, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for words in (["produce", name, "tea"], ["put", name, "tea"], ["consume", name], ["topics", "describe", name]):
+        assert main([*words, "-b", broker.bootstrap_servers]) == 1
+        assert "1 to 249 ASCII letters" in capsys.readouterr().err
+
+    with Admin(broker.bootstrap_servers) as admin, pytest.raises(BrokerError, match="1 to 249 ASCII letters"):
+        admin.find_offsets(name)

@@ -164,7 +164,7 @@ def test_a_registry_that_nobody_asked_for_breaks_nothing(run, walrus, monkeypatc
         async def announced(_):
             return "ours", [other.url]
 
-        monkeypatch.setattr(registries, "_announced", announced)
+        monkeypatch.setattr(registries, "_find_announced_urls", announced)
         other.answers = [answer]
         code, out, err = run("consume o")
     assert (code, out, "Not decoded" in err, len(other.asked)) == (0, "\0\0\0\0\1\2\n", True, 1)

@@ -15,8 +15,10 @@ from support.waiting import until
 from walrusmq import TopicPartition, client
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.cli import main
+from walrusmq.client.admin.offset_queries import count_spans, time_spans
 from walrusmq.client.consumer.fetch_session import BUSY_WAIT_MS
 from walrusmq.client.network.connection import Connection
+from walrusmq.client.offsets.counting import Span
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from walrusmq.protocol.messages.fetch import FetchRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
@@ -70,12 +72,16 @@ def listed_groups(walrus, capsys):
 
 
 def test_groups_share_the_reads_for_their_lags_and_ages(walrus, capsys, traffic):
+    async def send_in_one_step():
+        """So the batches are the same on a busy machine. Their number decides that of the fetches."""
+        async with client.Producer(walrus.bootstrap_servers) as producer:
+            for number in range(partitions * records):
+                producer.send_nowait("orders", os.urandom(record_bytes), partition=number % partitions)
+
     groups, partitions, records, record_bytes = 30, 3, 100, 1000
     walrus.create_topic("orders", partitions=partitions)
-    with Admin(walrus.bootstrap_servers) as admin, Producer(walrus.bootstrap_servers, linger_ms=60_000) as producer:
-        for number in range(partitions * records):
-            producer.enqueue("orders", os.urandom(record_bytes), partition=number % partitions)
-        producer.flush()
+    asyncio.run(send_in_one_step())
+    with Admin(walrus.bootstrap_servers) as admin:
         for group in range(groups):
             admin.reset_group(f"job-{group}", {TopicPartition("orders", index): group for index in range(partitions)})
 
@@ -123,6 +129,20 @@ def test_shared_reads_give_each_group_its_own_lag_and_age_among_transactions(wal
         unread = [age for offset, age in hours_of.items() if offset >= start]
         assert rows[f"at-{start}"]["lag"] == len(unread)
         assert rows[f"at-{start}"]["lag_seconds"] // 3600 == (unread[0] if unread else 0)
+
+
+async def test_shared_reads_give_what_they_have_before_the_request_times_out(walrus, monkeypatch):
+    async def never_answer(*arguments):
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr("walrusmq.client.offsets.counting.fetch_once", never_answer)
+    monkeypatch.setattr("walrusmq.client.admin.offset_queries.MAX_TIMEOUT_FRACTION", 0.005)
+    walrus.send("orders", "tea")
+    span = Span(TopicPartition("orders", 0), 0, 1)
+
+    async with client.Admin(walrus.bootstrap_servers) as admin:
+        assert await count_spans(admin, [span], groups=1000) == {span: 1}
+        assert await time_spans(admin, [span], groups=1000) == {}
 
 
 @pytest.mark.timeout(60)

@@ -20,7 +20,7 @@ from support.waiting import PATIENCE_S, until
 from walrusmq.client import Admin, ConnectError, Consumer, Producer
 from walrusmq.client.errors import none_reached
 from walrusmq.client.network import cluster
-from walrusmq.client.network.connection import Connection, _refused
+from walrusmq.client.network.connection import Connection, _explain_refused_login
 from walrusmq.client.network.login import LoginFailed, NoToken
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages import API_BY_KEY
@@ -122,7 +122,8 @@ async def test_a_problem_that_several_addresses_share_is_told_once() -> None:
 
 def test_a_login_that_can_be_retried_stays_so_with_several_addresses() -> None:
     for failure, is_retriable in ((NoToken("the provider is down"), True), (LoginFailed("wrong password"), False)):
-        assert none_reached([_refused(failure, "one:9092"), _refused(failure, "two:9092")]).is_retriable == is_retriable
+        problems = [_explain_refused_login(failure, address) for address in ("one:9092", "two:9092")]
+        assert none_reached(problems).is_retriable == is_retriable
 
 
 async def test_an_http_server() -> None:

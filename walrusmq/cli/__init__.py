@@ -171,13 +171,7 @@ def commands() -> None:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line. Returns the exit code."""
     try:
-        try:
-            return _run(list(sys.argv[1:] if arguments is None else arguments))
-        finally:
-            if arguments is None:
-                gc.freeze()  # skip the garbage collection at exit, which takes a fifth of the run time
-            if sys.stdout is not None:  # None if it was closed before Python started
-                sys.stdout.flush()  # flush now and not at exit, so that errors are handled below
+        return _run_and_flush(arguments)
     except (Exit, Interrupted) as end:
         return end.exit_code
     except click.ClickException as error:
@@ -186,11 +180,28 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except (KeyboardInterrupt, click.Abort):
         return INTERRUPTED
     except OSError as error:
-        drop_output()
-        if isinstance(error, BrokenPipeError):  # the reader has seen enough, like `head`
-            return UNREAD
-        print(f"walrusmq: {error}", file=sys.stderr)
-        return FAILED
+        return _report_system_error(error)
+
+
+def _run_and_flush(arguments: Sequence[str] | None) -> int:
+    """Flush now and not at exit, so that `main` gets the errors."""
+    try:
+        return _run(list(sys.argv[1:] if arguments is None else arguments))
+    finally:
+        if arguments is None:
+            gc.freeze()  # skip the garbage collection at exit, which takes a fifth of the run time
+
+        if sys.stdout is not None:  # None if it was closed before Python started
+            sys.stdout.flush()
+
+
+def _report_system_error(error: OSError) -> int:
+    drop_output()
+    if isinstance(error, BrokenPipeError):  # the reader has seen enough, like `head`
+        return UNREAD
+
+    print(f"walrusmq: {error}", file=sys.stderr)
+    return FAILED
 
 
 def _run(words: list[str]) -> int:

@@ -163,7 +163,7 @@ class _Shape:
     def count_fitting(self, rests: bytes, stride: int) -> int:
         """How many records in a row have varints of the same widths before their keys, and the same kind of key."""
         key_lengths = _SHORT_LENGTHS if self.key_bytes >= 0 else _NULL
-        count = min(len(rests) // stride, _leading(rests[self.key_length_at :: stride], key_lengths))
+        count = min(len(rests) // stride, _count_leading_bytes(rests[self.key_length_at :: stride], key_lengths))
         for at in range(self.number_at):
             continues = rests[at::stride].translate(_HIGHEST_BITS)
             if 0 < (first_other := continues.find(1 - continues[0])) < count:
@@ -244,13 +244,13 @@ def _count_same(body: bytes, places: Iterable[int], stride: int, count: int) -> 
     for at in places:
         column = body[at : at + stride * count : stride]
         if column != column[:1] * count:
-            count = _leading(column, column[:1])
+            count = _count_leading_bytes(column, column[:1])
         if count < MIN_RUN:
             return 0
     return count
 
 
-def _leading(column: bytes, allowed: bytes) -> int:
+def _count_leading_bytes(column: bytes, allowed: bytes) -> int:
     """How many bytes at the start of a column are among the allowed ones."""
     return len(column) - len(column.lstrip(allowed))
 

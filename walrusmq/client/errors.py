@@ -91,7 +91,7 @@ class BrokerError(ClientError):
         self.is_retriable = self.code.is_retriable
         self.what = what
         self.message = message
-        hint = message or _HINTS.get(self.code)
+        hint = message or HINTS.get(self.code)
         super().__init__(f"{what}: {name}" + (f" ({hint})" if hint else ""))
 
 
@@ -201,12 +201,14 @@ class NotAcknowledged(ClientError):
 
 FORKED = "the client was started before the process forked: create a new one in each process"
 
-TOPIC_NAME_RULE = 'a name has 1 to 249 ASCII letters, digits, dots, underscores or hyphens, and isn\'t "." or ".."'
-
-_HINTS = {
-    ErrorCode.INVALID_TOPIC_EXCEPTION: TOPIC_NAME_RULE,
+HINTS = {
+    ErrorCode.INVALID_TOPIC_EXCEPTION: (
+        'a name has 1 to 249 ASCII letters, digits, dots, underscores or hyphens, and is not "." or ".."'
+    ),
     ErrorCode.LEADER_NOT_AVAILABLE: "the node that leads it is down or still starting",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "create it with Admin.create_topic",
+    ErrorCode.TOPIC_DELETION_DISABLED: "the broker has delete.topic.enable=false",
+    ErrorCode.INVALID_REPLICATION_FACTOR: "the broker's default.replication.factor is above its number of nodes",
     ErrorCode.NON_EMPTY_GROUP: "stop the group's members first",
     ErrorCode.INCONSISTENT_GROUP_PROTOCOL: "it is a group of another kind, or its members have other assignors",
     ErrorCode.INVALID_RECORD_STATE: "the lock has expired, or the partition has a new leader",
@@ -261,7 +263,7 @@ def check_offset(offset: object) -> None:
         raise ValueError(f"an offset must be a non-negative integer, not {offset!r}")
 
 
-def _suggesting(constructor: Callable[..., None]) -> Callable[..., None]:
+def _add_suggestions(constructor: Callable[..., None]) -> Callable[..., None]:
     """Wrap a constructor, so that an unknown argument such as ``group_id`` gets a "did you mean" error."""
     parameters = inspect.signature(constructor).parameters.values()
     names = [parameter.name for parameter in parameters if parameter.kind is not parameter.VAR_POSITIONAL]
@@ -290,7 +292,7 @@ class AsyncioOnly:
         def __init_subclass__(cls, **options: Any) -> None:
             super().__init_subclass__(**options)
             if "__init__" in vars(cls) and cls.__module__.startswith("walrusmq."):
-                cls.__init__ = _suggesting(cls.__init__)
+                cls.__init__ = _add_suggestions(cls.__init__)
 
         def __enter__(self) -> None:
             raise TypeError("this client needs `async with`: without asyncio, import it from walrusmq.blocking")

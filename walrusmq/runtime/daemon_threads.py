@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import operator
 import threading
 from collections.abc import Callable
 
@@ -12,15 +11,17 @@ def is_exiting() -> bool:
     return not threading.main_thread().is_alive()
 
 
-def start_or_run(job: Callable[[], None], name: str, run: Callable[[Callable[[], None]], None] = operator.call) -> None:
+def try_to_start(job: Callable[[], None], name: str) -> bool:
     """Run a job in a daemon thread. Raises RuntimeError if the process is out of threads.
 
-    Early releases of Python 3.12 start no thread once the main thread has ended. Clients still have to flush then, so
-    ``run`` gets the job. By default, that runs it in the caller's thread.
+    Early releases of Python 3.12 start no thread once the main thread has ended, and this returns False. Clients still
+    have to flush then, so the caller must run the job in another way.
     """
     try:
         threading.Thread(target=job, name=name, daemon=True).start()
     except RuntimeError:
         if not is_exiting():
             raise
-        run(job)
+        return False
+
+    return True

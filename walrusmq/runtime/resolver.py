@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from typing import Any, TypeVar
 
 from walrusmq.runtime.address import is_ip_address
-from walrusmq.runtime.daemon_threads import start_or_run
+from walrusmq.runtime.daemon_threads import try_to_start
 
 LOOKUP_TIMEOUT_S = 12.0
 """glibc waits 5 s for each name server, so this lets a lookup get past two dead ones."""
@@ -72,7 +72,8 @@ def _join_or_start(ask: Callable[[str], T], host: str) -> Future[T]:
 
     answer.add_done_callback(lambda _: _running.pop(key))
     try:
-        start_or_run(run, "lookup")
+        if not try_to_start(run, "lookup"):
+            run()
     except RuntimeError as error:  # the process is out of threads
         answer.set_exception(OSError(f"can't look up {host}: {error}"))
     return answer

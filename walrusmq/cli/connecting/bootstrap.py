@@ -101,7 +101,7 @@ def _add_options(
         "--bootstrap",
         *other_flags,
         envvar=BOOTSTRAP_VARIABLE,
-        callback=partial(_checked, on_conflict),
+        callback=partial(_resolve_bootstrap, on_conflict),
         metavar="HOST:PORT,...",
         help=f"Addresses of one or more brokers. Default: {BOOTSTRAP_VARIABLE}, or the cluster that was started in "
         "this folder, or the one on this machine.",
@@ -153,7 +153,9 @@ def _store_in_context(ctx: click.Context, option: click.Parameter, value: str | 
         ctx.meta.setdefault(SECURITY, {})[option.name] = text
 
 
-def _checked(on_conflict: Callable[[Conflict], None], ctx: click.Context, _: click.Parameter, text: str | None) -> str:
+def _resolve_bootstrap(
+    on_conflict: Callable[[Conflict], None], ctx: click.Context, _: click.Parameter, text: str | None
+) -> str:
     if ctx.resilient_parsing:  # during shell completion
         return text or ""
 
@@ -275,7 +277,7 @@ def _servers(text: str | None, properties: dict[str, str], options: dict[str, st
     needs_login = any(address.needs_login for address in addresses) or not LOGIN_OPTIONS.isdisjoint(options)
     if not (properties or needs_tls or needs_login):
         return servers
-    return _secured(servers, properties, options, needs_tls=needs_tls, needs_login=needs_login)
+    return _attach_security(servers, properties, options, needs_tls=needs_tls, needs_login=needs_login)
 
 
 def _yields(ctx: click.Context, option: str, properties: dict[str, str]) -> bool:
@@ -292,7 +294,7 @@ def _properties(path: str) -> dict[str, str]:
         raise Failed(f"can't read {path}: {error.strerror if isinstance(error, OSError) else error}") from None
 
 
-def _secured(
+def _attach_security(
     servers: str, properties: dict[str, str], options: dict[str, str], *, needs_tls: bool, needs_login: bool
 ) -> str:
     """Attach the TLS context and the credentials to the addresses. Options override the properties file."""

@@ -48,7 +48,7 @@ def find() -> str:
     The first choice is a cluster started in this folder, then a broker on Kafka's usual port, then any running cluster.
     Raises Failed if several clusters fit equally well.
     """
-    running = list(_running())
+    running = list(_find_running_brokers())
     here = [note for note in running if note.get("started_in") == os.getcwd()]
     if not here and _listens(USUAL):
         return USUAL
@@ -61,7 +61,7 @@ def find() -> str:
     return ",".join(next(iter(clusters.values()), [USUAL]))
 
 
-def _running() -> Iterator[dict[str, str]]:
+def _find_running_brokers() -> Iterator[dict[str, str]]:
     """The address files of running brokers. Removes those of brokers that were killed."""
     if not is_ours(user_folder()):
         return

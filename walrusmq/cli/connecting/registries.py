@@ -49,19 +49,19 @@ def _store_in_context(ctx: click.Context, option: click.Parameter, value: str | 
         ctx.meta.setdefault(_GIVEN, {})[str(option.name).removeprefix("registry_")] = unquoted(value)
 
 
-def _given() -> dict[str, str]:
+def _read_given_options() -> dict[str, str]:
     given: dict[str, str] = click.get_current_context().meta.get(_GIVEN, {})
     return given
 
 
 def has_registry_options() -> bool:
     """Whether the command line has any of `registry_options`."""
-    return bool(_given())
+    return bool(_read_given_options())
 
 
 def named_url() -> str | None:
     """The URL from ``--schema-registry``, or else from SCHEMA_REGISTRY_URL."""
-    return _given().get("schema_registry", unquoted(os.environ.get(URL_VARIABLE, "")) or None)
+    return _read_given_options().get("schema_registry", unquoted(os.environ.get(URL_VARIABLE, "")) or None)
 
 
 def named_registry(urls: str) -> SchemaRegistry:
@@ -85,7 +85,7 @@ def _security(urls: str) -> dict[str, Any]:
     """Convert the registry's login and TLS options into arguments for `SchemaRegistry`."""
     from walrusmq.cli.connecting.credentials import login_of, secret_in, tls_context_of
 
-    given = _given()
+    given = _read_given_options()
     found: dict[str, Any] = {}
     if files := {f"ssl.{name[4:]}.location": path for name, path in given.items() if name.startswith("tls_")}:
         if "http://" in urls.lower():
@@ -113,18 +113,20 @@ async def own_registry(bootstrap: str) -> SchemaRegistry | None:
     """
     from walrusmq.client.registry.registry import RegistryUnavailable
 
-    cluster_id, urls = await _announced(bootstrap)
+    cluster_id, urls = await _find_announced_urls(bootstrap)
     given = _security(",".join(urls)) if urls else {}
     for url in urls:
         try:
-            return await _checked(url, cluster_id, bootstrap, given)
+            return await _connect_to_own_registry(url, cluster_id, bootstrap, given)
         except RegistryUnavailable:
             if url == urls[-1]:
                 raise
     return None
 
 
-async def _checked(url: str, cluster_id: str | None, bootstrap: str, given: dict[str, Any]) -> SchemaRegistry:
+async def _connect_to_own_registry(
+    url: str, cluster_id: str | None, bootstrap: str, given: dict[str, Any]
+) -> SchemaRegistry:
     """Connect to a registry, and check that it belongs to this cluster.
 
     With a container's mapped ports, the URL may lead to another registry, whose ids mean other schemas.
@@ -150,7 +152,7 @@ async def _checked(url: str, cluster_id: str | None, bootstrap: str, given: dict
     return _client(url, arguments)
 
 
-async def _announced(bootstrap: str) -> tuple[str | None, list[str]]:
+async def _find_announced_urls(bootstrap: str) -> tuple[str | None, list[str]]:
     """The cluster's id, and the URLs of its nodes' registries, at the hosts where we reach these nodes."""
     import asyncio
     from urllib.parse import urlsplit

@@ -269,7 +269,7 @@ class PartitionCopy:
                     await self._write_halves(offsets, records, codec)
                     return
                 if not (error.is_retriable or code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER):
-                    raise self._refused(error, offsets[0]) from error
+                    raise self._explain_refusal(error, offsets[0]) from error
                 problem = error
 
             await self._target.call(backoff.wait(f"writing to {self.where}", problem))
@@ -281,7 +281,7 @@ class PartitionCopy:
             records = records[done * FIELDS :]
             self._progress.add(self.where, done, position)
 
-    def _refused(self, error: ClientError, offset: int) -> Failed:
+    def _explain_refusal(self, error: ClientError, offset: int) -> Failed:
         failure = SideFailed(self._target, error)
         message = f"{failure.message}. The copy has stopped at the source's offset {offset}"
         if failure.code in IN_THE_WAY:

@@ -277,7 +277,7 @@ class Transfer:
     def _origin(self, topic: TopicDescription) -> str:
         return f"{self._cluster_id}/{topic.topic_id.hex()}"
 
-    def _unmarked(self, pair: TopicPair, partitions: int) -> list[TopicPartition]:
+    def _find_unmarked_partitions(self, pair: TopicPair, partitions: int) -> list[TopicPartition]:
         return [TopicPartition(pair.name, at) for at in range(partitions) if pair.key(at) not in self._journal.chains]
 
     async def _check(self, topic: TopicDescription, existing: TopicDescription) -> None:
@@ -292,7 +292,7 @@ class Transfer:
                     f"{topic.name} on the target was copied from another cluster, or from an earlier topic of that "
                     f"name: {START_AGAIN}"
                 )
-        await self._empty_ends(self._unmarked(pair, len(existing.partitions)))
+        await self._empty_ends(self._find_unmarked_partitions(pair, len(existing.partitions)))
 
     async def _empty_ends(self, partitions: list[TopicPartition]) -> Mapping[TopicPartition, int]:
         """Where the first records will go. Raises Failed unless the target's partitions are empty."""
@@ -312,7 +312,7 @@ class Transfer:
         made = await create_or_grow_topic(self._target, topic, existing, self._replicas, self._progress)
         pair = TopicPair(name, topic.topic_id, made.topic_id)
 
-        unmarked = self._unmarked(pair, partitions)
+        unmarked = self._find_unmarked_partitions(pair, partitions)
         if len(unmarked) == partitions:
             await copy_settings(self._source, self._target, name, self._progress)
 

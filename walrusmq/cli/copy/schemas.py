@@ -177,7 +177,7 @@ class SchemaCopy:
         await for_each(subjects & {place.subject for place in ours}, self._end_import)
 
         for _ in range(MAX_ROUNDS):
-            missing = _missing(order, theirs, ours)
+            missing = _find_missing_versions(order, theirs, ours)
             deleted = [at for at in reversed(order) if theirs[at].is_deleted and at in ours and not ours[at].is_deleted]
             if not (missing or deleted):
                 break
@@ -187,7 +187,7 @@ class SchemaCopy:
             await self._import(missing, theirs)
             ours = await self._target.listing()
 
-        for place in _missing(order, theirs, ours):
+        for place in _find_missing_versions(order, theirs, ours):
             self._progress.fail(f"the target's registry hasn't kept {place}")
         for place in (place for place in order if place in ours):
             if ours[place].id != theirs[place].id:
@@ -257,7 +257,7 @@ class SchemaCopy:
         await self._target.ask("PUT", path, {**theirs, "compatibility": level} if level else theirs)
 
 
-def _missing(order: list[Place], theirs: Listing, ours: Listing) -> list[Place]:
+def _find_missing_versions(order: list[Place], theirs: Listing, ours: Listing) -> list[Place]:
     """The versions that the target lacks.
 
     A soft-deleted version isn't considered missing if the target's subject has another version with the same schema id.

@@ -93,7 +93,7 @@ def dev(
 
         folder = Path(os.path.abspath(data_dir or DEFAULT_FOLDER))
         folder.mkdir(parents=True, exist_ok=True)
-        with _held(folder):
+        with _hold_folder(folder):
             addresses = DevAddresses(folder)
             nodes = _nodes(folder, count, addresses, port)
             if is_demo:
@@ -140,7 +140,7 @@ def dev(
 
 
 @contextlib.contextmanager
-def _held(folder: Path) -> Iterator[None]:
+def _hold_folder(folder: Path) -> Iterator[None]:
     """Keep other commands from running the same cluster. Raises Failed if one does."""
     if (descriptor := lock_folder(folder)) is None:
         raise Failed(f"the cluster in {folder} is already running; --data-dir starts another")

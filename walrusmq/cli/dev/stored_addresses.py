@@ -32,7 +32,7 @@ class DevAddresses:
         path = folder / ADDRESSES_NAME
         try:
             self._by_id = {
-                int(node_id): _checked(addresses) for node_id, addresses in json.loads(read_text(path)).items()
+                int(node_id): _check_addresses(addresses) for node_id, addresses in json.loads(read_text(path)).items()
             }
         except FileNotFoundError:
             pass
@@ -63,7 +63,7 @@ class DevAddresses:
         write_whole(OsFiles(), str(self._folder / ADDRESSES_NAME), json.dumps(self._by_id, indent=1).encode() + b"\n")
 
 
-def _checked(addresses: dict[str, str] | None) -> dict[str, str] | None:
+def _check_addresses(addresses: dict[str, str] | None) -> dict[str, str] | None:
     return None if addresses is None else {name: str(AddressText().parse(addresses[name])) for name in NODE_FIELDS}
 
 

@@ -107,14 +107,14 @@ async def reset(
         raise click.UsageError("give either --to or --by")
 
     async with Admin(bootstrap) as admin:
-        group = await _described(admin, name)
+        group = await _describe_group(admin, name)
         members = group.members if group else ()
         is_shared = group.protocol == SHARE if group else share
         if share and not is_shared:
             raise Failed(f"{name} is a consumer group: choose another name, or delete it")
 
         before = await offsets_of(admin, name, is_shared=is_shared)
-        chosen = _chosen(name, topics, partitions, before)
+        chosen = _choose_partitions(name, topics, partitions, before)
         after = await _targets(admin, chosen, before, to=to, by=by)
         if only_back:
             after = {where: min(old, new) for where, new in after.items() if (old := before.get(where)) is not None}
@@ -147,7 +147,7 @@ async def offsets_of(admin: Admin, name: str, *, is_shared: bool) -> Before:
     return {where: position.start_offset for where, position in positions.items()}
 
 
-def _chosen(name: str, topics: Sequence[str], partitions: Sequence[int], before: Before) -> Chosen:
+def _choose_partitions(name: str, topics: Sequence[str], partitions: Sequence[int], before: Before) -> Chosen:
     requested = topics or topics_of(before)
     if not requested:
         raise Failed(f"group {name} has read nothing yet: name a topic with --topic")
@@ -168,7 +168,7 @@ def _chosen(name: str, topics: Sequence[str], partitions: Sequence[int], before:
 
 async def _targets(admin: Admin, chosen: Chosen, before: Before, *, to: Moment | None, by: int | None) -> After:
     if to is None:
-        return await _shifted(admin, chosen, before, by or 0)
+        return await _shift_offsets(admin, chosen, before, by or 0)
     if isinstance(to, int):
         return await _near(admin, chosen, to)
 
@@ -224,7 +224,7 @@ async def _reset_empty(admin: Admin, name: str, offsets: Mapping[TopicPartition,
         raise Failed(f"{explained(error)}, or add --live") from None
 
 
-async def _described(admin: Admin, name: str) -> GroupDescription | None:
+async def _describe_group(admin: Admin, name: str) -> GroupDescription | None:
     """None if there is no such group, or if the broker is too old to describe it."""
     try:
         return await find_group(admin, name)
@@ -239,7 +239,7 @@ async def _places(admin: Admin, topics: Chosen, at: Moment) -> dict[TopicPartiti
     return {where: offset for offsets in found for where, offset in offsets.items()}
 
 
-async def _shifted(
+async def _shift_offsets(
     admin: Admin, topics: Chosen, before: Mapping[TopicPartition, int | None], by: int
 ) -> dict[TopicPartition, int]:
     """Shift the committed offsets, within each partition's offsets. A partition that has none is left out."""

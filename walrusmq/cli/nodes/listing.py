@@ -131,10 +131,10 @@ def _as_json(cluster: DescribeClusterResponse) -> dict[str, Any]:
     partitions, size_bytes = to_move(cluster)
     return {
         "cluster_id": cluster.cluster_id,
-        "controller_id": _known(cluster.controller_id),
+        "controller_id": _drop_unknown(cluster.controller_id),
         "nodes": [_node_as_json(node, cluster) for node in cluster.details],
         "problems": cluster.problems,
-        "feature_level": _known(cluster.copies.feature_level),
+        "feature_level": _drop_unknown(cluster.copies.feature_level),
         "copies": None if cluster.copies.feature_level == UNKNOWN else _replicas_as_json(cluster.copies),
         "to_move": {"partitions": partitions, "bytes": size_bytes},
     }
@@ -159,12 +159,12 @@ def _node_as_json(node: NodeDetails, cluster: DescribeClusterResponse) -> dict[s
         "is_voter": node.is_voter,
         "is_controller": node.node_id == cluster.controller_id,
         "state": node.state,
-        "session_age_ms": _known(node.session_age_ms),
+        "session_age_ms": _drop_unknown(node.session_age_ms),
         "version": node.version or None,
-        "segments_led": _known(node.segments_led),
-        "entries": _known(node.entries),
-        "disk_bytes": _known(node.size_bytes),
-        "copies": _known(node.copies),
+        "segments_led": _drop_unknown(node.segments_led),
+        "entries": _drop_unknown(node.entries),
+        "disk_bytes": _drop_unknown(node.size_bytes),
+        "copies": _drop_unknown(node.copies),
         "rack": node.rack or None,
         "share": shares(cluster).get(node.node_id),
     }
@@ -197,7 +197,7 @@ def _role(node: NodeDetails, controller_id: int) -> str:
     return "voter" if node.is_voter else "learner"
 
 
-def _known(number: int) -> int | None:
+def _drop_unknown(number: int) -> int | None:
     return None if number == UNKNOWN else number
 
 

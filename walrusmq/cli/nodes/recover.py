@@ -53,10 +53,11 @@ def recover(
 
 
 def _recover(member: StoppedMember, lost: Sequence[int] | None, is_sure: bool, as_json: bool) -> int:
+    voters = _join_ids(member.members.voters) or "itself"
+    learners = _join_ids(member.members.learners) or "none"
     click.echo(
-        f"Node {member.node_id} of cluster {member.cluster_id}. Voters: {_listed(member.members.voters) or 'itself'}; "
-        f"learners: {_listed(member.members.learners) or 'none'}.\nIts metadata goes up to term {member.last_term}, "
-        f"entry {member.last_index}.",
+        f"Node {member.node_id} of cluster {member.cluster_id}. Voters: {voters}; learners: {learners}.\n"
+        f"Its metadata goes up to term {member.last_term}, entry {member.last_index}.",
         err=as_json,
     )
 
@@ -75,7 +76,7 @@ def _recover(member: StoppedMember, lost: Sequence[int] | None, is_sure: bool, a
 
     loss = member.without(lost)
     click.echo(_warnings(member, loss), err=as_json)
-    if not is_sure and not _agrees(f"Recover node {member.node_id} without {_listed(loss.lost)}? [y/N] "):
+    if not is_sure and not _agrees(f"Recover node {member.node_id} without {_join_ids(loss.lost)}? [y/N] "):
         click.echo("Nothing was changed.")
         return FAILED
 
@@ -89,7 +90,7 @@ def _warnings(member: StoppedMember, loss: Loss) -> str:
         "",
         "This is the last resort, for nodes that are lost for good. It can't be undone: copy the data folder first.",
         "",
-        f"- Never start the lost nodes ({_listed(loss.lost)}) with their data folders again. If enough of them run,",
+        f"- Never start the lost nodes ({_join_ids(loss.lost)}) with their data folders again. If enough of them run,",
         "  they form a second cluster, and clients write to both.",
         "- Changes that never reached this node are lost: new topics, settings, deletions.",
         "  Run this command on each node that is left, without --lost. Recover the one with the highest term; if terms",
@@ -97,7 +98,7 @@ def _warnings(member: StoppedMember, loss: Loss) -> str:
     ]
 
     if loss.kept:
-        lines.append(f"- The other remaining nodes ({_listed(loss.kept)}) rejoin by themselves. Don't recover them.")
+        lines.append(f"- The other remaining nodes ({_join_ids(loss.kept)}) rejoin by themselves. Don't recover them.")
 
     if loss.stranded:
         topics = [f"{name} ({partitions})" for name, partitions in sorted(loss.stranded.items())]
@@ -120,5 +121,5 @@ def _agrees(question: str) -> bool:
         return False
 
 
-def _listed(node_ids: Collection[int]) -> str:
+def _join_ids(node_ids: Collection[int]) -> str:
     return ", ".join(map(str, sorted(node_ids)))

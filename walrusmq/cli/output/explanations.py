@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from walrusmq.client.errors import TOPIC_NAME_RULE, BrokerError, ClientError
+from walrusmq.client.errors import HINTS, BrokerError, ClientError
 from walrusmq.protocol.error_codes import ErrorCode
 
 SAYS_ENOUGH = frozenset(
@@ -23,9 +23,7 @@ SAYS_ENOUGH = frozenset(
 )
 """For these common errors, the message alone is shown. Other errors also show Kafka's name, which is searchable."""
 WITHOUT_MESSAGE = {
-    ErrorCode.INVALID_TOPIC_EXCEPTION: TOPIC_NAME_RULE,
     ErrorCode.GROUP_ID_NOT_FOUND: "there is no such group: `walrusmq groups list` shows them",
-    ErrorCode.NON_EMPTY_GROUP: "stop the group's members first",
     ErrorCode.TRANSACTIONAL_ID_NOT_FOUND: "there is no such id: `walrusmq transactions list --all` shows them",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no such topic or partition: `walrusmq topics list` shows them",
 }
@@ -48,7 +46,7 @@ WITH_FLAGS = {
 def explained(error: ClientError) -> str:
     """The error's message, without advice about Python arguments."""
     if isinstance(error, BrokerError) and error.code in SAYS_ENOUGH:
-        why = error.message or WITHOUT_MESSAGE.get(error.code, error.code.name)
+        why = error.message or WITHOUT_MESSAGE.get(error.code) or HINTS.get(error.code, error.code.name)
         return f"{error.what}: {why}"
     message = _ARGUMENT_ADVICE.sub("", str(error))
     for advice, with_flags in WITH_FLAGS.items():

@@ -34,7 +34,7 @@ def _draw(lines: Sequence[Sequence[str]], key_columns: int) -> None:
 
     console = Console()
     widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
-    for number, columns in enumerate(_fitted(widths, key_columns, console.width)):
+    for number, columns in enumerate(_fit_columns(widths, key_columns, console.width)):
         if number:
             console.print()
         table = Table(box=None, pad_edge=False, padding=(0, GAP, 0, 0), header_style="bold cyan")
@@ -45,7 +45,7 @@ def _draw(lines: Sequence[Sequence[str]], key_columns: int) -> None:
         console.print(table)
 
 
-def _fitted(widths: Sequence[int], key_columns: int, room: int) -> list[list[int]]:
+def _fit_columns(widths: Sequence[int], key_columns: int, room: int) -> list[list[int]]:
     """The columns of each table. A table has at least one column besides the keys, even if its text must wrap."""
     tables = [list(range(key_columns))]
     for column in range(key_columns, len(widths)):

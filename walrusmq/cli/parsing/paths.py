@@ -14,17 +14,17 @@ class ExpandedPath(click.Path):
     """A path argument in which ``~`` is expanded."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return super().convert(_expanded(value), param, ctx)
+        return super().convert(_expand_value(value), param, ctx)
 
 
 class ExpandedFile(click.File):
     """A file argument in which ``~`` is expanded."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return super().convert(_expanded(value), param, ctx)
+        return super().convert(_expand_value(value), param, ctx)
 
 
-def _expanded(value: Any) -> Any:
+def _expand_value(value: Any) -> Any:
     """A path that exists exactly as it was typed stays as it is."""
     if not isinstance(value, str) or os.path.lexists(value):
         return value

@@ -44,7 +44,7 @@ class DecodingLine:
             if self._is_off:
                 return
 
-            for _, _, named in _framed(record):
+            for _, _, named in _find_framed_parts(record):
                 if named not in self._loaded and not self._is_off:
                     await self._load(named, record)
 
@@ -92,7 +92,7 @@ class DecodingLine:
         from walrusmq.schemas.json_text import write_exactly
 
         decoded: dict[str, Any] = {}
-        for part, data, named in _framed(record):
+        for part, data, named in _find_framed_parts(record):
             if self._deserializer is None or named not in self._loaded:
                 continue
 
@@ -118,7 +118,7 @@ class DecodingLine:
             tell(f"Not decoded: {_place(record)}, and any like it: {why}{more}", err=True)
 
 
-def _framed(record: Record) -> Iterator[tuple[str, bytes, object]]:
+def _find_framed_parts(record: Record) -> Iterator[tuple[str, bytes, object]]:
     """Yield ("key" or "value", its bytes, the schema's id or GUID) for each part that seems to name a schema."""
     for part, data in (("key", record.key), ("value", record.value)):
         may_name = data is not None and (record.headers or data[:1] == b"\0")

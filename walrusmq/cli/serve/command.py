@@ -103,9 +103,9 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
 
     try:
         try:
-            node = await _started(Node(settings))
+            node = await _start_node(Node(settings))
         except Outvoted:  # the node has logged the reason, and has prepared its folder for a second start
-            node = await _started(Node(settings))
+            node = await _start_node(Node(settings))
     except asyncio.CancelledError:
         return 0
     except Exception as error:
@@ -137,7 +137,7 @@ def _predict_command_address(settings: Settings) -> str:
     return with_protocol(main.protocol, complete_address(settings, main.key, (host, main.address.port)))
 
 
-async def _started(node: Node) -> Node:
+async def _start_node(node: Node) -> Node:
     watch_loop(node.disk, node.disconnect_without_lease)
     await node.start()
     return node

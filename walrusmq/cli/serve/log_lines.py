@@ -25,7 +25,7 @@ class KeyValueFormatter(logging.Formatter):
     """``time=… level=… logger=… message="…"``, then the fields from ``extra``, then any traceback."""
 
     def format(self, record: logging.LogRecord) -> str:
-        return " ".join(f"{name}={_quoted(str(value))}" for name, value in self.fields(record).items())
+        return " ".join(f"{name}={_quote_text(str(value))}" for name, value in self.fields(record).items())
 
     def fields(self, record: logging.LogRecord) -> dict[str, object]:
         """The fields of a line, in order."""
@@ -60,7 +60,7 @@ class TerminalFormatter(logging.Formatter):
         parts.append(printable(record.getMessage()))
 
         extra = " ".join(
-            f"{name}={_quoted(str(value))}" for name, value in vars(record).items() if name not in _STANDARD
+            f"{name}={_quote_text(str(value))}" for name, value in vars(record).items() if name not in _STANDARD
         )
         if extra:
             parts.append(click.style(extra, dim=True))
@@ -106,7 +106,7 @@ def log_to_stderr(level: str, log_format: str = "text") -> None:
     root.setLevel(level.upper())
 
 
-def _quoted(text: str) -> str:
+def _quote_text(text: str) -> str:
     """Put the text in quotes and escape it, unless it is one plain word."""
     if _PLAIN.fullmatch(text) and text.isprintable():
         return text

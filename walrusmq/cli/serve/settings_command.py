@@ -63,7 +63,17 @@ PRESET = "walrusmq.preset"
 """The key in the context's ``meta`` for settings that another option implies. Flags override them."""
 SWITCH = "--schema-registry"
 FILE_ENDINGS = (".toml", ".properties")
-#: Placeholders for values in the help, keyed by a setting's description of its allowed values.
+#: Placeholders for values in the help, by the type of a setting.
+PLACEHOLDERS_OF_TYPES: dict[type, str] = {
+    Boolean: "true|false",
+    Decimal: "NUMBER",
+    AddressesText: "HOST:PORT,...",
+    ListenersText: "NAME://HOST:PORT,...",
+    AddressText: "HOST:PORT",
+    UrlText: "URL",
+    SecretText: "SECRET",
+}
+#: Those for other types, by a setting's description of its allowed values.
 PLACEHOLDERS = {"a folder": "FOLDER", "a file": "FILE"}
 
 
@@ -161,7 +171,7 @@ def _setting_options() -> Iterator[SettingOption]:
         for setting in settings:
             yield SettingOption(
                 setting.name,
-                metavar=_placeholder(setting),
+                metavar=_choose_placeholder(setting),
                 help=_help(setting),
                 section=section,
                 is_rare=setting.name not in MAIN_SETTINGS,
@@ -191,26 +201,17 @@ def _listener_options(words: list[str]) -> Iterator[SettingOption]:
             yield SettingOption(name, hidden=True)
 
 
-def _placeholder(setting: Setting) -> str:
-    match value_type := setting.type:
-        case Integer():
-            return {None: "N", "bytes": "SIZE"}.get(unit_of(setting.name), "DURATION")
-        case Boolean():
-            return "true|false"
-        case Choice():
-            return "|".join(value_type.words)
-        case Decimal():
-            return "NUMBER"
-        case AddressesText():
-            return "HOST:PORT,..."
-        case ListenersText():
-            return "NAME://HOST:PORT,..."
-        case AddressText():
-            return "HOST:PORT"
-        case UrlText():
-            return "URL"
-        case SecretText():
-            return "SECRET"
+def _choose_placeholder(setting: Setting) -> str:
+    value_type = setting.type
+    if isinstance(value_type, Integer):
+        return {None: "N", "bytes": "SIZE"}.get(unit_of(setting.name), "DURATION")
+    if isinstance(value_type, Choice):
+        return "|".join(value_type.words)
+
+    for kind, placeholder in PLACEHOLDERS_OF_TYPES.items():
+        if isinstance(value_type, kind):
+            return placeholder
+
     return PLACEHOLDERS.get(value_type.allowed, "TEXT")
 
 

@@ -23,10 +23,12 @@ Replicas = int | Literal["auto"]
 def replicas_option(remark: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Add ``--replicas``. The command receives a number, `AUTO` or None."""
     text = f"Copies of each partition. auto is three, or one on each node of a smaller cluster. {remark}"
-    return click.option("-r", "--replicas", "--replication-factor", callback=_parsed, metavar="N|auto", help=text)
+    return click.option(
+        "-r", "--replicas", "--replication-factor", callback=_parse_replicas, metavar="N|auto", help=text
+    )
 
 
-def _parsed(_: click.Context, __: click.Parameter, text: str | None) -> Replicas | None:
+def _parse_replicas(_: click.Context, __: click.Parameter, text: str | None) -> Replicas | None:
     if text is None:
         return None
     if text == AUTO:

@@ -55,7 +55,7 @@ async def find_connections(
         found = []
         while True:
             report = await ask_about_clients(admin, query)
-            found += [(_described(node_id, connection), connection) for connection in report.connections]
+            found += [(_describe_client(node_id, connection), connection) for connection in report.connections]
             if report.next_after <= query.after:
                 return found
             query.after = report.next_after
@@ -71,7 +71,7 @@ async def serving_nodes(admin: Any) -> list[int]:
     response = await admin._cluster.retry(what, lambda: admin._cluster.ask(request))
     check(response.error_code, what, response.error_message)
     if not response.details:
-        raise _unsupported(what)
+        raise _explain_unsupported(what)
     return [node.node_id for node in response.details if node.state in SERVING]
 
 
@@ -86,15 +86,15 @@ async def ask_about_clients(admin: Any, query: ClientQuery) -> ClientReport:
     )
     check(response.error_code, what, response.error_message)
     if response.clients.node_id == NO_NODE:
-        raise _unsupported(what)
+        raise _explain_unsupported(what)
     return response.clients
 
 
-def _unsupported(what: str) -> BrokerError:
+def _explain_unsupported(what: str) -> BrokerError:
     return BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, "that needs WalrusMQ 0.6 or later")
 
 
-def _described(node_id: int, found: ClientConnection) -> ClientDescription:
+def _describe_client(node_id: int, found: ClientConnection) -> ClientDescription:
     return ClientDescription(
         node=node_id,
         address=found.address,

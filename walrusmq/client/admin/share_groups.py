@@ -45,13 +45,13 @@ async def find_positions(cluster: Cluster, group: str) -> dict[TopicPartition, S
             where = TopicPartition(topic.topic_name, partition.partition_index)
             check(partition.error_code, f"{what} in {where}", partition.error_message)
             positions[where] = SharePosition(
-                _known(partition.start_offset), _known(partition.lag), _known(partition.in_flight)
+                _drop_unknown(partition.start_offset), _drop_unknown(partition.lag), _drop_unknown(partition.in_flight)
             )
 
     return dict(sorted(positions.items()))
 
 
-def _known(number: int) -> int | None:
+def _drop_unknown(number: int) -> int | None:
     return None if number < 0 else number
 
 

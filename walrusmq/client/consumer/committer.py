@@ -61,9 +61,13 @@ class Committer:
         """Commit these offsets, or those of all handled records. Raises BrokerError if a partition was reassigned."""
         positions = self._fetcher.positions
         if offsets is None:
-            needed = {position: offset for position, offset in self._handled().items() if offset != position.committed}
+            needed = {
+                position: offset
+                for position, offset in self._find_handled_offsets().items()
+                if offset != position.committed
+            }
         elif lost := offsets.keys() - positions.keys():
-            raise _reassigned(min(lost))
+            raise _explain_reassignment(min(lost))
         else:
             needed = {positions[at]: offset for at, offset in offsets.items() if not _is_stale(positions[at], offset)}
         ids = {position: position.topic_id for position in needed}
@@ -75,9 +79,9 @@ class Committer:
             if lost := [
                 position.where for position in needed.keys() - owned.keys() if position.committed != needed[position]
             ]:
-                raise _reassigned(min(lost))
+                raise _explain_reassignment(min(lost))
             if offsets is None:
-                return self._handled()
+                return self._find_handled_offsets()
             return {position: offset for position, offset in owned.items() if position.topic_id == ids[position]}
 
         self._pending.add(done := asyncio.get_running_loop().create_future())
@@ -99,7 +103,11 @@ class Committer:
         return is_busy and all(position.committed is None for position in self._changed_offsets())
 
     def _changed_offsets(self) -> Offsets:
-        return {position: offset for position, offset in self._handled().items() if offset != position.committed}
+        return {
+            position: offset
+            for position, offset in self._find_handled_offsets().items()
+            if offset != position.committed
+        }
 
     async def commit_automatically(self, *, retries: bool) -> None:
         """Commit the newly handled records. If the group has rebalanced, their new owner will handle them again."""
@@ -161,7 +169,7 @@ class Committer:
             position.confirm(offset)
         self._fetcher.release(position, IN_DOUBT)
 
-    def _handled(self) -> Offsets:
+    def _find_handled_offsets(self) -> Offsets:
         return {
             position: offset
             for position in self._fetcher.positions.values()
@@ -219,7 +227,7 @@ class Committer:
     async def _ask(self, offsets: Offsets, ids: Mapping[Position, bytes], version: int | None) -> dict[Position, int]:
         member = self._member
         if member.generation < 0:  # the broker would treat this as a commit from outside the group
-            raise _reassigned(min(position.where for position in offsets))
+            raise _explain_reassignment(min(position.where for position in offsets))
         commits = {position: (position.where, ids[position], offset) for position, offset in offsets.items()}
         codes = await send_commit(
             self._cluster, member.commit_request(), commits.values(), version, member.commit_metadata
@@ -253,5 +261,5 @@ def _is_stale(position: Position, offset: int) -> bool:
     return is_stale
 
 
-def _reassigned(where: TopicPartition) -> BrokerError:
+def _explain_reassignment(where: TopicPartition) -> BrokerError:
     return BrokerError(ErrorCode.ILLEGAL_GENERATION, f"committing for {where}", "another member reads it now")

@@ -210,7 +210,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     async def start(self) -> None:
         """Connect, join the group if there is one, and find out where to begin. Raises a ClientError."""
         if self._reader is not None:
-            self._running()
+            self._require_reader()
             return
 
         try:
@@ -230,7 +230,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
             self._group = Group(self._cluster, self._member, reader, self._listeners, self._settings)
             await self._group.joined()
-            self._running()
+            self._require_reader()
         except BaseException:
             await self.close()
             raise
@@ -246,7 +246,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         self._listeners.refuse_inside()
         self._cluster.check_caller()
 
-        self._closing_during(sys.exception())
+        self._note_closing_error(sys.exception())
         if self._commits_last_record and self._reader is not None and self._group is not None:
             self._reader.progress.finish()
 
@@ -260,7 +260,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 self._group = None
                 await self._disconnect()
 
-    def _closing_during(self, error: BaseException | None) -> None:
+    def _note_closing_error(self, error: BaseException | None) -> None:
         """Ignore ``commit_last_record`` during an exception, which may have interrupted the work on that record."""
         if error is not None:
             self._commits_last_record = False
@@ -283,7 +283,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self._closing_during(error)
+        self._note_closing_error(error)
         if error is None and self._reader is not None:
             self._reader.progress.finish_loop()
             commits = self._group is not None and self._settings.auto_commit_interval_ms is not None
@@ -306,29 +306,29 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     @bounded
     async def assign(self, partitions: Iterable[TopicPartition]) -> None:
         """Read exactly these partitions, without a group. New ones begin where ``auto_offset_reset`` says."""
-        reader = self._running()
+        reader = self._require_reader()
         if self._member is not None:
             raise ValueError("the group assigns the partitions; leave `group` out to choose them yourself")
         await reader.assign({TopicPartition(*partition) for partition in partitions})
 
     def assignment(self) -> set[TopicPartition]:
         """The partitions that this consumer reads."""
-        return set(self._running().fetcher.positions)
+        return set(self._require_reader().fetcher.positions)
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
-        return self._watched(self._each_presented(self._reading().each()))
+        return self._watch_loop(self._present_each(self._begin_read().each()))
 
     def read(self, *, until: str) -> AsyncIterator[Record[K, V]]:
         """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
-        return self._watched(self._each_presented(self._until(until)))
+        return self._watch_loop(self._present_each(self._until(until)))
 
     async def _until(self, until: str) -> AsyncIterator[Record]:
         if until != "end":
             raise ValueError(f'until must be "end", not {until!r}')
-        async for record in self._reading().each_until_end():
+        async for record in self._begin_read().each_until_end():
             yield record
 
-    def _watched(self, iterator: T, holder: Holder | None = None) -> T:
+    def _watch_loop(self, iterator: T, holder: Holder | None = None) -> T:
         return iterator if self._reader is None else self._reader.progress.watch(iterator, holder or current_holder())
 
     def _record_caller(self, holder: Holder) -> None:
@@ -350,13 +350,13 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         """
         if max_records is not None:
             check_positive(max_records=max_records)
-        return self._watched(self._batches(max_records))
+        return self._watch_loop(self._batches(max_records))
 
     async def _batches(self, max_records: int | None) -> AsyncIterator[list[Record[K, V]]]:
         while True:
-            position = await self._reading().poll()
+            position = await self._begin_read().poll()
             if position is not None and (records := position.hand_out(max_records)):
-                if presented := self._presented(records):
+                if presented := self._present_records(records):
                     yield presented
                 else:
                     await self._deserializers.try_to_load(records[0])
@@ -364,9 +364,9 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     async def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""
         while True:
-            position = await self._reading().poll()
+            position = await self._begin_read().poll()
             if position is not None and (records := position.hand_out(1)):
-                if presented := self._presented(records):
+                if presented := self._present_records(records):
                     return presented[0]
                 await self._deserializers.try_to_load(records[0])
 
@@ -376,28 +376,28 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         """The next records of one partition. Empty if none arrive within ``timeout_ms``."""
         if max_records is not None:
             check_positive(max_records=max_records)
-        reader = self._reading()
+        reader = self._begin_read()
         deadline = asyncio.get_running_loop().time() + timeout_ms / 1000
         while await reader.has_records_by(deadline):
             position = await reader.poll()
             if position is not None and (records := position.hand_out(max_records)):
-                if presented := self._presented(records):
+                if presented := self._present_records(records):
                     return {position.where: presented}
                 if not await self._deserializers.try_to_load(records[0]) and reader.loop.time() >= deadline:
                     break
         return {}
 
-    def _presented(self, records: list[Record]) -> list[Record[Any, Any]]:
+    def _present_records(self, records: list[Record]) -> list[Record[Any, Any]]:
         if self._is_plain:
             return records
         return self._deserializers.of_all(records, self._position(TopicPartition(*records[0][:2])))
 
-    def _each_presented(self, records: AsyncIterator[Record]) -> AsyncIterator[Record[Any, Any]]:
-        return records if self._is_plain else self._each_deserialized(records)
+    def _present_each(self, records: AsyncIterator[Record]) -> AsyncIterator[Record[Any, Any]]:
+        return records if self._is_plain else self._deserialize_each(records)
 
-    async def _each_deserialized(self, records: AsyncIterator[Record]) -> AsyncIterator[Record[Any, Any]]:
+    async def _deserialize_each(self, records: AsyncIterator[Record]) -> AsyncIterator[Record[Any, Any]]:
         async for record in records:
-            if presented := self._presented([record]):
+            if presented := self._present_records([record]):
                 yield presented[0]
             else:  # the record's schema is missing, so the record was put back and will come again
                 await self._deserializers.try_to_load(record)
@@ -431,11 +431,11 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             raise ValueError(
                 f"order must be one of {', '.join(ORDERS)}; concurrency must be at least 1, retries at least 0"
             )
-        reader = self._reading()
+        reader = self._begin_read()
 
         async def handle_one(record: Record) -> None:
             if self._deserializers.is_loading:
-                await self._deserializers.load(record, self._running)
+                await self._deserializers.load(record, self._require_reader)
             with self._tracer.process(record, self._group_id) if self._tracer else contextlib.nullcontext():
                 await handle(self._deserializers.of_one(record))
 
@@ -461,7 +461,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         self._seek(self._position(where), offset, NO_TOPIC_ID)
 
     def _seek(self, position: Position, offset: int, topic_id: bytes) -> None:
-        reader = self._running()
+        reader = self._require_reader()
         # An abort must not undo a rebalance callback's seek, because the callback won't run again for the retry.
         is_in_transaction = reader.is_in_transaction and not self._listeners.is_calling
         reader.fetcher.seek_for_caller(position, offset, topic_id, is_in_transaction=is_in_transaction)
@@ -475,7 +475,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         ...     print(consumer.position(TopicPartition("greetings", 0)))
         1
         """
-        reader = self._running()
+        reader = self._require_reader()
         timestamp = timestamp_of(moment)
         positions = [self._position(where) for where in partitions or reader.fetcher.positions]
 
@@ -528,7 +528,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         ...     print(await admin.group_offsets("readers"))
         {TopicPartition(topic='greetings', partition=0): 1}
         """
-        reader = self._running()
+        reader = self._require_reader()
         if self._group is None:
             raise ValueError("only members of a group can commit: pass `group`")
         if not self._listeners.is_calling:  # a rebalance callback can't know whether the last record is handled
@@ -550,7 +550,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
         A lag above 1,000 includes transaction markers and aborted records.
         """
-        positions = self._running().fetcher.positions
+        positions = self._require_reader().fetcher.positions
         ends = await self.end_offsets(where for where, position in positions.items() if not position.is_gone)
         starts = {where: at for where, position in positions.items() if (at := position.next_offset) is not None}
         ranges = {where: (at, ends[where]) for where, at in starts.items() if where in ends}
@@ -559,32 +559,32 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     def pause(self, *partitions: TopicPartition) -> None:
         """Stop returning records from these partitions, or from all."""
         for where in partitions or self.assignment():
-            self._running().fetcher.hold(self._position(where), USER)
+            self._require_reader().fetcher.hold(self._position(where), USER)
 
     def resume(self, *partitions: TopicPartition) -> None:
         """Resume reading after `pause`."""
         for where in partitions or self.assignment():
-            self._running().fetcher.release(self._position(where), USER)
+            self._require_reader().fetcher.release(self._position(where), USER)
 
     def paused(self) -> set[TopicPartition]:
         """The partitions that `pause` has stopped."""
-        return {where for where, position in self._running().fetcher.positions.items() if USER in position.holds}
+        return {where for where, position in self._require_reader().fetcher.positions.items() if USER in position.holds}
 
-    def _consumed(self) -> Consumed:
+    def _enter_transaction(self) -> Consumed:
         """This consumer's part in a new transaction."""
-        reader = self._running()
+        reader = self._require_reader()
         if self._group is None or self._settings.auto_commit_interval_ms is not None:
             raise ValueError("a consumer in a transaction needs a `group`, and enable_auto_commit=False")
         self._uses_transactions = True
         return Consumed(self._group.member, reader, self._group.committer)
 
     def _position(self, where: TopicPartition) -> Position:
-        position = self._running().fetcher.positions.get(where)
+        position = self._require_reader().fetcher.positions.get(where)
         if position is None:
             raise KeyError(f"{where} isn't assigned to this consumer")
         return position
 
-    def _running(self) -> Reader:
+    def _require_reader(self) -> Reader:
         if self._reader is None:
             raise Closed("the consumer isn't started: use `async with`, or await start()")
         is_leaving = self._closing.locked() and self._group is not None  # on_revoked may commit even after a failure
@@ -592,6 +592,6 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             raise self._reader.fetcher.failure
         return self._reader
 
-    def _reading(self) -> Reader:
+    def _begin_read(self) -> Reader:
         self._listeners.refuse_inside()
-        return self._running()
+        return self._require_reader()

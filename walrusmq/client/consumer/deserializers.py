@@ -54,7 +54,7 @@ class Deserializers:
         self._timeout_s = math.inf if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
         self._outage: RequestBackoff | None = None
 
-    def _missing(self, record: Record) -> tuple[LoadingDeserializer, Hashable] | None:
+    def _find_missing_schema(self, record: Record) -> tuple[LoadingDeserializer, Hashable] | None:
         for deserializer, data, is_key in (
             (self._loading_key, record.key, True),
             (self._loading_value, record.value, False),
@@ -69,7 +69,7 @@ class Deserializers:
         """Load a record's schemas. After a retriable error, pause and return False. Raises SchemaUnavailable."""
         try:
             for _ in ("key", "value"):
-                if (found := self._missing(record)) is not None:
+                if (found := self._find_missing_schema(record)) is not None:
                     deserializer, schema = found
                     await deserializer.load(schema)
                     self._outage = None
@@ -102,7 +102,7 @@ class Deserializers:
         presented: list[Record[Any, Any]] = []
         try:
             for record in records:
-                if self.is_loading and self._missing(record) is not None:
+                if self.is_loading and self._find_missing_schema(record) is not None:
                     break
                 try:
                     presented.append(self.of_one(record))

@@ -94,7 +94,7 @@ class Consumed:
             if offset is None or IN_DOUBT in position.holds:
                 continue
             if offset <= position.last_handed:
-                raise self._aborted(f"has gone back in {position}, so it would return records again")
+                raise self._explain_abort(f"has gone back in {position}, so it would return records again")
 
             # Records that were read again after a seek can end exactly at the committed offset, and still need a
             # commit.
@@ -124,7 +124,7 @@ class Consumed:
             if fetcher.has(position) and position not in deleted
         }
         if member.generation < 0 and self._offsets:
-            raise self._aborted("has been dropped by its group")
+            raise self._explain_abort("has been dropped by its group")
 
         offsets = {position.where: offset for position, (_, offset) in self._offsets.items()}
         return GroupOffsets(
@@ -139,12 +139,12 @@ class Consumed:
         if (failure := self._reader.fetcher.failure) is not None:
             raise Closed(f"the transaction can't commit without its consumer: {failure}")
         if self._reader.lost is not None:
-            raise self._aborted(f"has lost {self._reader.lost}, so another member gets the same records")
+            raise self._explain_abort(f"has lost {self._reader.lost}, so another member gets the same records")
 
-    def _aborted(self, what: str) -> TransactionAborted:
+    def _explain_abort(self, what: str) -> TransactionAborted:
         return TransactionAborted(f"the transaction was aborted: its consumer in group {self._member.group} {what}")
 
-    def _consumed(self) -> Consumed:
+    def _enter_transaction(self) -> Consumed:
         return Consumed(self._member, self._reader, self._committer)
 
     def leave(self, outcome: Outcome) -> None:
@@ -211,11 +211,11 @@ class Consumed:
 class GroupConsumer(Protocol):
     """A `Consumer`, as a producer's transaction sees it."""
 
-    def _consumed(self) -> Consumed: ...
+    def _enter_transaction(self) -> Consumed: ...
 
 
 def send_back(consumers: Iterable[GroupConsumer]) -> None:
     """Rewind these consumers as after an abort, because their transaction's producer has closed or failed."""
     for consumer in consumers:
         with contextlib.suppress(ClientError, ValueError):  # a consumer that can't take part has nothing to undo
-            consumer._consumed().leave(Outcome.ABORTED)
+            consumer._enter_transaction().leave(Outcome.ABORTED)

@@ -283,10 +283,10 @@ class Cluster:
         except ConnectError as error:
             self.prefer_another_node()  # the one that listed this node may be out of date
             self._failed.add(error.address)
-            raise self._advertised(node, error) from None
+            raise self._blame_advertised_address(node, error) from None
         return self._keep_as(key, connection)
 
-    def _advertised(self, node: Node, error: ConnectError) -> ConnectError:
+    def _blame_advertised_address(self, node: Node, error: ConnectError) -> ConnectError:
         if (node.host, node.port) in self.bootstrap:
             return error
 

@@ -195,12 +195,12 @@ class Connection(asyncio.BufferedProtocol):
                     async with asyncio.timeout(timeout_s):
                         await connection._log_in(login, timeout_s)
         except LoginFailed as error:
-            raise _refused(error, address) from error.__cause__
+            raise _explain_refused_login(error, address) from error.__cause__
         except TimeoutError:
             advice = "check that the host is up, and that no firewall drops the packets"
             raise ConnectError(ConnectError.TIMEOUT, address, f"no answer within {timeout_s:g} s: {advice}") from None
         except OSError as error:
-            raise _explained(error, address, ssl_context) from None
+            raise _explain_system_error(error, address, ssl_context) from None
         return connection
 
     @contextmanager
@@ -274,7 +274,7 @@ class Connection(asyncio.BufferedProtocol):
             async with asyncio.timeout(timeout_s):
                 await self._log_in(session.login, timeout_s)
         except LoginFailed as error:
-            self.close(_refused(error, self.address))
+            self.close(_explain_refused_login(error, self.address))
         except ConnectError as error:
             self.close(error)
         except TimeoutError:
@@ -588,13 +588,13 @@ async def _resolve_or_warn(host: str) -> list[str]:
         warning.cancel()
 
 
-def _refused(error: LoginFailed, address: str) -> ConnectError:
+def _explain_refused_login(error: LoginFailed, address: str) -> ConnectError:
     refusal = ConnectError(ConnectError.LOGIN, address, str(error))
     refusal.is_retriable = isinstance(error, NoToken)
     return refusal
 
 
-def _explained(error: OSError, address: str, ssl_context: ssl.SSLContext | None) -> ConnectError:
+def _explain_system_error(error: OSError, address: str, ssl_context: ssl.SSLContext | None) -> ConnectError:
     """The most likely cause of a failed connection attempt."""
     if isinstance(error, gaierror):
         return ConnectError(ConnectError.NAME, address, "the host name can't be resolved; check its spelling and DNS")

@@ -57,7 +57,7 @@ class Span(NamedTuple):
 
 async def count_records(cluster: Cluster, spans: Spans, isolation: int) -> dict[TopicPartition, int]:
     """How many records each span has."""
-    counts = await count_spans(cluster, _listed(spans), isolation, MAX_COUNTING_S)
+    counts = await count_spans(cluster, _list_spans(spans), isolation, MAX_COUNTING_S)
     return {span.where: count for span, count in counts.items()}
 
 
@@ -68,17 +68,12 @@ async def count_spans(cluster: Cluster, spans: Collection[Span], isolation: int,
     def count(span: Span) -> int:
         return count_between(span.start, span.end, gaps[span.where])
 
-    short = _by_partition(span for span in spans if 0 < count(span) <= MAX_COUNTED_OFFSETS)
+    async def visit(reading: Scan, span: Span) -> None:
+        if hidden := await reading.find_hidden(max(span.start, reading.reached), span.end):
+            gaps[span.where] = joined(gaps[span.where], hidden)
 
-    async def scan(where: TopicPartition) -> None:
-        reading = Scan(cluster, where, isolation, MAX_FETCHES)
-        for span in short[where]:
-            reading.fetches_left = MAX_FETCHES
-            with _passing_over_lost_records(where):
-                if hidden := await reading.hidden(max(span.start, reading.reached), span.end):
-                    gaps[where] = joined(gaps[where], hidden)
-
-    await _scan_all(list(short), scan, limit_s)
+    short = [span for span in spans if 0 < count(span) <= MAX_COUNTED_OFFSETS]
+    await _visit_spans(cluster, short, visit, isolation, limit_s)
     return {span: count(span) for span in spans}
 
 
@@ -95,7 +90,7 @@ async def find_last(cluster: Cluster, spans: Spans, count: int, isolation: int) 
         reading = Scan(cluster, where, isolation, MAX_LAST_FETCHES)
         while first < start_of(where) < scanned and reading.fetches_left:
             start = max(first, start_of_last(width, scanned, gaps[where]))
-            hidden = await reading.hidden(start, scanned)
+            hidden = await reading.find_hidden(start, scanned)
             gaps[where] = joined(gaps[where], [(at, min(after, scanned)) for at, after in hidden if at < scanned])
             scanned = start
             width = 2 * width
@@ -106,7 +101,7 @@ async def find_last(cluster: Cluster, spans: Spans, count: int, isolation: int) 
 
 async def find_times(cluster: Cluster, spans: Spans, isolation: int) -> dict[TopicPartition, int]:
     """The timestamp of each span's first record, as far as that can be read in time."""
-    times = await time_spans(cluster, _listed(spans), isolation, MAX_COUNTING_S)
+    times = await time_spans(cluster, _list_spans(spans), isolation, MAX_COUNTING_S)
     return {span.where: timestamp for span, timestamp in times.items()}
 
 
@@ -121,7 +116,7 @@ async def time_spans(cluster: Cluster, spans: Collection[Span], isolation: int, 
 
 async def find_next(cluster: Cluster, spans: Spans, isolation: int) -> dict[TopicPartition, int]:
     """The offset of each span's first record, as far as that can be read in time."""
-    firsts = await _find_firsts(cluster, _listed(spans), isolation, MAX_COUNTING_S)
+    firsts = await _find_firsts(cluster, _list_spans(spans), isolation, MAX_COUNTING_S)
     return {span.where: offset for span, (offset, _) in firsts.items()}
 
 
@@ -129,18 +124,30 @@ async def _find_firsts(
     cluster: Cluster, spans: Iterable[Span], isolation: int, limit_s: float
 ) -> dict[Span, tuple[int, int]]:
     """The offset and the timestamp of each span's first record."""
-    waiting = _by_partition(span for span in spans if span.start < span.end)
     firsts = {}
 
-    async def scan(where: TopicPartition) -> None:
-        reading = RecordScan(cluster, where, isolation)
-        for span in waiting[where]:
-            with _passing_over_lost_records(where):
-                if (record := await reading.find_first(span.start, span.end)) is not None:
-                    firsts[span] = record.offset, record.timestamp
+    async def visit(reading: Scan, span: Span) -> None:
+        if (record := await reading.find_first(span.start, span.end)) is not None:
+            firsts[span] = record.offset, record.timestamp
 
-    await _scan_all(list(waiting), scan, limit_s)
+    await _visit_spans(cluster, [span for span in spans if span.start < span.end], visit, isolation, limit_s)
     return firsts
+
+
+async def _visit_spans(
+    cluster: Cluster, spans: list[Span], visit: Callable[[Scan, Span], Awaitable[None]], isolation: int, limit_s: float
+) -> None:
+    """Visit each partition's spans in ascending order, with one `Scan`. Each span may use `MAX_FETCHES`."""
+    by_partition = _by_partition(spans)
+
+    async def scan(where: TopicPartition) -> None:
+        reading = Scan(cluster, where, isolation, MAX_FETCHES)
+        for span in by_partition[where]:
+            reading.fetches_left = MAX_FETCHES
+            with _passing_over_lost_records(where):
+                await visit(reading, span)
+
+    await _scan_all(list(by_partition), scan, limit_s)
 
 
 @contextmanager
@@ -154,7 +161,7 @@ def _passing_over_lost_records(where: TopicPartition) -> Iterator[None]:
         log.info("%s can't be read for counting: %s", where, error)
 
 
-def _listed(spans: Spans) -> list[Span]:
+def _list_spans(spans: Spans) -> list[Span]:
     return [Span(where, start, end) for where, (start, end) in spans.items()]
 
 
@@ -196,33 +203,10 @@ async def _scan_all(
 
 
 class Scan:
-    """Reads the headers of a partition's batches."""
+    """Reads a partition with a limited number of fetches, and keeps the last one for the next question."""
 
     def __init__(self, cluster: Cluster, where: TopicPartition, isolation: int, fetches: int) -> None:
         self.fetches_left = fetches
-        self.reached = 0
-        """Where the last read has ended."""
-        self._cluster = cluster
-        self._where = where
-        self._isolation = isolation
-
-    async def hidden(self, start: int, end: int) -> Gaps:
-        """The ranges of markers and aborted records from ``start`` to at least ``end``, or until no fetch is left."""
-        found: list[tuple[int, int]] = []
-        while start < end and self.fetches_left:
-            self.fetches_left -= 1
-            position = await fetch_once(self._cluster, self._where, start, self._isolation)
-            found += position.hidden()
-            if position.fetched is None or position.fetched <= start:  # an open transaction begins here
-                break
-            start = self.reached = position.fetched
-        return found
-
-
-class RecordScan:
-    """Finds the first record of one span after another, for ascending starts."""
-
-    def __init__(self, cluster: Cluster, where: TopicPartition, isolation: int) -> None:
         self._cluster = cluster
         self._where = where
         self._isolation = isolation
@@ -230,26 +214,41 @@ class RecordScan:
         self._records: deque[Record] = deque()
         """Those that were decoded from the last fetch, and that no span has passed yet."""
 
+    @property
+    def reached(self) -> int:
+        """Where the last fetch has ended."""
+        return self._position.fetched or 0
+
+    async def find_hidden(self, start: int, end: int) -> Gaps:
+        """The ranges of markers and aborted records from ``start`` to at least ``end``, or until no fetch is left."""
+        found: list[tuple[int, int]] = []
+        while await self._fetch_from(start, end, FETCH_BYTES):
+            found += self._position.hidden()
+            start = self.reached
+
+        return found
+
     async def find_first(self, start: int, end: int) -> Record | None:
-        """None if the span has no record, or `MAX_FETCHES` don't reach one."""
+        """A span's first record, for ascending starts. None if it has none, or the fetches don't reach one."""
         max_bytes = 1  # the first batch comes whole, and is usually enough
-        fetches_left = MAX_FETCHES
-
         while (record := await self._find_fetched(start)) is None:
-            offset = max(start, self._position.fetched or 0)
-            if offset >= end or not fetches_left:
-                return None
-
-            self._position = await fetch_once(self._cluster, self._where, offset, self._isolation, max_bytes)
-            if self._position.fetched == offset:  # an open transaction begins here, or the batch is unreadable
+            if not await self._fetch_from(max(start, self.reached), end, max_bytes):
                 return None
             max_bytes = FETCH_BYTES
-            fetches_left -= 1
 
         return record if record.offset < end else None
 
+    async def _fetch_from(self, offset: int, end: int, max_bytes: int) -> bool:
+        """Returns whether that has brought anything. An open transaction or an unreadable batch ends the reading."""
+        if offset >= end or not self.fetches_left:
+            return False
+
+        self.fetches_left -= 1
+        self._position = await fetch_once(self._cluster, self._where, offset, self._isolation, max_bytes)
+        return self.reached > offset
+
     async def _find_fetched(self, start: int) -> Record | None:
-        if start >= (self._position.fetched or 0):
+        if start >= self.reached:
             self._records.clear()
             return None
 

@@ -168,7 +168,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
     async def start(self) -> None:
         """Connect. Raises ConnectError if no broker answers."""
         if self._sender is not None:
-            self._started()
+            self._require_sender()
             return
 
         await self._cluster.start()
@@ -241,7 +241,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
 
         To send many, don't wait for each: use `enqueue`.
         """
-        self._started()
+        self._require_sender()
         if self._is_plain and self._accumulator.allowance_bytes > 0:
             delivery = await self.enqueue(topic, value, key, partition, timestamp_ms, headers)
             return await delivery
@@ -250,7 +250,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         if self._loading is not None:
             await self._load(self._loading, topic, key, value)
 
-        timestamp_ms, raw_key, raw_value, raw_headers = self._checked(
+        timestamp_ms, raw_key, raw_value, raw_headers = self._prepare_record(
             topic, value, key, headers, partition, timestamp_ms
         )
         if self._accumulator.allowance_bytes <= 0:
@@ -303,13 +303,13 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             await self._wait_if_deferred()
         if self._loading is not None:
             await self._load(self._loading, topic, key, value)
-        checked = self._checked(topic, value, key, headers, partition, timestamp_ms)
+        checked = self._prepare_record(topic, value, key, headers, partition, timestamp_ms)
         if accumulator.allowance_bytes > 0:
             return self._accept(topic, partition, *checked)
 
         await self._wait_for_room(topic, partition, checked[1])
         delivery = self._accept(topic, partition, *checked)
-        self._started().pacer.defer(delivery, has_choice=partition is None and key is None)
+        self._require_sender().pacer.defer(delivery, has_choice=partition is None and key is None)
         await asyncio.sleep(0)
         return delivery
 
@@ -324,7 +324,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         return self._sender.pacer.wait(delivery, has_choice=has_choice)
 
     async def _load(self, lock: asyncio.Lock, topic: str, key: object, value: object) -> None:
-        self._started()
+        self._require_sender()
         async with lock:
             if key is not None and isinstance(self._key_serializer, LoadingSerializer):
                 await self._key_serializer._load_for(key, topic, is_key=True)
@@ -344,7 +344,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
     async def _wait_for_room(self, topic: str, partition: int | None, key: bytes | None) -> None:
         if self._find_room(topic, partition, key):
             return
-        sender = self._started()
+        sender = self._require_sender()
         timeout_s = self._accumulator.timeout_s
         stall = asyncio.get_running_loop().call_later(1.1 * STALL_S, sender.notify)
         try:
@@ -359,7 +359,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
 
     def _find_room(self, topic: str, partition: int | None, key: bytes | None) -> bool:
         """Check the producer's state, and renew `Accumulator.allowance_bytes`. Returns False if the buffer is full."""
-        sender = self._started()
+        sender = self._require_sender()
         accumulator = self._accumulator
         if self._transactions is not None:
             self._transactions.open()
@@ -381,12 +381,12 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         headers: HeadersLike | None = None,
     ) -> Delivery:
         """Accept a record without waiting. Raises BufferFull. The delivery reports the outcome."""
-        checked = self._checked(topic, value, key, headers, partition, timestamp_ms)
+        checked = self._prepare_record(topic, value, key, headers, partition, timestamp_ms)
         if self._accumulator.allowance_bytes <= 0 and not self._find_room(topic, partition, checked[1]):
             raise BufferFull(f"{self._accumulator.size_bytes} bytes are waiting to be sent: await enqueue() instead")
         return self._accept(topic, partition, *checked)
 
-    def _checked(
+    def _prepare_record(
         self,
         topic: str,
         value: SentV | None,
@@ -405,8 +405,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             raise ValueError(f"timestamp_ms must be a whole number of ms since 1970, not {timestamp_ms!r}")
 
         if self._loading is not None:
-            raw_key = _serialized(self._key_serializer, key, topic, is_key=True)
-            raw = _serialized(self._value_serializer, value, topic, is_key=False)
+            raw_key = _serialize_part(self._key_serializer, key, topic, is_key=True)
+            raw = _serialize_part(self._value_serializer, value, topic, is_key=False)
             return timestamp_ms, raw_key, raw, encode_headers(headers) if headers else ()
 
         raw_key = None if key is None else as_bytes(self._key_serializer(key) if self._key_serializer else key)
@@ -469,7 +469,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         transaction = await transactions.begin(_parts_of(consumers))
         try:
             yield
-            self._started()
+            self._require_sender()
         except BaseException as error:
             if transactions.in_use is transaction:
                 await transactions.abort(error)
@@ -534,18 +534,18 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         if self._transactions is None:
             raise ValueError("only a producer with a transactional_id has transactions")
         try:
-            self._started()
+            self._require_sender()
         except Exception:
             self._send_back(consumers)
             raise
         return self._transactions
 
     def _send_back(self, consumers: Iterable[GroupConsumer] = ()) -> None:
-        send_back(consumer for consumer in consumers if hasattr(consumer, "_consumed"))
+        send_back(consumer for consumer in consumers if hasattr(consumer, "_enter_transaction"))
         if self._transactions is not None:
             self._transactions.send_back()
 
-    def _started(self) -> Sender:
+    def _require_sender(self) -> Sender:
         """The sender, if it accepts records."""
         sender = self._own_sender()
         if sender.failure is not None:
@@ -563,9 +563,9 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
 
 
 def _parts_of(consumers: Iterable[GroupConsumer]) -> list[Consumed]:
-    if not all(hasattr(consumer, "_consumed") for consumer in consumers):
+    if not all(hasattr(consumer, "_enter_transaction") for consumer in consumers):
         raise TypeError("a transaction takes consumers of walrusmq.client, each as a separate argument")
-    return [consumer._consumed() for consumer in consumers]
+    return [consumer._enter_transaction() for consumer in consumers]
 
 
 def _now() -> float:
@@ -583,7 +583,7 @@ def codec_named(name: str | None) -> Codec:
     return codec
 
 
-def _serialized(
+def _serialize_part(
     serializer: Callable[[Any], bytes | str] | None, part: Any, topic: str, *, is_key: bool
 ) -> bytes | None:
     if part is None:

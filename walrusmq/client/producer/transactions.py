@@ -216,9 +216,9 @@ class Transactions:
         if problem is None:
             self._last = None
         elif self.current is not None and self.current.outcome is None:
-            raise self._unknown(problem) from problem
+            raise self._explain_unknown_outcome(problem) from problem
         elif _is_retriable(problem):
-            raise _aborted(problem) from problem
+            raise _wrap_as_abort(problem) from problem
         else:
             raise problem
 
@@ -227,7 +227,7 @@ class Transactions:
         transaction = self.current
         if transaction is not None and transaction.cause is None:
             transaction.cause = cause
-            transaction.refusal = cause if isinstance(cause, TransactionAborted) else _aborted(cause)
+            transaction.refusal = cause if isinstance(cause, TransactionAborted) else _wrap_as_abort(cause)
             self._accumulator.allow(0)
             self._sender.transaction_changed()
 
@@ -261,7 +261,7 @@ class Transactions:
                 return await self._learn_outcome(transaction)
 
             await self._abort(transaction)
-            raise self._explained(transaction)
+            raise self._explain_abort(transaction)
         finally:
             self.leave(transaction)
 
@@ -273,10 +273,10 @@ class Transactions:
             problem = await self._finish()
         if transaction.outcome not in (Outcome.COMMITTED, Outcome.ABORTED):
             self.requests.is_commit_late = True
-            raise self._unknown(transaction.cause or problem) from transaction.cause or problem
+            raise self._explain_unknown_outcome(transaction.cause or problem) from transaction.cause or problem
         transaction.is_in_doubt = False
         if transaction.outcome is Outcome.ABORTED:
-            raise self._explained(transaction).with_traceback(None)
+            raise self._explain_abort(transaction).with_traceback(None)
 
     async def _prepare(self, transaction: Transaction) -> None:
         for consumer in transaction.consumed:
@@ -320,7 +320,7 @@ class Transactions:
 
         if because is None and self._fenced is not None:
             raise self._fenced.with_traceback(None)
-        if _is_among(because, transaction) and (explained := self._explained(transaction)) is not because:
+        if _is_among(because, transaction) and (explained := self._explain_abort(transaction)) is not because:
             raise explained
 
     async def _withdraw(self, transaction: Transaction) -> None:
@@ -463,14 +463,14 @@ class Transactions:
     def _too_late(self) -> Timeout:
         return Timeout(f"the coordinator of transactional id {self.requests.transactional_id} didn't answer in time")
 
-    def _unknown(self, problem: BaseException | None) -> OutcomeUnknown:
+    def _explain_unknown_outcome(self, problem: BaseException | None) -> OutcomeUnknown:
         return OutcomeUnknown(
             f"the transaction may or may not have committed ({self._fenced or problem}). "
             "All of its records and offsets have the same fate, so don't just send them again: "
             "call commit_transaction() again to find out"
         )
 
-    def _explained(self, transaction: Transaction) -> BaseException:
+    def _explain_abort(self, transaction: Transaction) -> BaseException:
         """Why a transaction was aborted. TransactionAborted means that the next one may succeed."""
         if transaction.error is None:
             cause = transaction.cause or Closed("the producer is closed")
@@ -483,8 +483,8 @@ class Transactions:
         if self._fenced is not None:
             return Fenced(*self._fenced.args)
         if _code_of(cause) in ENDED and self.current is not transaction:
-            return _timed_out(perf_counter() - transaction.began_at, self.requests.timeout_ms / 1000)
-        return _aborted(cause) if _is_retriable(cause) and not isinstance(cause, TransactionAborted) else cause
+            return _explain_timeout(perf_counter() - transaction.began_at, self.requests.timeout_ms / 1000)
+        return _wrap_as_abort(cause) if _is_retriable(cause) and not isinstance(cause, TransactionAborted) else cause
 
 
 def _code_of(error: BaseException | None) -> ErrorCode | None:
@@ -495,7 +495,7 @@ def _is_retriable(cause: BaseException) -> bool:
     return _code_of(cause) in MAY_PASS or (isinstance(cause, ClientError) and cause.is_retriable)
 
 
-def _timed_out(age_s: float, timeout_s: float) -> TransactionTimedOut:
+def _explain_timeout(age_s: float, timeout_s: float) -> TransactionTimedOut:
     if age_s < timeout_s:
         return TransactionTimedOut(
             f"the broker has aborted the transaction before its transaction_timeout_ms of {timeout_s:g} s: "
@@ -507,7 +507,7 @@ def _timed_out(age_s: float, timeout_s: float) -> TransactionTimedOut:
     )
 
 
-def _aborted(cause: BaseException) -> TransactionAborted:
+def _wrap_as_abort(cause: BaseException) -> TransactionAborted:
     return TransactionAborted(f"the transaction was aborted: {cause}")
 
 

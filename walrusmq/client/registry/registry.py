@@ -107,7 +107,7 @@ class SchemaRegistry:
     async def version(self, subject: str, version: Version = "latest", *, deleted: bool = False) -> Registered:
         """One version of a subject. With ``deleted``, it may be soft-deleted."""
         path = f"/subjects/{quoted(subject)}/versions/{version}" + ("?deleted=true" if deleted else "")
-        return _registered(await self.request("GET", path))
+        return _parse_registered(await self.request("GET", path))
 
     async def level(self, subject: str) -> str:
         """The compatibility level that holds for a subject, such as ``BACKWARD``."""
@@ -134,7 +134,7 @@ class SchemaRegistry:
     async def look_up(self, subject: str, schema: SchemaText) -> Registered | None:
         """The subject's version with this schema, if there is one."""
         try:
-            return _registered(await self.request("POST", f"/subjects/{quoted(subject)}", _body(schema)))
+            return _parse_registered(await self.request("POST", f"/subjects/{quoted(subject)}", _body(schema)))
         except RegistryError as error:
             if error.code not in (NO_SUBJECT, NO_SCHEMA):
                 raise
@@ -167,7 +167,7 @@ def _body(schema: SchemaText) -> dict[str, object]:
     return {"schema": schema.text, "schemaType": schema.schema_type, "references": references}
 
 
-def _registered(answer: Any) -> Registered:
+def _parse_registered(answer: Any) -> Registered:
     subject = _field(answer, "subject", str)
     version = _field(answer, "version", int)
     return Registered(subject, version, _field(answer, "id", int), _text(answer))

@@ -41,7 +41,7 @@ def schema_from(source: str | PathLike[str] | Mapping[str, Any] | type) -> Schem
     if isinstance(source, type):
         if (descriptor := getattr(source, "DESCRIPTOR", None)) is None:
             raise InvalidSchema(f"{source.__name__} isn't a generated Protobuf class: pass a schema's file or text")
-        return _generated(descriptor.file, {})
+        return _read_generated_file(descriptor.file, {})
 
     text = json.dumps(dict(source)) if isinstance(source, Mapping) else source
     if not isinstance(text, str) or not any(mark in text for mark in '{"\n'):
@@ -53,10 +53,10 @@ def schema_from(source: str | PathLike[str] | Mapping[str, Any] | type) -> Schem
     return SchemaFile(name, text, _type_of(_json(name, text)) if is_json else "PROTOBUF", {})
 
 
-def _generated(file: Any, seen: dict[str, SchemaFile]) -> SchemaFile:
+def _read_generated_file(file: Any, seen: dict[str, SchemaFile]) -> SchemaFile:
     if file.name not in seen:
         imports = {
-            imported.name: _generated(imported, seen)
+            imported.name: _read_generated_file(imported, seen)
             for imported in file.dependencies
             if not imported.name.startswith(BUILT_IN)
         }

@@ -42,7 +42,7 @@ def _message_of(generated: object) -> str | None:
     return getattr(getattr(generated, "DESCRIPTOR", None), "full_name", None)
 
 
-async def _parsed(registry: SchemaRegistry, text: SchemaText, count_map_entries: bool | None) -> Any:
+async def _parse_schema(registry: SchemaRegistry, text: SchemaText, count_map_entries: bool | None) -> Any:
     schema: Any = await parsed(registry, text)
     if text.schema_type == "PROTOBUF" and count_map_entries is not None:
         schema.positions.settle(count_map_entries)
@@ -136,7 +136,7 @@ class SchemaSerializer(LoadingSerializer):
         if text.schema_type != "PROTOBUF":
             return []
         try:
-            schema = await _parsed(self._registry, text, self._count_map_entries)
+            schema = await _parse_schema(self._registry, text, self._count_map_entries)
         except InvalidSchema:  # Let the registry refuse the schema, because callers expect a RegistryError.
             return []
         if not schema.positions.has_message_after_map():
@@ -170,7 +170,7 @@ class SchemaSerializer(LoadingSerializer):
         raise refusal
 
     async def _parse(self, schema_id: int, text: SchemaText) -> Loaded:
-        return Loaded(schema_id, text, await _parsed(self._registry, text, self._count_map_entries))
+        return Loaded(schema_id, text, await _parse_schema(self._registry, text, self._count_map_entries))
 
     def __call__(self, value: Any, topic: str = "", *, is_key: bool = False, as_json: bool = False) -> bytes:
         """Encode a value, without I/O. With ``as_json``, the value is in the form that ``json.loads`` returns."""
@@ -237,7 +237,7 @@ class SchemaDeserializer(LoadingDeserializer):
     async def load(self, missing: Any) -> None:
         found: Schema | Unknown
         try:
-            found = await _parsed(self._registry, await self._registry.schema(missing), self._count_map_entries)
+            found = await _parse_schema(self._registry, await self._registry.schema(missing), self._count_map_entries)
         except (RegistryError, InvalidSchema) as error:
             if isinstance(error, RegistryError) and error.status != NOT_FOUND:
                 raise

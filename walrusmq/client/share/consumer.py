@@ -160,7 +160,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     async def start(self) -> None:
         """Connect, and join the group. The group is sure to get all records sent after this. Raises a ClientError."""
         if self._fetcher is not None or self._is_closed:
-            self._running()
+            self._require_fetching()
             return
 
         try:
@@ -261,14 +261,14 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         """
         check_positive(max_records=max_records)
         idle_s = _idle_s(idle_timeout_ms)
-        self._running().idle_s = 0
+        self._require_fetching().idle_s = 0
         while records := await self._read(max_records, idle_s=idle_s):
             yield records
 
     async def _read(
         self, max_records: int, timeout_s: float = math.inf, idle_s: float = math.inf
     ) -> list[ShareRecord[K, V]]:
-        fetcher = self._running()
+        fetcher = self._require_fetching()
         records: list[ShareRecord[K, V]] = []
         while not records and (taken := await fetcher.next_records(min(max_records, MAX_RECORDS), timeout_s, idle_s)):
             if self._deserializers.is_loading:
@@ -290,7 +290,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     async def _load_schemas(self, fetcher: ShareFetcher, taken: list[tuple[Record, AcquisitionLock]]) -> None:
         try:
             for record, _ in taken:
-                await self._deserializers.load(record, self._running)
+                await self._deserializers.load(record, self._require_fetching)
         except BaseException:
             for _, hold in taken:
                 fetcher.answer(hold, AcknowledgeType.PUT_BACK)
@@ -400,12 +400,12 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         """
         rules = Rules.of(concurrency, retry_delay_ms, outage_ms, stop_timeout_ms)
         idle_s = _idle_s(idle_timeout_ms)
-        fetcher = self._running()
+        fetcher = self._require_fetching()
         self._cluster.check_caller()
 
         async def handle_one(record: Record, hold: AcquisitionLock) -> None:
             if self._deserializers.is_loading:
-                await self._deserializers.load(record, self._running)
+                await self._deserializers.load(record, self._require_fetching)
             with self._tracer.process(record, self._group) if self._tracer else contextlib.nullcontext():
                 await _awaitable(handle(held(self._deserializers.of_one(record), hold)))
 
@@ -442,7 +442,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
     def assignment(self) -> set[TopicPartition]:
         """The partitions that this consumer takes records from. Other members may have them too."""
-        self._running()
+        self._require_fetching()
         return set(self._member.partitions().values())
 
     def _open(self) -> ShareFetcher:
@@ -453,7 +453,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             raise Closed("the consumer isn't started: use `async with`, or await start()")
         return self._fetcher
 
-    def _running(self) -> ShareFetcher:
+    def _require_fetching(self) -> ShareFetcher:
         fetcher = self._open()
         if fetcher.failure is not None:
             raise fetcher.failure

@@ -116,7 +116,7 @@ class Worker:
         """Take no more jobs, and let `run` return once the handlers have finished."""
         self._stop_at = min(self._stop_at, perf_counter() + self._rules.stop_timeout_s)
         self._hung.clear()
-        self._changed()
+        self._note_change()
 
     async def run(self, idle_s: float, closing: asyncio.Lock) -> None:
         """Work until the queue is idle, or `stop` is called. Raises a handler's fatal error, such as SystemExit."""
@@ -142,7 +142,7 @@ class Worker:
         """Whether there is a handler to wait for."""
         return len(self._running) > len(self._hung)
 
-    def _changed(self) -> None:
+    def _note_change(self) -> None:
         self._changes += 1
         self._fetcher.idle_s = 0
         self._fetcher.notify()
@@ -281,7 +281,7 @@ class Worker:
     def _release(self, hold: AcquisitionLock) -> None:
         del self._waiting[hold]
         self._fetcher.answer(hold, AcknowledgeType.RELEASE)
-        self._changed()
+        self._note_change()
 
     def _end(self, task: asyncio.Task[None]) -> None:
         hold = self._running.pop(task)
@@ -290,7 +290,7 @@ class Worker:
             self._put_back([hold])  # does nothing if the job is already acknowledged
         elif self._is_stopping:
             self._end_waits()
-        self._changed()
+        self._note_change()
 
     def _end_waits(self) -> None:
         """Release the failed jobs before their delays are over.

@@ -15,7 +15,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from walrusmq.client.errors import FORKED, ClientError, Closed
-from walrusmq.runtime.daemon_threads import is_exiting, start_or_run
+from walrusmq.runtime.daemon_threads import is_exiting, try_to_start
 from walrusmq.runtime.loop_thread import LoopThread
 
 WIND_DOWN_S = 5.0
@@ -75,7 +75,8 @@ class ThreadPerJob(ThreadPoolExecutor):
             except BaseException as error:
                 future.set_exception(error)
 
-        start_or_run(run, "walrusmq job", self._run_without_new_thread)
+        if not try_to_start(run, "walrusmq job"):
+            self._run_without_new_thread(run)
         return future
 
 

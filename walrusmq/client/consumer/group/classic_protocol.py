@@ -109,7 +109,9 @@ class Membership:
 
     def _metadata(self, assignor: str) -> bytes:
         subscription = ConsumerProtocolSubscription(
-            topics=sorted(self.topics), owned_partitions=_listed(sorted(self.owned)), generation_id=self.generation
+            topics=sorted(self.topics),
+            owned_partitions=_list_by_topic(sorted(self.owned)),
+            generation_id=self.generation,
         )
         if assignor == STICKY and self._last_assignment.generation != NO_GENERATION:
             subscription.user_data = codec(StickyUserData, 1).encode(self._last_assignment)
@@ -141,7 +143,7 @@ class Membership:
         if self._subscriptions:
             divided = ASSIGNORS[self._assignor](self._subscriptions, counts)
             assignments = [
-                SyncGroupRequestAssignment(member_id=member_id, assignment=_encoded(partitions))
+                SyncGroupRequestAssignment(member_id=member_id, assignment=_encode_assignment(partitions))
                 for member_id, partitions in divided.items()
             ]
 
@@ -160,7 +162,9 @@ class Membership:
         if not self._accepts(response.error_code, "getting partitions"):
             return None
         partitions = decode_assignment(response.assignment)
-        self._last_assignment = StickyUserData(previous_assignment=_listed(partitions), generation=self.generation)
+        self._last_assignment = StickyUserData(
+            previous_assignment=_list_by_topic(partitions), generation=self.generation
+        )
         return frozenset(partitions)
 
     def commit_request(self) -> OffsetCommitRequest:
@@ -230,13 +234,13 @@ def _sticky_user_data(data: bytes) -> StickyUserData:
     return StickyUserData()
 
 
-def _listed(partitions: Iterable[TopicPartition]) -> list[consumer_protocol.TopicPartition]:
+def _list_by_topic(partitions: Iterable[TopicPartition]) -> list[consumer_protocol.TopicPartition]:
     return [
         consumer_protocol.TopicPartition(topic=topic, partitions=numbers)
         for topic, numbers in by_topic(partitions).items()
     ]
 
 
-def _encoded(partitions: Iterable[TopicPartition]) -> bytes:
-    assignment = ConsumerProtocolAssignment(assigned_partitions=_listed(partitions))
+def _encode_assignment(partitions: Iterable[TopicPartition]) -> bytes:
+    assignment = ConsumerProtocolAssignment(assigned_partitions=_list_by_topic(partitions))
     return VERSION_PREFIX.pack(VERSION) + codec(ConsumerProtocolAssignment, VERSION).encode(assignment)

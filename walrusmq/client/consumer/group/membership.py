@@ -246,7 +246,7 @@ class Group:
                 and not reconciliation.missing()
                 and await self._is_settled(reconciliation, began)
             ):
-                await self._revoke(self._outdated(reconciliation))
+                await self._revoke(self._find_outdated_partitions(reconciliation))
                 return
 
             if is_frozen(asyncio.get_running_loop()):
@@ -277,7 +277,7 @@ class Group:
     def _topic_names(self) -> dict[bytes, str]:
         return {topic.topic_id: topic.name for topic in self._cluster.metadata.topics.values()}
 
-    def _outdated(self, reconciliation: Reconciliation) -> Partitions:
+    def _find_outdated_partitions(self, reconciliation: Reconciliation) -> Partitions:
         """The partitions of deleted topics that must now be revoked: their topic was re-created or unsubscribed."""
         known = self._cluster.metadata.topics
         wanted = self.member.topics
@@ -500,7 +500,7 @@ class Group:
 
         if self._reconciliation is not None:
             await self._send_heartbeat(self._reconciliation, may_join=False)
-            if self._outdated(self._reconciliation) and not self._reader.is_rebalancing:
+            if self._find_outdated_partitions(self._reconciliation) and not self._reader.is_rebalancing:
                 self._topics_changed()
             return
 
