@@ -265,7 +265,7 @@ def test_ctrl_c_commits_what_was_printed_and_ends_with_code_0(run: Run, broker: 
         (["consume", "t", "--from-beginning", "--last", "1"], "choose one"),
         (["consume", "t", "--format", "%S"], "kcat's %S has no equivalent"),
         (["consume", "t", "-f", "%k %s"], "a format needs --format"),
-        (["consume", "t", "-g", "g", "--last", "1"], "`walrusmq groups reset -b "),
+        (["consume", "t", "-g", "g", "--last", "1"], "`walrusmq groups reset g --to WHERE -b "),
     ],
 )
 def test_errors_are_reported_in_one_line(
