@@ -27,8 +27,8 @@ from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 
-FIRST_REST_S = 1.0
-LONGEST_REST_S = 60.0
+FIRST_BACKOFF_S = 1.0
+LONGEST_BACKOFF_S = 60.0
 """The longest time that a disk must stay healthy before its node returns to service.
 
 The time doubles with each relapse, because a disk may pass the health probe but fail under real load.
@@ -72,8 +72,8 @@ class SteppingAside:
         self._disk_failures = disk_failures
         self._reject_clients = reject_clients
         self._tasks = Tasks(logger)
-        self._rests = Backoff(FIRST_REST_S, LONGEST_REST_S)
-        self._rest_s = 0.0
+        self._backoff = Backoff(FIRST_BACKOFF_S, LONGEST_BACKOFF_S)
+        self._backoff_s = 0.0
         self._ended_incarnation = -1
         self._last_failure_s = self._returned_s = -inf
 
@@ -86,7 +86,7 @@ class SteppingAside:
         """The fault to tell other nodes. It is reported until the node is about to return."""
         if not self._fault and self._registration.is_paused:
             part, text = self._past_fault
-            return Fault(part, f"{text}, and must work for {max(self._rest_s, 1):g} s first")
+            return Fault(part, f"{text}, and must work for {max(self._backoff_s, 1):g} s first")
         return self._fault
 
     @property
@@ -121,7 +121,7 @@ class SteppingAside:
 
         if not self._lifecycle.is_aside:
             return
-        if now_s <= self._last_failure_s + self._rest_s or self._fault:
+        if now_s <= self._last_failure_s + self._backoff_s or self._fault:
             self._registration.pause()  # the disk may have relapsed during a return
         elif self._registration.is_paused:
             self._registration.resume()
@@ -148,8 +148,8 @@ class SteppingAside:
 
         is_relapse = self._parts.clock.monotonic() < self._returned_s + RELAPSE_S
         if not is_relapse:
-            self._rests.reset()
-        self._rest_s = self._rests.advance_s() if is_relapse else 0.0
+            self._backoff.reset()
+        self._backoff_s = self._backoff.advance_s() if is_relapse else 0.0
 
         logger.error(
             "this node steps aside, and other nodes take over its partitions and clients. It comes back by itself "

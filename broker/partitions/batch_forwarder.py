@@ -1,21 +1,21 @@
 """Forwards batches to their partition's leader, pipelined and in order. All forwarding goes through this module.
 
 The batches come from the append queue at a rollover, from clients that still use a former leader, and from the gateway.
-Each partition has a queue, called its *lane*. Four rules keep a lane in order while leaders change:
+Each partition has its own queue here. Four rules keep it in order while leaders change:
 
 - All batches in flight go to one leader, in one epoch. Batches for a new leader or epoch wait until those are answered.
 - A new leader gets only one request at first. It may not know yet that it leads. With two requests in flight, it could
   refuse the first and accept the second.
-- A node never forwards a batch that it got from another node. It refuses the batch, and the original node's lane sends
+- A node never forwards a batch that it got from another node. It refuses the batch, and the original node's queue sends
   it to the next leader.
 - A batch is resent only if the leader said that it didn't write the batch, and has stored no later batch of the same
   *sender* (client connection).
 
 So no record is stored twice. If a leader dies with batches in flight, their clients decide whether to retry.
 
-The batches that a lane sends together are a *flight*. Flights from one iteration of the event loop share a request if
-they have the same leader and the same senders. The response waits for the slowest flight, so mixing senders would let
-one client delay another.
+A request has one part for each partition. Parts from one iteration of the event loop share a request if they have the
+same leader and the same senders. The response waits for the slowest part, so mixing senders would let one client delay
+another.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ MAX_REQUESTS_PER_NODE = 192
 MAX_BYTES_PER_NODE = 1 << 24
 """The limits on what is in flight to one node. They keep its connection free for rollovers, which use it too."""
 MAX_HELD_BYTES = 1 << 25
-"""While the lanes hold more bytes than this, a sender that has forwarded batches must wait for their outcome."""
+"""While the queues hold more bytes than this, a sender that has forwarded batches must wait for their outcome."""
 BATCH_OVERHEAD_BYTES = 1_500
 """The memory that a batch uses besides its records."""
 MAX_GAPS = 10_000
@@ -89,18 +89,18 @@ RETRY_PAUSES_S = doubling_pauses_s(first_s=0.0015, longest_s=0.6, count=11)
 MAX_UNCONNECTED_TRIES = 8
 """The limit on retries while there is no connection to a live leader, which may have just joined."""
 FAILOVER_POLL_S = 0.02
-"""How often a lane looks for its partition's new leader during a failover."""
+"""How often a queue looks for its partition's new leader during a failover."""
 MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
 """Errors for a partition that a node no longer leads, or doesn't know yet. The request had no effect."""
 UNKNOWN_OUTCOMES = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
 """Errors for a batch that a failover may keep or drop."""
 
-Part = TypeVar("Part", HandOverBatchesRequest, PartitionBatches)
+WirePart = TypeVar("WirePart", HandOverBatchesRequest, PartitionBatches)
 Key = tuple[bytes, int]
 """Topic id and partition."""
 Outcome = Appended | KafkaError
 _Answer = HandOverBatchesResponse | PartitionOutcomes
-"""A leader's response to one flight."""
+"""A leader's response to one part."""
 
 
 class _Gap(NamedTuple):
@@ -111,10 +111,10 @@ class _Gap(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class _InFlightBatches:
-    """The batches of one lane that are in one request."""
+class _Part:
+    """The batches of one queue that are in one request."""
 
-    lane: _Lane
+    queue: _Queue
     batches: list[QueuedBatch] = field(default_factory=list)
     size_bytes: int = 0
     is_sent: bool = False
@@ -123,27 +123,27 @@ class _InFlightBatches:
 
 @dataclass(slots=True, eq=False)
 class _Request:
-    """Flights of different lanes to one leader. More may join until it is sent, in the next iteration of the loop."""
+    """Parts of different queues to one leader. More may join until it is sent, in the next iteration of the loop."""
 
-    flights: list[_InFlightBatches] = field(default_factory=list)
+    parts: list[_Part] = field(default_factory=list)
     batches: int = 0
     size_bytes: int = 0
 
-    def has_room_for(self, flight: _InFlightBatches) -> bool:
+    def has_room_for(self, part: _Part) -> bool:
         return (
-            len(self.flights) < MAX_PARTITIONS
-            and self.batches + len(flight.batches) <= MAX_BATCHES
-            and self.size_bytes + flight.size_bytes <= MAX_BYTES
+            len(self.parts) < MAX_PARTITIONS
+            and self.batches + len(part.batches) <= MAX_BATCHES
+            and self.size_bytes + part.size_bytes <= MAX_BYTES
         )
 
 
 @dataclass(slots=True, eq=False)
-class _Lane:
-    """One partition's batches that have no outcome yet. The oldest are in `refused`, then `flights`, then `waiting`."""
+class _Queue:
+    """One partition's batches that have no outcome yet. Oldest first: `refused`, `in_flight` and `waiting`."""
 
     key: Key
     waiting: deque[QueuedBatch] = field(default_factory=deque)
-    flights: deque[_InFlightBatches] = field(default_factory=deque)
+    in_flight: deque[_Part] = field(default_factory=deque)
     refused: dict[int, list[tuple[QueuedBatch, KafkaError]]] = field(default_factory=dict)
     """By sender: the batches that the leader has refused. They are resent once nothing is in flight."""
     leader: int = -1
@@ -158,18 +158,18 @@ class _Lane:
     is_connected: bool = True
     tries: int = 0
     timer: asyncio.Handle | None = None
-    """While this timer is set, the lane sends nothing."""
+    """While this timer is set, the queue sends nothing."""
 
 
 @dataclass(slots=True)
 class _Load:
-    """The requests that are in flight to one node, and the lanes that wait for room."""
+    """The requests that are in flight to one node, and the queues that wait for room."""
 
     requests: int = 0
     size_bytes: int = 0
-    lanes: dict[_Lane, None] = field(default_factory=dict)
+    queues: dict[_Queue, None] = field(default_factory=dict)
     unsent: dict[frozenset[int], _Request] = field(default_factory=dict)
-    """The requests that flights may still join, by their senders."""
+    """The requests that parts may still join, by their senders."""
 
     @property
     def is_full(self) -> bool:
@@ -219,7 +219,7 @@ class BatchForwarder:
         self._image = image
         self._send_request = send_request
         self._tasks = Tasks(logger)
-        self._lanes: dict[Key, _Lane] = {}
+        self._queues: dict[Key, _Queue] = {}
         self._loads: dict[int, _Load] = defaultdict(_Load)
         self._gaps: dict[Key, dict[tuple[int, int, int], _Gap]] = {}
         """By partition, and then by sender, producer id and producer epoch."""
@@ -240,9 +240,9 @@ class BatchForwarder:
 
     def forward(self, key: Key, batch: QueuedBatch) -> None:
         """Send a batch to the partition's leader, after the earlier ones. Its bytes must stay as they are."""
-        lane = self._lanes.get(key)
-        if lane is None:
-            lane = self._lanes[key] = _Lane(key)
+        queue = self._queues.get(key)
+        if queue is None:
+            queue = self._queues[key] = _Queue(key)
 
         if batch.sender not in self.forwarded:
             self.forwarded[batch.sender] = ForwardedBatches()
@@ -251,20 +251,20 @@ class BatchForwarder:
         self.held_bytes += batch.size + BATCH_OVERHEAD_BYTES
         self.earlier.remember(*key, batch.batch)
 
-        lane.waiting.append(batch)
-        if lane.timer is None:  # more may follow in this loop iteration
-            lane.timer = asyncio.get_running_loop().call_soon(self._resume, lane)
+        queue.waiting.append(batch)
+        if queue.timer is None:  # more may follow in this loop iteration
+            queue.timer = asyncio.get_running_loop().call_soon(self._resume, queue)
 
     def forget_gaps(self, key: Key) -> None:
-        """Forget a partition's failed batches. While this node led it, their retries didn't pass through a lane."""
+        """Forget a partition's failed batches. While this node led it, their retries didn't pass through a queue."""
         self._gaps.pop(key, None)
 
     def resume_forwarding(self, key: Key) -> None:
-        """Resume a paused lane at once, because its partition has a new segment, and perhaps a new leader."""
-        lane = self._lanes.get(key)
-        if lane is not None and lane.timer is not None:
-            lane.timer.cancel()
-            lane.timer = asyncio.get_running_loop().call_soon(self._resume, lane)
+        """Resume a paused queue at once, because its partition has a new segment, and perhaps a new leader."""
+        queue = self._queues.get(key)
+        if queue is not None and queue.timer is not None:
+            queue.timer.cancel()
+            queue.timer = asyncio.get_running_loop().call_soon(self._resume, queue)
 
     async def finish(self) -> None:
         """Cancel the work in progress."""
@@ -272,209 +272,211 @@ class BatchForwarder:
         await self._tasks.end()
         await self.earlier.stop()
 
-    def _pause(self, lane: _Lane, pause_s: float) -> None:
-        if lane.timer is not None:
-            lane.timer.cancel()
-        lane.timer = asyncio.get_running_loop().call_later(pause_s, self._resume, lane)
+    def _pause(self, queue: _Queue, pause_s: float) -> None:
+        if queue.timer is not None:
+            queue.timer.cancel()
+        queue.timer = asyncio.get_running_loop().call_later(pause_s, self._resume, queue)
 
-    def _resume(self, lane: _Lane) -> None:
-        lane.timer = None
-        self._advance(lane)
+    def _resume(self, queue: _Queue) -> None:
+        queue.timer = None
+        self._advance(queue)
 
-    def _advance(self, lane: _Lane) -> None:
-        """Send as many of the lane's waiting batches as the rules and limits allow."""
-        while lane.waiting and not lane.refused and lane.timer is None and self._may_send(lane):
-            load = self._loads[lane.leader]
+    def _advance(self, queue: _Queue) -> None:
+        """Send as many of the queue's waiting batches as the rules and limits allow."""
+        while queue.waiting and not queue.refused and queue.timer is None and self._may_send(queue):
+            load = self._loads[queue.leader]
             if load.is_full:
-                load.lanes[lane] = None
+                load.queues[queue] = None
                 return
 
-            flight = self._next_flight(lane)
-            if flight.batches:
-                self._add_to_request(flight, load)
+            part = self._next_part(queue)
+            if part.batches:
+                self._add_to_request(part, load)
 
-        if not (lane.waiting or lane.flights or lane.refused) and self._lanes.get(lane.key) is lane:
-            del self._lanes[lane.key]
+        if not (queue.waiting or queue.in_flight or queue.refused) and self._queues.get(queue.key) is queue:
+            del self._queues[queue.key]
 
-    def _may_send(self, lane: _Lane) -> bool:
-        """Update the lane's leader, and return whether a request may be sent now.
+    def _may_send(self, queue: _Queue) -> bool:
+        """Update the queue's leader, and return whether a request may be sent now.
 
         If the partition has no leader, and no failover is under way, the waiting batches are refused.
         """
-        topic = self._image.topics.get(lane.key[0])
-        partition = None if topic is None or self._is_finished else topic.partitions[lane.key[1]]
+        topic = self._image.topics.get(queue.key[0])
+        partition = None if topic is None or self._is_finished else topic.partitions[queue.key[1]]
         is_led = partition is not None and self._image.has_leader(partition)
 
         if partition is not None and is_led:
             leadership = partition.open.leader, partition.open.leader_epoch
-            if leadership == (lane.leader, lane.leader_epoch):
-                return lane.is_confirmed or not lane.flights
-            if not lane.flights:
-                lane.leader, lane.leader_epoch = leadership
-                lane.applied_index = self._image.applied_index
-                lane.is_confirmed = False
-                lane.tries = 0
+            if leadership == (queue.leader, queue.leader_epoch):
+                return queue.is_confirmed or not queue.in_flight
+            if not queue.in_flight:
+                queue.leader, queue.leader_epoch = leadership
+                queue.applied_index = self._image.applied_index
+                queue.is_confirmed = False
+                queue.tries = 0
 
-        if lane.flights or is_led:
-            return not lane.flights
+        if queue.in_flight or is_led:
+            return not queue.in_flight
 
         if topic is None:
-            self._refuse_waiting(lane, UnknownTopicOrPartition("the topic was deleted"))
+            self._refuse_waiting(queue, UnknownTopicOrPartition("the topic was deleted"))
         elif partition is not None and self._is_failing_over(partition):
-            self._pause(lane, FAILOVER_POLL_S)
+            self._pause(queue, FAILOVER_POLL_S)
         else:
-            self._refuse_waiting(lane, NotLeaderOrFollower("the partition's leader is down: nothing was written"))
+            self._refuse_waiting(queue, NotLeaderOrFollower("the partition's leader is down: nothing was written"))
         return False
 
-    def _next_flight(self, lane: _Lane) -> _InFlightBatches:
-        flight = _InFlightBatches(lane)
-        while lane.waiting and len(flight.batches) < MAX_BATCHES:
-            if flight.batches and flight.size_bytes + lane.waiting[0].size > MAX_BYTES:
+    def _next_part(self, queue: _Queue) -> _Part:
+        part = _Part(queue)
+        while queue.waiting and len(part.batches) < MAX_BATCHES:
+            if part.batches and part.size_bytes + queue.waiting[0].size > MAX_BYTES:
                 break
-            batch = lane.waiting.popleft()
+            batch = queue.waiting.popleft()
             if batch.is_withdrawn:
-                self._settle(lane, batch, RequestTimedOut("the batch waited too long for its leader"))
-            elif self._gaps and self._is_behind_gap(lane, batch):
-                self._settle(lane, batch, _behind_gap())
+                self._settle(queue, batch, RequestTimedOut("the batch waited too long for its leader"))
+            elif self._gaps and self._is_behind_gap(queue, batch):
+                self._settle(queue, batch, _behind_gap())
             else:
-                flight.batches.append(batch)
-                flight.size_bytes += batch.size
-        return flight
+                part.batches.append(batch)
+                part.size_bytes += batch.size
+        return part
 
-    def _add_to_request(self, flight: _InFlightBatches, load: _Load) -> None:
-        """Add a flight to an unsent request of the same senders, or else to a new one.
+    def _add_to_request(self, part: _Part, load: _Load) -> None:
+        """Add a part to an unsent request of the same senders, or else to a new one.
 
-        Requests are sent in the order in which they were made. So if the lane's previous flight is unsent, the new
-        flight needs a new request. In an older request, it could overtake the previous flight.
+        Requests are sent in the order in which they were made. So if the queue's previous part is unsent, the new
+        part needs a new request. In an older request, it could overtake the previous part.
         """
-        lane = flight.lane
-        senders = frozenset([batch.sender for batch in flight.batches])
-        may_join = self._image.supports(Feature.BATCHED_FORWARDING) and (not lane.flights or lane.flights[-1].is_sent)
+        queue = part.queue
+        senders = frozenset([batch.sender for batch in part.batches])
+        may_join = self._image.supports(Feature.BATCHED_FORWARDING) and (
+            not queue.in_flight or queue.in_flight[-1].is_sent
+        )
         request = load.unsent.get(senders)
-        if request is None or not may_join or not request.has_room_for(flight):
+        if request is None or not may_join or not request.has_room_for(part):
             request = load.unsent[senders] = _Request()
             load.requests += 1
-            self._tasks.run(self._forward_request(lane.leader, senders, request), "forwarding batches")
+            self._tasks.run(self._forward_request(queue.leader, senders, request), "forwarding batches")
 
-        lane.flights.append(flight)
-        request.flights.append(flight)
-        request.batches += len(flight.batches)
-        request.size_bytes += flight.size_bytes
-        load.size_bytes += flight.size_bytes
+        queue.in_flight.append(part)
+        request.parts.append(part)
+        request.batches += len(part.batches)
+        request.size_bytes += part.size_bytes
+        load.size_bytes += part.size_bytes
 
     async def _forward_request(self, leader: int, senders: frozenset[int], request: _Request) -> None:
         load = self._loads[leader]
         if load.unsent.get(senders) is request:
             del load.unsent[senders]
 
-        outcomes = await self._outcomes(leader, request.flights)
+        outcomes = await self._outcomes(leader, request.parts)
         load.requests -= 1
         load.size_bytes -= request.size_bytes
 
-        for flight, flight_outcomes in zip(request.flights, outcomes, strict=True):
-            flight.outcomes = flight_outcomes
-            self._judge_answered(flight.lane)
+        for part, part_outcomes in zip(request.parts, outcomes, strict=True):
+            part.outcomes = part_outcomes
+            self._judge_answered(part.queue)
 
-        while load.lanes and not load.is_full:
-            waiting = next(iter(load.lanes))
-            del load.lanes[waiting]
+        while load.queues and not load.is_full:
+            waiting = next(iter(load.queues))
+            del load.queues[waiting]
             self._advance(waiting)
-        for flight in request.flights:
-            self._advance(flight.lane)
+        for part in request.parts:
+            self._advance(part.queue)
 
-    async def _outcomes(self, leader: int, flights: list[_InFlightBatches]) -> list[Sequence[Outcome]]:
-        """Send one request, and return the outcomes of each flight's batches."""
-        for flight in flights:
-            flight.is_sent = True
-            flight.lane.is_connected = True
+    async def _outcomes(self, leader: int, parts: list[_Part]) -> list[Sequence[Outcome]]:
+        """Send one request, and return the outcomes of each part's batches."""
+        for part in parts:
+            part.is_sent = True
+            part.queue.is_connected = True
 
         self.requests[leader] += 1
         try:
-            response: HandOverBatchesResponse = await self._send_request(leader, _request_for(flights), TIMEOUT_MS)
+            response: HandOverBatchesResponse = await self._send_request(leader, _request_for(parts), TIMEOUT_MS)
         except RequestTooLarge as reason:
             error: KafkaError = MessageTooLarge(f"the batch can't be forwarded to node {leader}: {reason}")
         except NotSent as reason:
-            for flight in flights:
-                flight.lane.is_connected = False
+            for part in parts:
+                part.queue.is_connected = False
             error = NotLeaderOrFollower(f"node {leader} leads the partition: nothing was written ({reason})")
         except TransportError as reason:
             self.failures[leader] += 1
             error = RequestTimedOut(f"node {leader} leads the partition, and didn't say what it wrote: {reason}")
         else:
-            answers: Sequence[_Answer] = response.partitions or [response] * len(flights)
-            return [_outcomes_in(answer, flight) for answer, flight in zip(answers, flights, strict=True)]
-        return [[error] * len(flight.batches) for flight in flights]
+            answers: Sequence[_Answer] = response.partitions or [response] * len(parts)
+            return [_outcomes_in(answer, part) for answer, part in zip(answers, parts, strict=True)]
+        return [[error] * len(part.batches) for part in parts]
 
-    def _judge_answered(self, lane: _Lane) -> None:
-        """Process the outcomes of a lane's flights in order, although the responses come in any order."""
-        while lane.flights and (outcomes := lane.flights[0].outcomes) is not None:
-            lane.is_confirmed = True
-            for batch, outcome in zip(lane.flights.popleft().batches, outcomes, strict=True):
-                self._judge(lane, batch, outcome)
+    def _judge_answered(self, queue: _Queue) -> None:
+        """Process the outcomes of a queue's parts in order, although the responses come in any order."""
+        while queue.in_flight and (outcomes := queue.in_flight[0].outcomes) is not None:
+            queue.is_confirmed = True
+            for batch, outcome in zip(queue.in_flight.popleft().batches, outcomes, strict=True):
+                self._judge(queue, batch, outcome)
 
-        if not lane.refused:
-            lane.tries = 0
-        elif not lane.flights:
-            self._retry_later(lane)
+        if not queue.refused:
+            queue.tries = 0
+        elif not queue.in_flight:
+            self._retry_later(queue)
 
-    def _judge(self, lane: _Lane, batch: QueuedBatch, outcome: Outcome) -> None:
+    def _judge(self, queue: _Queue, batch: QueuedBatch, outcome: Outcome) -> None:
         if isinstance(outcome, KafkaError):
             is_gap = outcome.code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-            if is_gap and (batch.sender in lane.refused or self._is_behind_gap(lane, batch)):
+            if is_gap and (batch.sender in queue.refused or self._is_behind_gap(queue, batch)):
                 outcome = _behind_gap()
             if outcome.code in MOVED:
-                lane.refused.setdefault(batch.sender, []).append((batch, outcome))
+                queue.refused.setdefault(batch.sender, []).append((batch, outcome))
                 return
 
-        if lane.refused:
-            for earlier, error in lane.refused.pop(batch.sender, ()):
-                self._settle(lane, earlier, error)
-        self._settle(lane, batch, outcome)
+        if queue.refused:
+            for earlier, error in queue.refused.pop(batch.sender, ()):
+                self._settle(queue, earlier, error)
+        self._settle(queue, batch, outcome)
 
-    def _retry_later(self, lane: _Lane) -> None:
-        refused = [refusal for batches in lane.refused.values() for refusal in batches]
-        lane.refused = {}
-        lane.is_confirmed = False
-        lane.waiting.extendleft(batch for batch, _ in reversed(refused))
+    def _retry_later(self, queue: _Queue) -> None:
+        refused = [refusal for batches in queue.refused.values() for refusal in batches]
+        queue.refused = {}
+        queue.is_confirmed = False
+        queue.waiting.extendleft(batch for batch, _ in reversed(refused))
 
-        topic = self._image.topics.get(lane.key[0])
-        partition = None if topic is None else topic.partitions[lane.key[1]]
-        if partition is None or partition.open.leader_epoch != lane.leader_epoch:
+        topic = self._image.topics.get(queue.key[0])
+        partition = None if topic is None else topic.partitions[queue.key[1]]
+        if partition is None or partition.open.leader_epoch != queue.leader_epoch:
             self.retries += len(refused)
         elif self._is_failing_over(partition):
-            self._pause(lane, FAILOVER_POLL_S)
-        elif lane.tries < (len(RETRY_PAUSES_S) if lane.is_connected else MAX_UNCONNECTED_TRIES):
-            self._pause(lane, RETRY_PAUSES_S[lane.tries])
+            self._pause(queue, FAILOVER_POLL_S)
+        elif queue.tries < (len(RETRY_PAUSES_S) if queue.is_connected else MAX_UNCONNECTED_TRIES):
+            self._pause(queue, RETRY_PAUSES_S[queue.tries])
             self.retries += len(refused)
-            lane.tries += 1
+            queue.tries += 1
         else:  # the retries are used up
             # Fail all waiting batches. Retrying each in turn would delay the other responses on their connections.
-            self.failures[lane.leader] += 0 if lane.is_connected else 1
-            self._refuse_waiting(lane, NotLeaderOrFollower(str(refused[0][1])))
-            lane.tries = 0
+            self.failures[queue.leader] += 0 if queue.is_connected else 1
+            self._refuse_waiting(queue, NotLeaderOrFollower(str(refused[0][1])))
+            queue.tries = 0
 
-    def _refuse_waiting(self, lane: _Lane, error: KafkaError) -> None:
-        waiting = lane.waiting
-        lane.waiting = deque()
+    def _refuse_waiting(self, queue: _Queue, error: KafkaError) -> None:
+        waiting = queue.waiting
+        queue.waiting = deque()
         for batch in waiting:
-            self._settle(lane, batch, error)
+            self._settle(queue, batch, error)
 
-    def _settle(self, lane: _Lane, batch: QueuedBatch, outcome: Outcome) -> None:
+    def _settle(self, queue: _Queue, batch: QueuedBatch, outcome: Outcome) -> None:
         if isinstance(outcome, KafkaError) and (outcome.code in MOVED or outcome.code in UNKNOWN_OUTCOMES):
-            lane.is_confirmed = False
-            self._leave_gap(lane, batch)
+            queue.is_confirmed = False
+            self._leave_gap(queue, batch)
 
         self.held_bytes -= batch.size + BATCH_OVERHEAD_BYTES
         counts = self.forwarded[batch.sender].counts
-        counts[lane.key] -= 1
-        if not counts[lane.key]:
-            del counts[lane.key]
+        counts[queue.key] -= 1
+        if not counts[queue.key]:
+            del counts[queue.key]
         if not counts:
             self.forwarded.pop(batch.sender).settled.set()
 
         batch.done(outcome)
 
-    def _leave_gap(self, lane: _Lane, batch: QueuedBatch) -> None:
+    def _leave_gap(self, queue: _Queue, batch: QueuedBatch) -> None:
         if (place := _place_in_sequence(batch)) is None:
             return
 
@@ -485,15 +487,15 @@ class BatchForwarder:
 
         producer, sequence = place
         gap = _Gap(sequence, self._awake.monotonic() + REFUSAL_MS / 1000)
-        self._gaps.setdefault(lane.key, {}).setdefault(producer, gap)
+        self._gaps.setdefault(queue.key, {}).setdefault(producer, gap)
 
-    def _is_behind_gap(self, lane: _Lane, batch: QueuedBatch) -> bool:
+    def _is_behind_gap(self, queue: _Queue, batch: QueuedBatch) -> bool:
         """Whether the batch would overtake a failed batch of its producer. If not, that failure is forgotten.
 
         On a direct connection, such batches would be dropped when the connection broke. Forwarded ones would instead
         reach the leader once it is back, ahead of the retry.
         """
-        gaps = self._gaps.get(lane.key)
+        gaps = self._gaps.get(queue.key)
         if gaps is None or (place := _place_in_sequence(batch)) is None:
             return False
 
@@ -506,7 +508,7 @@ class BatchForwarder:
 
         del gaps[producer]
         if not gaps:
-            del self._gaps[lane.key]
+            del self._gaps[queue.key]
         return False
 
 
@@ -521,21 +523,21 @@ def _place_in_sequence(batch: QueuedBatch) -> tuple[tuple[int, int, int], int] |
     return (batch.sender, header.producer_id, header.producer_epoch), header.base_sequence
 
 
-def _request_for(flights: list[_InFlightBatches]) -> HandOverBatchesRequest:
-    """Build a request. A single flight goes in the top-level fields, which nodes of any feature level can read."""
-    if len(flights) == 1:
-        return _part(HandOverBatchesRequest, flights[0])
-    return HandOverBatchesRequest(partitions=[_part(PartitionBatches, flight) for flight in flights])
+def _request_for(parts: list[_Part]) -> HandOverBatchesRequest:
+    """Build a request. A single part goes in the top-level fields, which nodes of any feature level can read."""
+    if len(parts) == 1:
+        return _build_part(HandOverBatchesRequest, parts[0])
+    return HandOverBatchesRequest(partitions=[_build_part(PartitionBatches, part) for part in parts])
 
 
-def _part(kind: type[Part], flight: _InFlightBatches) -> Part:
-    lane = flight.lane
+def _build_part(kind: type[WirePart], part: _Part) -> WirePart:
+    queue = part.queue
     return kind(
-        topic_id=lane.key[0],
-        partition=lane.key[1],
-        applied_index=lane.applied_index,
-        leader_epoch=lane.leader_epoch,
-        batches=[_message(batch) for batch in flight.batches],
+        topic_id=queue.key[0],
+        partition=queue.key[1],
+        applied_index=queue.applied_index,
+        leader_epoch=queue.leader_epoch,
+        batches=[_message(batch) for batch in part.batches],
     )
 
 
@@ -560,13 +562,13 @@ def origin_of(message: HandedOverBatch) -> Origin | None:
     return Origin(sent.transactional_id, sent.adds_partition, ticket)
 
 
-def _outcomes_in(answer: _Answer, flight: _InFlightBatches) -> Sequence[Outcome]:
+def _outcomes_in(answer: _Answer, part: _Part) -> Sequence[Outcome]:
     if not answer.error_code:
         return [_outcome(outcome) for outcome in answer.outcomes]
     error = error_for(answer.error_code, answer.error_message or "")
     if error.code == ErrorCode.INVALID_REQUEST:  # it is starting, or doesn't know this node yet
-        error = NotLeaderOrFollower(f"node {flight.lane.leader} leads the partition: nothing was written ({error})")
-    return [error] * len(flight.batches)
+        error = NotLeaderOrFollower(f"node {part.queue.leader} leads the partition: nothing was written ({error})")
+    return [error] * len(part.batches)
 
 
 def _outcome(reported: BatchOutcome) -> Outcome:

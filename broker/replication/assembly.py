@@ -166,7 +166,7 @@ class ReplicationServices:
             elif command.loss == Loss.ANY and any(self._parts.image.nodes[command.node_id].losses):
                 # A node whose syncs keep failing reports one loss after another, so avoid it as a follower for a while.
                 # This doesn't affect a new node, which has no recorded losses.
-                self._rest(command.node_id)
+                self._back_off_from(command.node_id)
 
         self.failover.check_soon()
         self._member_changes.check_soon()
@@ -178,10 +178,10 @@ class ReplicationServices:
             return
 
         if node_id in parts.image.current_members(topic.partitions[partition.index]):
-            self._rest(node_id)
+            self._back_off_from(node_id)
         self._rollovers.begin(partition, RolloverReason.REPLICA_LOST)
 
-    def _rest(self, node_id: int) -> None:
+    def _back_off_from(self, node_id: int) -> None:
         self.rejoins.record_failure(node_id, self._parts.clock.monotonic())
 
     def report_failed_sync(self) -> None:

@@ -1,6 +1,6 @@
 """A leader's send queue for one follower. It does no I/O.
 
-A *run* is consecutive batches of one segment. A *frame* is the runs that are sent in one request.
+A *chunk* is consecutive batches of one segment. A *frame* is the chunks that are sent in one request.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ Mark = TypeVar("Mark")
 MAX_FRAMES = 8
 """The limit on unanswered frames. At the limit, new batches wait, and are then sent together."""
 FRAME_BYTES = 1 << 20
-RUN_BYTES = 1 << 18
-"""Frames and runs end at these sizes, since the follower handles each in one go. A larger batch travels alone."""
+CHUNK_BYTES = 1 << 18
+"""Frames and chunks end at these sizes, since the follower handles each in one go. A larger batch travels alone."""
 MAX_UNACKNOWLEDGED_BYTES = 32 << 20
 """If a follower is further behind than this, appends to the partitions that it follows must wait."""
 QUIET_FRACTION = 1 / 512
@@ -36,7 +36,7 @@ MUCH_FASTER = 8
 
 
 @dataclass(slots=True)
-class BatchRun(Generic[Segment, Mark]):
+class PendingChunk(Generic[Segment, Mark]):
     """Consecutive batches of one segment, from ``position`` up to ``end``."""
 
     segment: Segment
@@ -52,7 +52,7 @@ class BatchRun(Generic[Segment, Mark]):
 class Frame(Generic[Segment, Mark]):
     """The batches that one request carries."""
 
-    runs: list[BatchRun[Segment, Mark]]
+    chunks: list[PendingChunk[Segment, Mark]]
     size_bytes: int
     sent_s: float
     written_bytes: int = 0
@@ -71,8 +71,8 @@ class FollowerProgress(Generic[Segment, Mark]):
 
     def __init__(self) -> None:
         self.unacknowledged_bytes = 0
-        self._unsent: deque[BatchRun[Segment, Mark]] = deque()
-        self._last_unsent: dict[Segment, BatchRun[Segment, Mark]] = {}
+        self._unsent: deque[PendingChunk[Segment, Mark]] = deque()
+        self._last_unsent: dict[Segment, PendingChunk[Segment, Mark]] = {}
         self._in_flight: dict[Frame[Segment, Mark], None] = {}
         self.in_flight_bytes = 0
         self._share_bytes = 0
@@ -86,16 +86,16 @@ class FollowerProgress(Generic[Segment, Mark]):
         """Queue the next batch of a segment."""
         size = len(batch)
         self.unacknowledged_bytes += size
-        run = self._last_unsent.get(segment)
-        if run is not None and run.size_bytes + size <= RUN_BYTES:
-            run.batches.append(batch)
-            run.size_bytes += size
-            run.turn += size
-            run.end = end
+        chunk = self._last_unsent.get(segment)
+        if chunk is not None and chunk.size_bytes + size <= CHUNK_BYTES:
+            chunk.batches.append(batch)
+            chunk.size_bytes += size
+            chunk.turn += size
+            chunk.end = end
         else:
-            turn = size + (self._share_bytes if run is None else run.turn)
-            run = self._last_unsent[segment] = BatchRun(segment, position, [batch], size, end, turn)
-            self._unsent.append(run)
+            turn = size + (self._share_bytes if chunk is None else chunk.turn)
+            chunk = self._last_unsent[segment] = PendingChunk(segment, position, [batch], size, end, turn)
+            self._unsent.append(chunk)
 
     @property
     def is_full(self) -> bool:
@@ -121,12 +121,12 @@ class FollowerProgress(Generic[Segment, Mark]):
         unsent = self._unsent
         last_unsent = self._last_unsent
         waiting_segments = len(last_unsent)
-        while unsent and (not frame.runs or frame.size_bytes + unsent[0].size_bytes <= FRAME_BYTES):
-            run = unsent.popleft()
-            if last_unsent.get(run.segment) is run:
-                del last_unsent[run.segment]
-            frame.runs.append(run)
-            frame.size_bytes += run.size_bytes
+        while unsent and (not frame.chunks or frame.size_bytes + unsent[0].size_bytes <= FRAME_BYTES):
+            chunk = unsent.popleft()
+            if last_unsent.get(chunk.segment) is chunk:
+                del last_unsent[chunk.segment]
+            frame.chunks.append(chunk)
+            frame.size_bytes += chunk.size_bytes
 
         self._share_bytes += frame.size_bytes // waiting_segments
         self._in_flight[frame] = None
@@ -209,16 +209,16 @@ class FollowerProgress(Generic[Segment, Mark]):
         The follower isn't to blame for that delay, because both nodes may use the same slow storage.
         """
         for frame in self._in_flight:
-            if any(is_pending(run.segment, run.end) for run in frame.runs):
+            if any(is_pending(chunk.segment, chunk.end) for chunk in frame.chunks):
                 frame.sent_s = now_s
 
     def give_up(self) -> list[Segment]:
         """Forget all that isn't acknowledged, and return the segments that it belongs to."""
-        runs = [*(run for frame in self._in_flight for run in frame.runs), *self._unsent]
+        chunks = [*(chunk for frame in self._in_flight for chunk in frame.chunks), *self._unsent]
         self._in_flight.clear()
         self._unsent.clear()
         self._last_unsent.clear()
         self.unacknowledged_bytes = 0
         self.in_flight_bytes = 0
         self._outpaced_s = inf
-        return list(dict.fromkeys(run.segment for run in runs))
+        return list(dict.fromkeys(chunk.segment for chunk in chunks))

@@ -10,14 +10,14 @@ MAX_DOUBLINGS = 5
 MAX_EXTRA_S = 30.0
 """The limit on how much longer a node that failed recently is waited for."""
 FORGIVEN_S = 600.0
-"""If a node doesn't fail for this long after a rest, its next rest has the shortest length again."""
+"""If a node doesn't fail for this long after a backoff, its next backoff has the shortest length again."""
 
 
 class Rejoins:
     """Tracks which nodes have recently started, or failed as followers of this node.
 
-    A node that fails *rests* for ``replica.rejoin.ms``, which means that it is avoided as a follower. Each further
-    failure doubles that time, up to a limit. If ``min.insync.replicas`` needs it all the same, it gets more time.
+    A node that fails is avoided as a follower for ``replica.rejoin.ms``. Each further failure doubles that backoff, up
+    to a limit. If ``min.insync.replicas`` needs it all the same, it gets more time.
     """
 
     def __init__(
@@ -32,7 +32,7 @@ class Rejoins:
         self._started_s: dict[int, float] = {}
         self._backoff_until_s: dict[int, float] = {}
         self._failures: dict[int, tuple[int, float]] = {}
-        """By node: how often it has failed, and when its last rest ends."""
+        """By node: how often it has failed, and when its last backoff ends."""
         self._extra_s: dict[int, float] = {}
 
     def record_start(self, node_id: int, now_s: float) -> None:
@@ -48,7 +48,7 @@ class Rejoins:
         self._failures.clear()
 
     def record_failure(self, node_id: int, now_s: float) -> None:
-        """Record that a follower has lagged or refused a request. Further failures during its rest are ignored."""
+        """Record that a follower has lagged or refused a request. Further failures during its backoff are ignored."""
         if now_s < self._backoff_until_s.get(node_id, now_s):
             return
 
@@ -57,13 +57,13 @@ class Rejoins:
             self._backoff_until_s[node_id] = proven_s
             return
 
-        count, rested_s = self._failures.get(node_id, (0, now_s))
-        count = 0 if now_s - rested_s > FORGIVEN_S else min(count, MAX_DOUBLINGS)
+        count, ended_s = self._failures.get(node_id, (0, now_s))
+        count = 0 if now_s - ended_s > FORGIVEN_S else min(count, MAX_DOUBLINGS)
         until_s = self._backoff_until_s[node_id] = now_s + self._rejoin_s() * 2**count
         self._failures[node_id] = count + 1, until_s
 
     def timed_out(self, node_id: int, waited_s: float) -> None:
-        """Record that a node hasn't answered in this time. While it rests, its timeouts are that much longer."""
+        """Record that a node hasn't answered in this time. During its backoff, its timeouts are that much longer."""
         self._extra_s[node_id] = min(waited_s, MAX_EXTRA_S)
 
     def extra_s(self, node_id: int, now_s: float) -> float:
@@ -75,20 +75,20 @@ class Rejoins:
         return {node_id for node_id, until_s in self._backoff_until_s.items() if now_s < until_s}
 
     def unproven(self, now_s: float) -> set[int]:
-        """The nodes that rest, have just started, or have a bad link. No segment is sealed just to add them."""
+        """The nodes in backoff, and those that are new or have a bad link. No segment is sealed just to add them."""
         started = {node_id for node_id, since_s in self._started_s.items() if now_s < since_s + self._rejoin_s()}
         return self.backing_off(now_s) | started | self._badly_linked(now_s)
 
     def _badly_linked(self, now_s: float) -> set[int]:
-        """The nodes whose link is down, or has been up for less than their last rest, as when it flaps."""
+        """The nodes whose link is down, or has been up for less than their last backoff, as when it flaps."""
         return {
             node_id
             for node_id, steady_s in self._steady_links_s().items()
-            if steady_s is None or steady_s < self._last_rest_s(node_id, now_s)
+            if steady_s is None or steady_s < self._last_backoff_s(node_id, now_s)
         }
 
-    def _last_rest_s(self, node_id: int, now_s: float) -> float:
-        count, rested_s = self._failures.get(node_id, (0, -math.inf))
-        if now_s - rested_s > FORGIVEN_S:
+    def _last_backoff_s(self, node_id: int, now_s: float) -> float:
+        count, ended_s = self._failures.get(node_id, (0, -math.inf))
+        if now_s - ended_s > FORGIVEN_S:
             return 0.0
         return self._rejoin_s() * 2.0 ** (count - 1)

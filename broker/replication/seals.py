@@ -319,7 +319,7 @@ class Seals:
         if leader != self._me.node_id and leader in answers and not answers[leader].may_lead:
             if leader not in self._rejoins.backing_off(self._parts.clock.monotonic()):
                 logger.info("node %d won't lead a next segment: it is draining, or its disk is nearly full", leader)
-            self._rest(leader)
+            self._back_off_from(leader)
 
     def _next_leader(self, seal: Seal) -> int:
         me = self._me.node_id
@@ -383,14 +383,14 @@ class Seals:
             if answer.error_code:
                 failed[node_id] = answer.error_message or "it refuses"
                 if self._is_still_open(seal) and self._image.is_current(node_id, seal.confirmed[node_id].incarnation):
-                    self._rest(node_id)
+                    self._back_off_from(node_id)
         return {node_id: answer for node_id, answer in zip(asked, answers, strict=True) if not answer.error_code}
 
     def _is_still_open(self, seal: Seal) -> bool:
         topic = self._image.topics.get(seal.topic_id)
         return topic is not None and topic.partitions[seal.index].open.id == seal.sealed.id
 
-    def _rest(self, node_id: int) -> None:
+    def _back_off_from(self, node_id: int) -> None:
         self._rejoins.record_failure(node_id, self._parts.clock.monotonic())
 
 

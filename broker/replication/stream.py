@@ -272,13 +272,13 @@ class Stream:
         frame = follower.progress.next_frame(self._awake_s)
         chunks = [
             Chunk(
-                topic_id=run.segment.partition.topic_id,
-                partition=run.segment.partition.index,
-                segment_id=run.segment.log.segment.id,
-                position=run.position,
-                batches=b"".join(run.batches),
+                topic_id=chunk.segment.partition.topic_id,
+                partition=chunk.segment.partition.index,
+                segment_id=chunk.segment.log.segment.id,
+                position=chunk.position,
+                batches=b"".join(chunk.batches),
             )
-            for run in frame.runs
+            for chunk in frame.chunks
         ]
 
         request = StreamBatchesRequest(applied_index=self._image.applied_index, chunks=chunks)
@@ -289,8 +289,8 @@ class Stream:
 
         frame.written_bytes = connection.written_bytes
         self._metrics.replicated_bytes += frame.size_bytes
-        for run in frame.runs:
-            run.batches.clear()
+        for chunk in frame.chunks:
+            chunk.batches.clear()
 
     def _answered(
         self,
@@ -301,17 +301,17 @@ class Stream:
         if not follower.progress.record_answer(frame, self._awake_s):
             return
         if isinstance(response, TransportError):
-            self._give_up(follower, str(response), [run.segment for run in frame.runs])
+            self._give_up(follower, str(response), [chunk.segment for chunk in frame.chunks])
             return
 
         if response.error_code or response.refused:
             refused = [
-                run.segment for at, run in enumerate(frame.runs) if response.error_code or at in response.refused
+                chunk.segment for at, chunk in enumerate(frame.chunks) if response.error_code or at in response.refused
             ]
             self._lose(follower, refused, response.error_message or "it refuses them")
 
-        for run in frame.runs:
-            run.segment.record_ack(follower.node_id, run.end)
+        for chunk in frame.chunks:
+            chunk.segment.record_ack(follower.node_id, chunk.end)
 
         if follower.held:
             self._release(follower)
@@ -355,7 +355,7 @@ class Stream:
             why = f"it hasn't acknowledged batches for {limit_s * 1000:.0f} ms"
             if connection is not None and oldest.missing_bytes:
                 connection.close_as_silent()
-        elif progress.is_outpaced(oldest.runs[0].segment.best_speed, now_s, limit_s):
+        elif progress.is_outpaced(oldest.chunks[0].segment.best_speed, now_s, limit_s):
             why = f"it is over {limit_s * 1000:.0f} ms behind, and much slower than another follower"
         else:
             return

@@ -2,7 +2,7 @@
 
 The journal lets one sync make the appends of many partitions durable. Each sync writes one *frame*, whose entries each
 concern one log. Two files take turns, and are overwritten from the start, because a sync is fastest if the file doesn't
-grow. One pass over a file is a *use*. All frames of a use carry the same random mark, so that neither an older frame
+grow. One pass over a file is a *cycle*. Its frames all carry the same random mark, so that neither an older frame
 nor a record's value can be mistaken for the next frame.
 
 Two facts distinguish corruption from an interrupted write:
@@ -49,10 +49,10 @@ It has no kind of its own, because a release before feature level 6 would write 
 """
 
 _KIND = b"WQj1"
-_USE = Struct("<4sQ8s")
-"""Identifies a use of a file: the format's magic bytes, a sequence number, and the random mark."""
-_FRAME = Struct(f"<{_USE.size}sII")
-"""A frame's header: `_USE`, and the size and checksum of the entries."""
+_CYCLE = Struct("<4sQ8s")
+"""Identifies a cycle of a file: the format's magic bytes, a sequence number, and the random mark."""
+_FRAME = Struct(f"<{_CYCLE.size}sII")
+"""A frame's header: `_CYCLE`, and the size and checksum of the entries."""
 _LOG_ID = Struct(f"<{TOPIC_ID_BYTES}sIQ")
 _ENTRY = Struct(f"<{_LOG_ID.size}sBQI")
 """An entry's header: the log's id, the kind of entry, the position in the log, and the size of the payload."""
@@ -70,7 +70,7 @@ class JournalFile:
         self._files = files
         self.path = path
         self._fd: int | None = None
-        self._use = b""
+        self._cycle = b""
         self._is_named = False
 
         self.number = 0
@@ -85,10 +85,10 @@ class JournalFile:
         """The size that the file must once have had, judging by the frames that `load` found."""
 
     def begin(self, number: int) -> None:
-        """Begin a new use of a file that has no frames."""
+        """Begin a new cycle of a file that has no frames."""
         assert not self.position
         self.number = number
-        self._use = _USE.pack(_KIND, number, os.urandom(8))
+        self._cycle = _CYCLE.pack(_KIND, number, os.urandom(8))
 
     def must_grow_for(self, size_bytes: int) -> bool:
         return self.position + _FRAME.size + size_bytes > self._size_bytes
@@ -100,7 +100,7 @@ class JournalFile:
         if self._fd is None:
             self._fd = files.open(self.path, create=True)
 
-        frame = _FRAME.pack(self._use, len(entries), crc32c(entries, crc32c(self._use))) + entries
+        frame = _FRAME.pack(self._cycle, len(entries), crc32c(entries, crc32c(self._cycle))) + entries
         end = position + len(frame)
         if end > self._size_bytes:
             frame += bytes(-end % GROWTH_BYTES)
@@ -124,13 +124,13 @@ class JournalFile:
         ``is_followed`` says that the other file has later frames.
         """
         data = read_whole(self._files, self.path) or b""
-        use, frames, intact_bytes, end = _scan(data)
+        cycle, frames, intact_bytes, end = _scan(data)
         if frames:
-            self._use = use
-            self.number = _USE.unpack(use)[1]
+            self._cycle = cycle
+            self.number = _CYCLE.unpack(cycle)[1]
             self.position = end
 
-        has_bad_end = bool(use) and data.startswith(use, end)
+        has_bad_end = bool(cycle) and data.startswith(cycle, end)
         used_bytes = len(data) if has_bad_end else end
         last_start = end if has_bad_end or not frames else end - _FRAME.size - len(frames[-1])
         self.synced_bytes = last_start + -last_start % GROWTH_BYTES
@@ -171,66 +171,67 @@ class JournalFile:
 
 
 class _Scan(NamedTuple):
-    """The intact frames of a file's last use. Those up to ``intact_bytes`` are consecutive."""
+    """The intact frames of a file's last cycle. Those up to ``intact_bytes`` are consecutive."""
 
-    use: bytes
+    cycle: bytes
     frames: list[memoryview]
     intact_bytes: int
     end: int
 
 
-def _frame_at(data: bytes, at: int, use: bytes) -> memoryview | None:
-    """The entries of the frame here, if they were written in this use, and are intact."""
+def _frame_at(data: bytes, at: int, cycle: bytes) -> memoryview | None:
+    """The entries of the frame here, if they were written in this cycle, and are intact."""
     if at + _FRAME.size > len(data):
         return None
     _, size, checksum = _FRAME.unpack_from(data, at)
     entries = memoryview(data)[at + _FRAME.size : at + _FRAME.size + size]
-    return entries if len(entries) == size and crc32c(entries, crc32c(use)) == checksum else None
+    return entries if len(entries) == size and crc32c(entries, crc32c(cycle)) == checksum else None
 
 
 def _intact_frames(data: bytes, beginning: bytes) -> Iterator[tuple[int, bytes, memoryview]]:
-    """Position, use and entries of each intact frame that begins with these bytes."""
+    """Position, cycle and entries of each intact frame that begins with these bytes."""
     at = data.find(beginning)
     while at >= 0:
-        use = data[at : at + _USE.size]
-        entries = _frame_at(data, at, use)
+        cycle = data[at : at + _CYCLE.size]
+        entries = _frame_at(data, at, cycle)
         if entries is not None:
-            yield at, use, entries
+            yield at, cycle, entries
         at = data.find(beginning, at + (1 if entries is None else _FRAME.size + len(entries)))
 
 
-def _last_use(data: bytes) -> bytes:
-    """Identify the file's latest use from its first frame, or from later frames if the first is corrupt.
+def _last_cycle(data: bytes) -> bytes:
+    """Identify the file's latest cycle from its first frame, or from later frames if the first is corrupt.
 
     Returns no bytes if the file was cleared.
     """
-    first = data[: _USE.size]
+    first = data[: _CYCLE.size]
     if len(data) < _FRAME.size or (not any(data[: _FRAME.size]) and any(data[_FRAME.size :][:ENTRY_BYTES])):
         return b""
     if first.startswith(_KIND) and _frame_at(data, 0, first) is not None:
         return first
-    last = max((use for _, use, _ in _intact_frames(data, _KIND)), key=lambda use: _USE.unpack(use)[1], default=b"")
+    cycles = (cycle for _, cycle, _ in _intact_frames(data, _KIND))
+    last = max(cycles, key=lambda cycle: _CYCLE.unpack(cycle)[1], default=b"")
     if not first.startswith(_KIND):
         return last
-    # a torn first frame has a higher number than the frames that an earlier use has left behind it
-    is_torn = not last or (_USE.unpack(first)[1] > _USE.unpack(last)[1] and first[-8:] != last[-8:])
+    # a torn first frame has a higher number than the frames that an earlier cycle has left behind it
+    is_torn = not last or (_CYCLE.unpack(first)[1] > _CYCLE.unpack(last)[1] and first[-8:] != last[-8:])
     return first if is_torn and not (last and _frame_at(data, 0, last) is not None) else last
 
 
 def _scan(data: bytes) -> _Scan:
-    use = _last_use(data)
-    if not use:
-        return _Scan(use, [], 0, 0)
+    cycle = _last_cycle(data)
+    if not cycle:
+        return _Scan(cycle, [], 0, 0)
 
     frames = []
     intact_bytes = 0
     end = 0
-    for at, _, entries in _intact_frames(data, use):
+    for at, _, entries in _intact_frames(data, cycle):
         frames.append(entries)
         end = at + _FRAME.size + len(entries)
         if at == intact_bytes:
             intact_bytes = end
-    return _Scan(use, frames, intact_bytes, end)
+    return _Scan(cycle, frames, intact_bytes, end)
 
 
 class ByteRun(NamedTuple):

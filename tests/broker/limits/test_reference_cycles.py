@@ -34,7 +34,7 @@ async def use_and_delete_a_topic(nodes: Sequence[Node]) -> None:
                 await stable_member(wire, f"group-{number}")
                 assert await commit(wire, "simple", number) == 0
         await admin.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=10_000), 5)
-    await until(lambda: not any(node.listener.connections or node.partitions.batch_forwarder._lanes for node in nodes))
+    await until(lambda: not any(node.listener.connections or node.partitions.batch_forwarder._queues for node in nodes))
 
 
 async def test_closed_partitions_and_groups_leave_no_reference_cycles(tmp_path: Path) -> None:

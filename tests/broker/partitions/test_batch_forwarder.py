@@ -1,4 +1,4 @@
-"""The rules that keep a lane in order. The test plays the leaders, and so decides each race."""
+"""The rules that keep a partition's batches in order. The test plays the leaders, and so decides each race."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ STORED, NOT_LEADER, TIMED_OUT = ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 class Stage:
-    """One producer's lane. Node 1 leads at first."""
+    """One producer's forwarded batches. Node 1 leads at first."""
 
     def __init__(self, feature_level: int = Feature.BATCHED_FORWARDING.level) -> None:
         self.requests: list[list[int]] = []
@@ -45,7 +45,7 @@ class Stage:
         image: Any = SimpleNamespace(topics={TOPIC_ID: topic}, applied_index=1, has_leader=lambda _: self.has_leader)
         image.supports = lambda feature: feature.level <= feature_level
         awake = AwakeClock(asyncio.get_running_loop().time, MAX_STEP_S)
-        self.lanes = batch_forwarder.BatchForwarder(image, self._ask, Mock(), lambda _: self.is_failing_over, awake)
+        self.forwarder = batch_forwarder.BatchForwarder(image, self._ask, Mock(), lambda _: self.is_failing_over, awake)
 
     def _ask(self, node_id: int, request: Any, timeout_ms: float) -> asyncio.Future[Any]:
         parts = request.partitions or [request]
@@ -74,7 +74,7 @@ class Stage:
             self.codes[place] = outcome.code if isinstance(outcome, KafkaError) else STORED
 
         batch = memoryview(batch_of(b"%d" % sequence, producer=Producer(7, 0, sequence)))
-        self.lanes.forward((TOPIC_ID, partition), QueuedBatch(batch, done, sender, None))
+        self.forwarder.forward((TOPIC_ID, partition), QueuedBatch(batch, done, sender, None))
 
     async def answer(self, *codes: ErrorCode, place: int = 0) -> None:
         """Answer one request, with a code for each of its batches."""
@@ -115,7 +115,7 @@ async def test_refused_batches_go_to_the_next_leader_in_order_whichever_answer_c
     assert stage.got[2][3:] == [1, 2, 3, 4]
     await stage.answer(*[STORED] * 4)
     assert stage.codes == [STORED] * 5
-    assert (stage.lanes.held_bytes, stage.lanes.forwarded, stage.lanes._lanes) == (0, {}, {})
+    assert (stage.forwarder.held_bytes, stage.forwarder.forwarded, stage.forwarder._queues) == (0, {}, {})
 
 
 async def test_a_refused_batch_is_not_sent_again_behind_a_later_one() -> None:
@@ -214,7 +214,7 @@ async def test_the_partitions_of_one_sender_share_a_request_if_all_nodes_can_rea
     assert stage.requests == requests
     while stage.unanswered:
         await stage.fail(ConnectionLost("killed"))
-    assert (stage.codes, stage.lanes.held_bytes, stage.lanes._lanes) == ([TIMED_OUT] * 3, 0, {})
+    assert (stage.codes, stage.forwarder.held_bytes, stage.forwarder._queues) == ([TIMED_OUT] * 3, 0, {})
 
 
 async def test_only_the_refused_partition_of_a_shared_request_is_sent_again() -> None:

@@ -1,39 +1,39 @@
 from __future__ import annotations
 
 from walrusmq.broker.replication.progress import (
+    CHUNK_BYTES,
     FRAME_BYTES,
     MAX_FRAMES,
     MAX_UNACKNOWLEDGED_BYTES,
-    RUN_BYTES,
     FollowerProgress,
 )
 
 
-def test_the_batches_of_all_segments_share_a_frame_with_one_run_each() -> None:
+def test_the_batches_of_all_segments_share_a_frame_with_one_chunk_each() -> None:
     progress = FollowerProgress[str, int]()
     for segment, position in (("a", 0), ("b", 50), ("a", 2)):
         progress.add(segment, position, b"xx", position + 2)
     frame = progress.next_frame(0.0)
-    assert [(run.segment, run.position, run.size_bytes, run.end) for run in frame.runs] == [
+    assert [(chunk.segment, chunk.position, chunk.size_bytes, chunk.end) for chunk in frame.chunks] == [
         ("a", 0, 4, 4),
         ("b", 50, 2, 52),
     ]
     assert not progress.may_send
 
 
-def test_a_run_that_was_sent_never_grows() -> None:
+def test_a_chunk_that_was_sent_never_grows() -> None:
     progress = FollowerProgress[str, int]()
     progress.add("a", 0, b"x", 1)
     sent = progress.next_frame(0.0)
     progress.add("a", 1, b"y", 2)
-    assert (sent.runs[0].end, progress.next_frame(0.0).runs[0].position) == (1, 1)
+    assert (sent.chunks[0].end, progress.next_frame(0.0).chunks[0].position) == (1, 1)
 
 
 def test_frames_are_limited_in_size_and_number_but_a_large_batch_travels() -> None:
     progress = FollowerProgress[str, int]()
     progress.add("a", 0, bytes(3 * FRAME_BYTES), 0)
     for number in range(100):
-        progress.add("a", number, bytes(RUN_BYTES), number)
+        progress.add("a", number, bytes(CHUNK_BYTES), number)
     frames = []
     while progress.may_send:
         frames.append(progress.next_frame(0.0))
@@ -85,16 +85,16 @@ def test_only_the_oldest_frames_answer_or_bytes_count_as_progress() -> None:
 def test_a_quiet_segment_overtakes_backlogs_and_each_segment_keeps_its_order() -> None:
     progress = FollowerProgress[int, int]()
     for segment in range(20):
-        for position, size_bytes in enumerate((RUN_BYTES, 1, RUN_BYTES)):
+        for position, size_bytes in enumerate((CHUNK_BYTES, 1, CHUNK_BYTES)):
             progress.add(segment, position, bytes(size_bytes), 0)
-    sent = progress.next_frame(0.0).runs
+    sent = progress.next_frame(0.0).chunks
 
     while progress.may_send:
         progress.add(-1, len(sent), b"quiet", 0)
         frame = progress.next_frame(0.0)
         progress.record_answer(frame, 0.0)
-        sent += frame.runs
-        assert -1 in [run.segment for run in frame.runs]
+        sent += frame.chunks
+        assert -1 in [chunk.segment for chunk in frame.chunks]
 
     for segment in range(20):
-        assert [run.position for run in sent if run.segment == segment] == [0, 1, 2]
+        assert [chunk.position for chunk in sent if chunk.segment == segment] == [0, 1, 2]
