@@ -123,7 +123,7 @@ JOBS = {
 }
 """Those that change the topic come last. `measure` fills in the words in capitals. The commands are `Admin`'s jobs."""
 TAKEN_ONE_BY_ONE = 10
-"""``getone`` makes a request for each record, so it takes only one in this many."""
+"""``getone`` and the blocking producer may make a request for each record, so they take only one in this many."""
 
 
 async def enqueue(address: str, size: Size) -> None:
@@ -200,7 +200,7 @@ async def transact(address: str, size: Size) -> None:
 
 def enqueue_blocking(address: str, size: Size) -> None:
     with blocking.Producer(address) as producer:
-        for number in range(size.records):
+        for number in range(size.records // TAKEN_ONE_BY_ONE):
             producer.enqueue("orders", VALUE, key=b"%d" % number)
 
 
@@ -277,6 +277,17 @@ def run_job(job: str, address: str, size: Size, report: Path) -> None:
     report.write_text(json.dumps(figures))
 
 
+async def fill_topics(address: str, size: Size) -> None:
+    async with Producer(address, linger_ms=100) as producer:
+        for number in range(size.records):
+            offset, partition = divmod(number, size.partitions)
+            await producer.enqueue("orders", VALUE, key=b"%d" % number, partition=partition)
+
+            if offset % 10 == 0:
+                origin = {"topic": "orders", "partition": partition, "offset": offset}
+                await producer.enqueue("dlq.orders", headers={f"__dlq.errors.{k}": str(v) for k, v in origin.items()})
+
+
 @contextlib.contextmanager
 def filled_broker(size: Size) -> Iterator[str]:
     """A broker with a topic, a dead letter for each tenth record, groups that are behind, and one that runs."""
@@ -285,13 +296,7 @@ def filled_broker(size: Size) -> Iterator[str]:
         broker.create_topic("orders", partitions=size.partitions)
         broker.create_topic("quiet", partitions=size.members)
 
-        with blocking.Producer(address, linger_ms=100) as producer:
-            for number in range(size.records):
-                offset, partition = divmod(number, size.partitions)
-                producer.enqueue("orders", VALUE, key=b"%d" % number, partition=partition)
-                if offset % 10 == 0:
-                    origin = {"topic": "orders", "partition": partition, "offset": offset}
-                    producer.enqueue("dlq.orders", headers={f"__dlq.errors.{k}": str(v) for k, v in origin.items()})
+        asyncio.run(fill_topics(address, size))
 
         with blocking.Admin(address) as admin:
             for group in range(size.groups):
