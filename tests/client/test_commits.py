@@ -351,9 +351,9 @@ async def test_a_blocking_program_commits_only_what_it_has_handled(bootstrap, to
 
 
 async def test_a_commit_that_a_slow_record_holds_up_stays_due(bootstrap, topic, monkeypatch):
-    tries, commit = [], committer.Committer.commit_automatically
+    tries, commit = [], committer.Committer._commit_automatically
     monkeypatch.setattr(
-        committer.Committer, "commit_automatically", lambda *given, **how: tries.append(1) or commit(*given, **how)
+        committer.Committer, "_commit_automatically", lambda *given, **how: tries.append(1) or commit(*given, **how)
     )
     await fill_one_by_one(bootstrap, topic, records=1)
     quick = {"heartbeat_interval_ms": 10, "auto_commit_interval_ms": 1000}

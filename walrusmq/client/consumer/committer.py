@@ -1,4 +1,6 @@
-"""Commits a group member's offsets.
+"""Decides when and what a group member commits, and sends the commits.
+
+Automatic commits follow a heartbeat once their interval has passed, and come before the member gives up partitions.
 
 Three rules hold. Only records that the user has handled are committed. An offset from a deleted topic is never
 committed for a new topic of the same name. Automatic commits move backwards only after a seek.
@@ -44,10 +46,15 @@ def may_pass(error: ClientError) -> bool:
 class Committer:
     """Sends one commit at a time, so that a retry can't overtake a later one."""
 
-    def __init__(self, cluster: Cluster, member: Membership, fetcher: Fetcher) -> None:
+    def __init__(self, cluster: Cluster, member: Membership, fetcher: Fetcher, interval_ms: int | None) -> None:
+        """``interval_ms`` is the time between automatic commits, or None to turn them off."""
         self._cluster = cluster
         self._member = member
         self._fetcher = fetcher
+
+        self._interval_s = None if interval_ms is None else interval_ms / 1000
+        self._committed_at = asyncio.get_running_loop().time()
+
         self._lock = asyncio.Lock()
         self._pending: set[asyncio.Future[None]] = set()
         self._doubts: dict[Position, tuple[bytes, Commit, int | None]] = {}
@@ -91,13 +98,28 @@ class Committer:
             self._pending.remove(done)
             done.set_result(None)
 
+    async def commit_if_due(self) -> None:
+        """Commit automatically if the interval has passed, and the member is in the group."""
+        now = asyncio.get_running_loop().time()
+        if self._interval_s is None or now - self._committed_at < self._interval_s or self._member.generation < 0:
+            return
+
+        if not self._is_held_up:  # a slow record is committed soon, not a whole interval later
+            self._committed_at = now
+        await self._commit_automatically(retries=False)
+
+    async def commit_before_release(self) -> None:
+        """Make the last automatic commit before the member gives up partitions."""
+        if self._interval_s is not None:
+            await self._commit_automatically(retries=True)
+
     async def wait_for_pending(self) -> None:
         """Wait for the calls of `commit` that are under way."""
         if self._pending:
             await asyncio.wait(self._pending.copy())
 
     @property
-    def is_held_up(self) -> bool:
+    def _is_held_up(self) -> bool:
         """Whether no commit would move the group forward, but only because records are still in progress."""
         is_busy = any(position.is_in_progress for position in self._fetcher.positions.values())
         return is_busy and all(position.committed is None for position in self._changed_offsets())
@@ -109,7 +131,7 @@ class Committer:
             if offset != position.committed
         }
 
-    async def commit_automatically(self, *, retries: bool) -> None:
+    async def _commit_automatically(self, *, retries: bool) -> None:
         """Commit the newly handled records. If the group has rebalanced, their new owner will handle them again."""
         try:
             await (self._send_until_stored(self._changed_offsets) if retries else self._send(self._changed_offsets))

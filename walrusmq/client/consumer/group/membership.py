@@ -79,7 +79,7 @@ class Group:
         self._interval_changed = asyncio.Event()
 
         self.member = member
-        self.committer = Committer(cluster, member, reader.fetcher)
+        self.committer = Committer(cluster, member, reader.fetcher, settings.auto_commit_interval_ms)
         self._has_joined = False
         self._cluster = cluster
         self._reader = reader
@@ -88,8 +88,6 @@ class Group:
 
         self._rebalance_timeout_s = settings.rebalance_timeout_ms / 1000
         self._heartbeat_interval_s = settings.heartbeat_interval_ms / 1000
-        auto_commit_interval_ms = settings.auto_commit_interval_ms
-        self._auto_commit_s = None if auto_commit_interval_ms is None else auto_commit_interval_ms / 1000
 
         self._must_join = asyncio.Event()
         reader.topics.report_changes_to(self._topics_changed)
@@ -118,8 +116,8 @@ class Group:
 
             async with self._best_effort("commit for", left_s):
                 await self.committer.wait_for_pending()
-                if self._auto_commit_s is not None and not member.has_lost:
-                    await self.committer.commit_automatically(retries=True)
+                if not member.has_lost:
+                    await self.committer.commit_before_release()
             left_s -= loop.time() - began
 
             if member.has_lost:
@@ -427,8 +425,7 @@ class Group:
             return
         await self._reader.settle(partitions, self._rebalance_timeout_s)
         await self.committer.wait_for_pending()
-        if self._auto_commit_s is not None:
-            await self.committer.commit_automatically(retries=True)
+        await self.committer.commit_before_release()
         await self._give_up(self._listeners.on_revoked, partitions)
 
     async def _give_up(self, listener: Listener | None, partitions: Partitions) -> None:
@@ -458,9 +455,7 @@ class Group:
 
     async def _keep_alive(self) -> None:
         """Send heartbeats, and commit periodically."""
-        loop = asyncio.get_running_loop()
-        committed_at = loop.time()
-        if is_frozen(loop):
+        if is_frozen(asyncio.get_running_loop()):
             log.warning("group %s gets no heartbeats while the clock is frozen: %s", self.member.group, ADVICE)
 
         while True:
@@ -470,12 +465,7 @@ class Group:
             try:
                 await self._heartbeat()
                 self._outages.end(HEARTBEATS)
-
-                is_due = self._auto_commit_s is not None and loop.time() - committed_at >= self._auto_commit_s
-                if is_due and self.member.generation >= 0:
-                    if not self.committer.is_held_up:  # a slow record is committed soon, not a whole interval later
-                        committed_at = loop.time()
-                    await self.committer.commit_automatically(retries=False)
+                await self.committer.commit_if_due()
             except ClientError as error:
                 self._record_or_raise(HEARTBEATS, error)
 
