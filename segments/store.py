@@ -16,7 +16,7 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.folders import PartitionFolders
-from walrusmq.segments.follower.followed_partition import FollowedPartition
+from walrusmq.segments.follower.consumer_reads import FollowedPartition
 from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.follower.follower_logs import FollowerLogs
 from walrusmq.segments.follower.offers import Offers

@@ -15,7 +15,7 @@ from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.time_slicer import Steps
-from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.leader.transaction_admission import Origin
 
 NO_PRODUCER_ID = -1
 

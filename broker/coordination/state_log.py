@@ -38,7 +38,7 @@ from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import read_records
-from walrusmq.segments.leader.tickets import MARKER
+from walrusmq.segments.leader.transaction_admission import MARKER
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.segment import OpenSegment
 from walrusmq.segments.sync.commit import settles

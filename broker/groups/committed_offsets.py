@@ -20,7 +20,7 @@ from walrusmq.runtime.log_budget import LogBudget, shortened
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
 from walrusmq.runtime.waits import Deferred
-from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.leader.transaction_admission import Origin
 from walrusmq.segments.sync.commit import Acknowledged
 
 logger = logging.getLogger("walrusmq.groups")

@@ -58,7 +58,7 @@ from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.clock import is_ahead
 from walrusmq.runtime.time_slicer import Steps
-from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.leader.transaction_admission import Origin
 
 #: The limit on producers whose newest connection a shard remembers.
 MAX_CONNECTIONS_KEPT = 1000

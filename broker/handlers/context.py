@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.groups.share_store import ShareStore
     from walrusmq.broker.handlers.records.fetch_progress import FetchProgress
     from walrusmq.broker.handlers.records.forwarded_rate import ForwardedRate
-    from walrusmq.broker.handlers.records.referrals import Referrals
+    from walrusmq.broker.handlers.records.referral_backoff import Referrals
     from walrusmq.broker.replication.followed_partitions import FollowedPartitions
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.handling import FastPath

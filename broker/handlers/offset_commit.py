@@ -49,7 +49,7 @@ from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequestTopic,
 )
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.leader.transaction_admission import Origin
 from walrusmq.segments.sync.commit import settles
 
 #: Before this version, a member of an unknown group gets ILLEGAL_GENERATION.

@@ -18,7 +18,7 @@ from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 )
-from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.leader.transaction_admission import Origin
 
 FIRST_VERSION_WITH_ABORTABLE = 4
 FIRST_VERSION_THAT_ADDS = 5

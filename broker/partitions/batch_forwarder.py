@@ -53,7 +53,7 @@ from walrusmq.runtime.backoff import doubling_pauses_s
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.leader.preparation import RecordsWithoutKey, TimestampsOutOfRange
 from walrusmq.segments.leader.queued_batches import BatchToForward, QueuedBatch
-from walrusmq.segments.leader.tickets import MARKER, Origin, Ticket
+from walrusmq.segments.leader.transaction_admission import MARKER, Origin, Ticket
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log.producers import REFUSAL_MS, comes_after
 

@@ -32,7 +32,7 @@ from walrusmq.protocol.messages.internal.stream_batches import Watermark
 from walrusmq.protocol.messages.internal.watch_watermarks import WatchedPartition, WatchWatermarksRequest
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.segments.follower.followed_partition import FollowedPartition
+from walrusmq.segments.follower.consumer_reads import FollowedPartition
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import PartitionKey
 from walrusmq.segments.store import SegmentStore

@@ -1,7 +1,7 @@
 """Sends a transaction's commit or abort markers to its partitions' leaders, and appends those sent to this node.
 
 A marker is resent until it is acknowledged or its topic is deleted. Resending is safe, because a partition writes each
-transaction's marker once (see ``segments/leader/tickets.py``).
+transaction's marker once (see ``segments/leader/transaction_admission.py``).
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.queued_batches import QueuedBatch
-from walrusmq.segments.leader.tickets import MARKER, is_late
+from walrusmq.segments.leader.transaction_admission import MARKER, is_late
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.sync.commit import Acknowledged
 

@@ -1,8 +1,8 @@
 """Gets tickets from transaction coordinators, on this node or another, and serves other nodes' requests for them.
 
 A *ticket* is the coordinator's confirmation that a partition belongs to a producer's ongoing transaction. The
-transaction's first batch in a partition waits for one (see ``segments/leader/tickets.py``). A *question* asks for one
-producer's tickets.
+transaction's first batch in a partition waits for one (see ``segments/leader/transaction_admission.py``). A *question*
+asks for one producer's tickets.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from walrusmq.protocol.messages.internal.issue_tickets import (
 from walrusmq.runtime.backoff import doubling_pauses_s
 from walrusmq.runtime.batcher import NodeBatcher
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.leader.tickets import TICKET_MS, Origin, Ticket
+from walrusmq.segments.leader.transaction_admission import TICKET_MS, Origin, Ticket
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster

@@ -15,7 +15,7 @@ from walrusmq.consensus.raft.config import MAX_APPLIED_AT_ONCE, RaftConfig
 from walrusmq.consensus.raft.configuration import Change, Configuration, decode_configuration, encode_configuration
 from walrusmq.consensus.raft.election_timer import ElectionTimer
 from walrusmq.consensus.raft.errors import NotLeader, RaftViolation
-from walrusmq.consensus.raft.incoming import IncomingSnapshot
+from walrusmq.consensus.raft.incoming_snapshot import IncomingSnapshot
 from walrusmq.consensus.raft.leadership import Leadership
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.types import (

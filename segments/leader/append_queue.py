@@ -58,7 +58,7 @@ from walrusmq.segments.leader.queued_batches import (
     size_of,
 )
 from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES, SlowWrites, append_error
-from walrusmq.segments.leader.tickets import MARKER, FencedTransaction, NeedsTicket, Origin, Ticket
+from walrusmq.segments.leader.transaction_admission import MARKER, FencedTransaction, NeedsTicket, Origin, Ticket
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, EarlierBatchesPending, address_of

@@ -42,8 +42,8 @@ from walrusmq.protocol.records.header import (
 from walrusmq.protocol.records.markers import read_marker
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.chain import Chain
-from walrusmq.segments.leader.thresholds import IMMEDIATELY, MAX_ENTRIES, Thresholds
-from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.leader.rollover_thresholds import IMMEDIATELY, MAX_ENTRIES, Thresholds
+from walrusmq.segments.leader.transaction_admission import Origin
 from walrusmq.segments.leader.validation import Appended, ValidatedBatch, validate
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog

@@ -12,7 +12,7 @@ from typing import NamedTuple, Protocol
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.segments.leader.partition import Partition
-from walrusmq.segments.leader.tickets import Origin, Ticket
+from walrusmq.segments.leader.transaction_admission import Origin, Ticket
 from walrusmq.segments.leader.validation import Appended
 
 Done = Callable[["Appended | KafkaError"], None]

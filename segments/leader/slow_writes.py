@@ -24,7 +24,7 @@ from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.leader.partition import SLOW_WRITE_S, Partition
-from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.leader.transaction_admission import Origin
 from walrusmq.segments.leader.validation import Appended, ValidatedBatch, validate
 from walrusmq.segments.log.handles import OpenFile
 

@@ -32,7 +32,7 @@ from walrusmq.protocol.records.header import (
 )
 from walrusmq.protocol.records.markers import read_marker
 from walrusmq.segments.leader.preparation import time_to_check
-from walrusmq.segments.leader.tickets import MARKER, Origin, check_ticket, is_late
+from walrusmq.segments.leader.transaction_admission import MARKER, Origin, check_ticket, is_late
 from walrusmq.segments.lease import ENDLESS, Lease
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog

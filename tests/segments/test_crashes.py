@@ -19,7 +19,7 @@ from support.segments.stepped_threads import SteppedThreads
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError, NotLeaderOrFollower
 from walrusmq.protocol.records.batch import Producer, decode_batches
-from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader import rollover_thresholds
 from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log import index_files
@@ -219,7 +219,7 @@ class _History:
 
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_a_crash_loses_nothing_acknowledged(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", CHECKPOINT_BYTES)
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", CHECKPOINT_BYTES)
     monkeypatch.setattr(index_files, "SMALL_REST_BYTES", 0)
     threads = SteppedThreads(monkeypatch, random.Random(seed)) if seed < STEPPED_SEEDS else None
     running = asyncio.create_task(_History(tmp_path, seed).run())

@@ -5,8 +5,8 @@
 - Fetch: a ``subscription`` knows which of a consumer's partitions have changed, and ``fetch_sessions`` keeps it between
   requests. ``fetch_reads`` reads those partitions, and ``fetch_responses`` builds the response. ``fetch_progress``
   detects stuck consumers, and ``fetch_errors`` delays repeated errors. ``rack_reads`` chooses the node for a consumer
-  that names its rack, and ``referrals`` keeps it from bouncing between nodes. ``fetches`` holds the node's sessions,
-  and its waiting and failed fetches.
+  that names its rack, and ``referral_backoff`` keeps it from bouncing between nodes. ``fetches`` holds the node's
+  sessions, and its waiting and failed fetches.
 - Both: ``stale_clients`` decides whether a former leader forwards a client's request or redirects the client, and
   ``forwarded_rate`` measures how much it forwards.
 """

@@ -28,7 +28,7 @@ from walrusmq.protocol.messages.produce import (
 )
 from walrusmq.protocol.schema import schema_of
 from walrusmq.segments.leader.partition import Partition
-from walrusmq.segments.leader.tickets import NeedsTicket, Origin
+from walrusmq.segments.leader.transaction_admission import NeedsTicket, Origin
 from walrusmq.segments.log.producers import EarlierBatchesPending
 
 #: The bytes after the batch in a flexible version: no tagged fields in partition, topic and request.

@@ -40,7 +40,7 @@ from walrusmq.protocol.messages.produce import (
 )
 from walrusmq.protocol.records.legacy import NotOneBatch
 from walrusmq.segments.leader.partition import Partition
-from walrusmq.segments.leader.tickets import FencedTransaction
+from walrusmq.segments.leader.transaction_admission import FencedTransaction
 
 #: Earlier versions get INVALID_TXN_STATE in place of TRANSACTION_ABORTABLE (KIP-890).
 FIRST_VERSION_WITH_ABORTABLE = 11

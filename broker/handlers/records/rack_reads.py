@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.cluster_view.addresses import address_of
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.records.referrals import Referrals
+from walrusmq.broker.handlers.records.referral_backoff import Referrals
 from walrusmq.broker.handlers.records.subscription import WantedPartition
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.protocol.features import Feature
-from walrusmq.segments.follower.followed_partition import FollowedPartition
+from walrusmq.segments.follower.consumer_reads import FollowedPartition
 
 LEADER_SELECTOR = "LeaderSelector"
 """The last part of the name of Kafka's class that keeps all consumers at the leader."""

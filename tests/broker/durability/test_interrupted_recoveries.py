@@ -16,7 +16,7 @@ from walrusmq.broker.metadata.commands import RolloverSegment
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.partitions import found_segments
 from walrusmq.protocol.errors import KafkaError, NotController
-from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader import rollover_thresholds
 
 VALUE = b"x" * 5_000
 
@@ -68,7 +68,7 @@ async def start_and_die(nodes, *, after_calls, loses_power):
 async def test_no_offset_is_reused_wherever_a_recovery_ends(tmp_path, monkeypatch, damage, is_killed, loses_power):
     monkeypatch.setattr(found_segments, "RETRY_S", 0)
     if is_killed:
-        monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 2 * len(VALUE))
+        monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", 2 * len(VALUE))
     reused_at = []
     for calls in count(1):
         (folder := tmp_path / str(calls)).mkdir()

@@ -20,7 +20,7 @@ from walrusmq.broker.node import Node
 from walrusmq.consensus.errors import MetadataDamaged
 from walrusmq.protocol.messages.produce import PartitionProduceData
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader import rollover_thresholds
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
 from walrusmq.segments.log.open_log import OpenLog
@@ -120,7 +120,7 @@ async def test_no_offset_behind_a_hole_is_used_again_though_a_power_loss_may_exp
 
 @pytest.mark.parametrize("proof", ["checkpoint", "index"])
 async def test_a_log_that_is_shorter_than_a_file_beside_it_says_is_a_loss(single, monkeypatch, proof):
-    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
     monkeypatch.setattr(index_files, "SMALL_REST_BYTES", 0)
     await single.crash(loses_power=False)
     single.log.with_suffix(".index" if proof == "checkpoint" else ".checkpoint").unlink()
@@ -129,7 +129,7 @@ async def test_a_log_that_is_shorter_than_a_file_beside_it_says_is_a_loss(single
 
 
 async def test_no_offset_of_a_synced_end_is_used_again_though_its_headers_are_unreadable(single, monkeypatch):
-    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
     monkeypatch.setattr(index_files, "SMALL_REST_BYTES", 0)
     await single.crash(loses_power=False)
     single.log.with_suffix(".checkpoint").unlink()  # the index proves the sync, and has no end offset
@@ -214,7 +214,7 @@ async def test_damage_in_the_journal_loses_only_its_frames(single, harm, lost):
 
 
 async def test_the_records_before_a_checkpoint_do_not_depend_on_the_journal(single, monkeypatch):
-    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
     await single.crash(through_journal=True)
     assert single.log.with_suffix(".checkpoint").exists()
     flip(single.journal, 1)
@@ -223,7 +223,7 @@ async def test_the_records_before_a_checkpoint_do_not_depend_on_the_journal(sing
 
 async def test_a_checkpoint_of_an_earlier_release_does_not_hide_what_the_journal_has_lost(single, monkeypatch):
     monkeypatch.setattr(OpenLog, "needs_own_sync", property(lambda log: log.has_final_end))
-    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
     await single.crash(through_journal=True)
     assert single.log.with_suffix(".checkpoint").exists()
     flip(single.journal, 1)

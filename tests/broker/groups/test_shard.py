@@ -21,7 +21,7 @@ from walrusmq.protocol.errors import NotCoordinator
 from walrusmq.protocol.records.batch import Record
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.time_slicer import run_to_end
-from walrusmq.segments.leader.tickets import Origin, Ticket
+from walrusmq.segments.leader.transaction_admission import Origin, Ticket
 
 GROUPS = ("g", "h")
 KEYS = [("t", 0), ("t", 1)]

@@ -14,8 +14,8 @@ from support.segments.transactional_log import READ_COMMITTED, abort, commit, fi
 from support.waiting import PATIENCE_S, until
 from support.wire.reading import found_in, only_partition
 
-from walrusmq.broker.handlers.records import referrals
-from walrusmq.broker.handlers.records.referrals import Referrals
+from walrusmq.broker.handlers.records import referral_backoff
+from walrusmq.broker.handlers.records.referral_backoff import Referrals
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.replication import followed_partitions, watermarks
 from walrusmq.protocol.errors import ErrorCode
@@ -171,7 +171,7 @@ async def test_only_the_leader_says_that_an_offset_is_out_of_range(nodes: Nodes)
 async def test_a_consumer_that_comes_back_without_records_is_served_by_the_leader(
     nodes: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(referrals, "FIRST_PAUSE_S", PATIENCE_S)
+    monkeypatch.setattr(referral_backoff, "FIRST_PAUSE_S", PATIENCE_S)
     async with await Wire.to(nodes[LEADER]) as wire:
         assert referral_of(only_partition(await wire.ask(fetch_in_rack(0), 12))) == NEAR
         assert found_in(only_partition(await wire.ask(fetch_in_rack(0), 12))) == [(0, b"first")]

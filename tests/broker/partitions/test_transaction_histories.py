@@ -22,7 +22,7 @@ from walrusmq.broker.compaction import compaction_rounds
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.follower import follower_log
-from walrusmq.segments.leader import partition_reads, thresholds
+from walrusmq.segments.leader import partition_reads, rollover_thresholds
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log import indexes
 from walrusmq.segments.log.transactions import Aborts, Transactions
@@ -171,7 +171,7 @@ class History:
 
 @pytest.fixture(autouse=True)
 def small_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 300)
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", 300)
     monkeypatch.setattr(follower_log, "CHECKPOINT_INTERVAL_BYTES", 300)
     monkeypatch.setattr(indexes, "INDEX_INTERVAL_BYTES", 200)
     monkeypatch.setattr(merging, "MIN_PIECES", 2)

@@ -20,7 +20,7 @@ from support.wire.reading import found_in, only_partition
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader import rollover_thresholds
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
 from walrusmq.segments.log.recovery import LogRecovery
 
@@ -114,7 +114,7 @@ async def test_in_a_cluster_the_scrubber_drops_the_unreadable_batch_of_an_only_r
 
 @pytest.mark.parametrize(("suffix", "is_killed"), [(".checkpoint", True), (".index", True), (".times", False)])
 async def test_an_unreadable_file_that_can_be_rebuilt_blocks_no_partition(tmp_path, monkeypatch, suffix, is_killed):
-    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", len(VALUE))
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", len(VALUE))
     async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         for _ in range(3):
@@ -156,7 +156,7 @@ async def test_a_clean_stop_keeps_the_proof_of_a_log_that_could_not_be_opened(tm
 
 
 async def test_a_read_error_does_not_make_a_node_forget_that_a_log_is_short(tmp_path, monkeypatch):
-    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 2 * len(VALUE))
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", 2 * len(VALUE))
     async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         for sequence in range(3):

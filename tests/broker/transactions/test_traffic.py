@@ -25,7 +25,7 @@ from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.segments.leader.tickets import Origin, Ticket
+from walrusmq.segments.leader.transaction_admission import Origin, Ticket
 
 ONE_REPLICA = {"default_replication_factor": 1, "transaction_state_log_replication_factor": 1}
 both_protocols = pytest.mark.parametrize("adds", [False, True], ids=["first protocol", "second protocol"])

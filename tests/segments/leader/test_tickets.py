@@ -27,7 +27,7 @@ from walrusmq.protocol.records.header import MAX_SEQUENCE, TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker, encode_marker, read_marker
 from walrusmq.segments.leader.append_queue import MAX_TICKETS
 from walrusmq.segments.leader.partition import Partition
-from walrusmq.segments.leader.tickets import MARKER, TICKET_MS, Origin, Ticket
+from walrusmq.segments.leader.transaction_admission import MARKER, TICKET_MS, Origin, Ticket
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log.producers import REMEMBERED_BATCHES
 from walrusmq.segments.log_config import Compaction, Durability, LogConfig

@@ -26,7 +26,7 @@ from support.segments.segment_stores import (
 
 from walrusmq.protocol.errors import KafkaStorageError, OutOfOrderSequenceNumber
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader import rollover_thresholds
 from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import offset_of_max_timestamp
@@ -42,7 +42,7 @@ CHECKPOINT_BYTES = 9000
 
 @pytest.fixture(autouse=True)
 def small_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", CHECKPOINT_BYTES)
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", CHECKPOINT_BYTES)
     monkeypatch.setattr(index_files, "SMALL_REST_BYTES", 0)
 
 

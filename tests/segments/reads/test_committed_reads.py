@@ -15,7 +15,7 @@ from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaStorageError, NotEnoughReplicas, OffsetOutOfRange
 from walrusmq.protocol.records.batch import Record, encode_batch
-from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader import rollover_thresholds
 from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed
@@ -131,7 +131,7 @@ async def test_the_last_stable_offset_is_never_below_the_log_start(log: Log) -> 
 async def test_a_lost_aborts_file_is_rebuilt(
     log: Log, state: str, fault: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 1)
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", 1)
     write(log.partition, 1, b"aborted in the next segment")
     await roll(log.partition, log.image)
     abort_then_commit(log.partition)

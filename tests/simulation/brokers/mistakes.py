@@ -535,7 +535,7 @@ SLOW_DISKS = (
 )
 
 WATERMARK_OF = "broker.replication.watermarks:_watermark_of"
-FOLLOWED = "segments.follower.followed_partition:FollowedPartition"
+FOLLOWED = "segments.follower.consumer_reads:FollowedPartition"
 FOLLOWER_READS = (
     Mistake(
         "a follower shows its whole log",
@@ -572,7 +572,7 @@ FOLLOWER_READS = (
         "referrals never pause",
         nearby.the_readers_follower_cannot_ask_the_leader,
         racks.NO_BOUNCING,
-        (Edit("broker.handlers.records.referrals:Referrals.admit", "now_s < last.paused_until_s", "False"),),
+        (Edit("broker.handlers.records.referral_backoff:Referrals.admit", "now_s < last.paused_until_s", "False"),),
     ),
 )
 

@@ -53,7 +53,7 @@ from support.external.buckets import MemoryBucket
 from walrusmq.broker.repair.transfers import SegmentName
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.segments.follower import follower_log
-from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader import rollover_thresholds
 from walrusmq.segments.sealed import merging
 from walrusmq.segments.sync import journal
 
@@ -212,7 +212,8 @@ class BrokerWorld:
         system.replace_system()
         random.seed(self.seed)
         journal.FLUSH_BYTES, journal.MAX_FILE_BYTES = self.plan.journal_bytes, self.plan.journal_bytes + 1024
-        thresholds.CHECKPOINT_INTERVAL_BYTES = follower_log.CHECKPOINT_INTERVAL_BYTES = self.plan.checkpoint_bytes
+        rollover_thresholds.CHECKPOINT_INTERVAL_BYTES = self.plan.checkpoint_bytes
+        follower_log.CHECKPOINT_INTERVAL_BYTES = rollover_thresholds.CHECKPOINT_INTERVAL_BYTES
         merging.MIN_PIECES = self.plan.min_merged
         MetadataLog.__init__.__kwdefaults__.update(
             snapshot_every_entries=self.plan.snapshot_entries, log_file_bytes=4096

@@ -10,7 +10,7 @@ from support.waiting import PROCESS_PATIENCE_S
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.leader.partition import Partition
-from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.leader.transaction_admission import Origin
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.store import SegmentStore
 

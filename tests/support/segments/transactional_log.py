@@ -16,7 +16,7 @@ from walrusmq.protocol.records.markers import Marker, encode_marker, next_number
 from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import read_committed
-from walrusmq.segments.leader.tickets import MARKER, TICKET_MS, Origin, Ticket
+from walrusmq.segments.leader.transaction_admission import MARKER, TICKET_MS, Origin, Ticket
 from walrusmq.segments.leader.validation import Appended
 
 READ_COMMITTED = 1

@@ -1,4 +1,4 @@
-"""Chooses a record's partition the same way as Kafka's own clients."""
+"""Chooses a key's partition the same way as Kafka's own clients. The `accumulator` places records without a key."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ import pytest
 from support.segments.segment_stores import NOW_MS, Image, a_partition, a_store, append, append_durably, roll
 
 from walrusmq.segments.leader import partition as partition_module
-from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader import rollover_thresholds
 from walrusmq.segments.leader.partition import SegmentStopped
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -20,7 +20,7 @@ UNLIMITED = LogConfig(max_segment_entries=FOREVER, segment_bytes=FOREVER, segmen
 async def test_a_segment_stops_by_itself_before_its_index_overflows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in (thresholds, partition_module):
+    for module in (rollover_thresholds, partition_module):
         monkeypatch.setattr(module, "MAX_ENTRIES", 10)
     store = a_store(tmp_path)
     image = Image()
@@ -54,7 +54,7 @@ async def test_new_settings_apply_to_the_open_segment(tmp_path: Path) -> None:
 
 
 async def test_checkpoints_are_written_at_byte_intervals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 3000)
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", 3000)
     store = a_store(tmp_path)
     for index, config in enumerate([UNLIMITED, LogConfig(durability=Durability.NEVER)]):
         partition = a_partition(store, config=config, index=index)
