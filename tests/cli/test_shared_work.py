@@ -165,6 +165,28 @@ def test_a_seek_or_an_assignment_does_not_wait_for_the_pending_fetch(walrus, tra
     assert traffic["MetadataRequest"] == 0, "a lookup lists every partition"
 
 
+@pytest.mark.parametrize("limit", ["positions.PARTITION_BYTES", "fetcher.MAX_BUFFERED_BYTES"])
+async def test_an_assignment_notices_a_new_topic_while_a_full_buffer_stops_the_fetches(walrus, monkeypatch, limit):
+    monkeypatch.setattr(f"walrusmq.client.consumer.{limit}", 1)
+    first, second = TopicPartition("orders", 0), TopicPartition("orders", 1)
+    walrus.create_topic("orders", partitions=2)
+    walrus.send("orders", "old", partition=0)
+
+    async with client.Consumer(walrus.bootstrap_servers) as consumer, client.Admin(walrus.bootstrap_servers) as admin:
+        await consumer.assign([first])
+        await until(lambda: consumer._reader.fetcher.readable)
+
+        await admin.delete_topic("orders")
+        await admin.create_topic("orders", partitions=2)
+        async with client.Producer(walrus.bootstrap_servers) as producer:
+            for value in ("tea", "milk"):
+                await producer.send("orders", value, partition=1)
+
+        await consumer.assign([second])
+        consumer.seek(second, 1)
+        assert (await consumer.getone()).value == b"milk"
+
+
 async def test_seeks_on_an_idle_consumer_open_only_one_more_connection(walrus, traffic, monkeypatch):
     monkeypatch.setattr("walrusmq.client.consumer.fetch_session.MAX_WAIT_MS", 100)
     where = TopicPartition("orders", 0)

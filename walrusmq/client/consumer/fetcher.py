@@ -89,6 +89,13 @@ class Fetcher:
         self._safe_pass = guarded(self._run_pass, "consumer", self.end)
         self._change = asyncio.Event()
 
+    @property
+    def fetched_topics(self) -> set[str]:
+        """The topics that are being fetched. A pause or a full buffer stops that."""
+        if self._buffered_bytes >= MAX_BUFFERED_BYTES:
+            return set()
+        return {where.topic for where, position in self.positions.items() if position.wants_more}
+
     def add(self, position: Position) -> None:
         """Start fetching a partition."""
         self.positions[position.where] = position

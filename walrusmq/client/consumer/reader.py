@@ -278,9 +278,9 @@ class Reader:
         await self.located(self.add(dict.fromkeys(sorted(new - positions.keys())), ids))
 
     async def _find_topics(self, partitions: Collection[TopicPartition]) -> dict[str, Topic]:
-        """A lookup lists all of a topic's partitions. One that is being read needs none: its fetches notice changes."""
+        """A lookup lists all of a topic's partitions. One that is being fetched needs none: fetches notice changes."""
         metadata = self._cluster.metadata
-        read = {where.topic for where, position in self.fetcher.positions.items() if not position.holds}
+        read = self.fetcher.fetched_topics
         unknown = {where.topic for where in partitions if where.topic not in read or metadata.leader(*where) is None}
 
         known = {name: metadata.topics[name] for name, _ in partitions if name not in unknown}
