@@ -61,6 +61,11 @@ def test_saved_tables_give_the_same_records(data: bytes, size: int) -> None:
     [
         (CSV, b"id,a,b\n1,x,y\n2,,\n", ["x", ""]),
         (CSV, b"id,a\nAnn,x\nBob,\n", ["x", ""]),
+        (CSV, b"id,a\n1,x\n2,y\nNA,z\n", ["x", "y", "z"]),
+        *(
+            (CSV, f"id,a\nAnn,{first}\nBob,1\nEve,2\n".encode(), [first, "1", "2"])
+            for first in ("NA", "n/a", "NULL", "NaN", "None", "\\N", "-", "?", "1e-05", "2.5E+3", ".5", "-.5")
+        ),
         (CSV, b"id,a,b\nAnn,x,y\nBob,,\nEve,z,\nTom,,\n", ["x", "", "z", ""]),
         (CSV._replace(header_line=1), b"id,a\n1,x\nTotal,\n", ["x", ""]),
         (CSV, b'id\ta\n1\t"two\nlines"\n', ["two\nlines"]),

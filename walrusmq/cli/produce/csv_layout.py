@@ -12,8 +12,10 @@ from typing import Literal
 from walrusmq.runtime.saved_text import UnreadableText
 
 DELIMITERS = ",;\t|"
+NO_VALUES = frozenset(("", "na", "n/a", "#n/a", "nan", "null", "none", "\\n", "-", "?"))
+"""How programs write a missing value, in lower case. Among numbers, these are neither a unit nor a label."""
 
-_NUMBER_OR_DATE = re.compile(r"[-+]?[0-9][0-9.,:/ TZ+-]*")
+_NUMBER_OR_DATE = re.compile(r"[-+]?\.?[0-9][0-9.,:/ TZ+-]*+(?:[eE][-+]?[0-9]{1,3})?")
 _ADDRESS = re.compile(r"[\w.+-]++@[\w-]++\.\S++|https?://\S++")
 _TOTAL = re.compile(r"(?:(?:grand |sub-?)?totals?|sum)\b:?", re.IGNORECASE)
 
@@ -33,7 +35,7 @@ class Kind(IntEnum):
 def classify(cell: str) -> Kind:
     """What a cell looks like."""
     text = cell.strip()
-    if not text:
+    if text.lower() in NO_VALUES:
         return Kind.EMPTY
     if _NUMBER_OR_DATE.fullmatch(text):
         return Kind.NUMBER
@@ -128,8 +130,10 @@ class Footers:
         is_full = len(texts) == len(cells)
         if (_TOTAL.fullmatch if is_full else _TOTAL.match)(texts[0]):
             return True
-        if self._first_kinds == {Kind.NUMBER} and cells[0].strip() and not any(map(str.isdigit, cells[0])):
-            return True  # a label below a column of numbers
+
+        is_label = classify(cells[0]) is not Kind.EMPTY and not any(map(str.isdigit, cells[0]))
+        if is_label and self._first_kinds == {Kind.NUMBER}:
+            return True
         if is_full or len(texts) > 1 or not self._first_kinds:
             return False
 
