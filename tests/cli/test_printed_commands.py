@@ -16,6 +16,7 @@ from support.nodes.embedded import running_node
 from support.nodes.live_events import get
 from support.nodes.logins import PASSWORD, node_with_logins
 
+from walrusmq import TopicPartition
 from walrusmq.blocking import Admin, Producer
 from walrusmq.broker.cluster.registration import command_address, network_key
 from walrusmq.broker.overview.page_commands import cluster_commands
@@ -195,3 +196,8 @@ def test_the_refusal_of_a_topics_name_gives_the_rule(
 
     with Admin(broker.bootstrap_servers) as admin, pytest.raises(BrokerError, match="1 to 249 ASCII letters"):
         admin.find_offsets(name)
+
+    with Admin(broker.bootstrap_servers) as admin:
+        for reset in (admin.reset_group, admin.reset_share_group):
+            with pytest.raises(BrokerError, match="1 to 249 ASCII letters"):
+                reset("billing", {TopicPartition(name, 0): 0})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Any, NamedTuple, Protocol
 
@@ -13,6 +14,11 @@ NO_TOPIC_ID = bytes(16)
 """The id of every topic on a broker that doesn't give topics ids."""
 MAX_TOPIC_NAME_LENGTH = 249
 """Kafka's limit."""
+
+
+def is_legal_topic_name(name: str) -> bool:
+    """Whether a topic may have this name, by Kafka's rule."""
+    return can_name_a_topic(name) and name not in (".", "..") and re.fullmatch(r"[a-zA-Z0-9._-]+", name) is not None
 
 
 def can_name_a_topic(name: object) -> bool:

@@ -33,7 +33,7 @@ from walrusmq.client.admin.replication_factor import PASSING, ask_for_replicas, 
 from walrusmq.client.configs import GROUP, TOPIC, alter_request, configs_in, describe_request
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
 from walrusmq.client.errors import AsyncioOnly, BrokerError, check, counted, the_one
-from walrusmq.client.metadata import TopicPartition, can_name_a_topic
+from walrusmq.client.metadata import TopicPartition, can_name_a_topic, is_legal_topic_name
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.offsets import counting
@@ -418,7 +418,11 @@ class Admin(AsyncioOnly):
         self, offsets: Mapping[TopicPartition, int] | Moment, topics: tuple[str, ...]
     ) -> Mapping[TopicPartition, int]:
         if isinstance(offsets, Mapping):
+            for topic in {topic for topic, _ in offsets}:
+                if not is_legal_topic_name(topic):  # the broker would only say that it doesn't exist
+                    raise BrokerError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"topic {topic}")
             return offsets
+
         if not topics:
             raise ValueError("name the topics to reset")
         found = await asyncio.gather(*(self.find_offsets(topic, offsets) for topic in topics))
