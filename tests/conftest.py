@@ -46,6 +46,24 @@ YOUNG_OBJECTS = 20_000
 gc.set_threshold(YOUNG_OBJECTS)
 
 
+#: The tests of code that calls a dependency, whose version may matter.
+CALLERS_OF_DEPENDENCIES = (
+    "tests/cli/",  # click and rich
+    "tests/docs/",  # the pages show their output
+    "tests/protocol/",  # construct, crc32c, lz4 and cramjam
+    "tests/metrics/",  # prometheus-client
+    "tests/schemas/",  # from here on, the extras
+    "tests/broker/registry/",
+    "tests/broker/object_store/",
+    "tests/broker/server/test_tokens.py",
+    "tests/broker/test_encryption.py",
+    "tests/client/test_faststream.py",
+    "tests/client/test_opentelemetry.py",
+    "tests/client/test_protobuf_after_maps.py",
+    "tests/client/test_registry",
+)
+
+
 def leaves_out(config: pytest.Config, mark: str) -> bool:
     """Whether ``-m`` is sure to leave out every test with this mark."""
     marks = config.getoption("markexpr")
@@ -184,6 +202,11 @@ def workshop(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRe
     """Builds each toolchain's programs once for all workers: they share the folder above their own."""
     own = tmp_path_factory.getbasetemp()
     return Workshop((own.parent if hasattr(request.config, "workerinput") else own) / "workshop")
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if not (item.get_closest_marker("slow") or item.nodeid.startswith(CALLERS_OF_DEPENDENCIES)):
+        item.add_marker(pytest.mark.any_version)
 
 
 @pytest.hookimpl(trylast=True)
