@@ -128,6 +128,7 @@ def test_the_test_script_installs_its_extra_once_and_passes_arguments_on(source:
     assert pip_and_pytest() == [".[test]", short]
     assert pip_and_pytest() == [short]
     assert pip_and_pytest("--all", "-x") == ["pytest -m not soak and not containers -k a or b -x"]
+    assert pip_and_pytest("--unit") == [f"{short} @tests/unit.txt"]
     with (clone / "pyproject.toml").open("a") as file:
         file.write("# changed\n")
     assert pip_and_pytest() == [".[test]", short]

@@ -100,8 +100,8 @@ def test_fixed_ports_are_used_and_redpanda_has_a_registry():
     with RedpandaContainer().with_bind_ports(9092, port).with_bind_ports("8081/tcp", registry_port) as container:
         assert container.get_bootstrap_server() == f"localhost:{port}"
         assert container.get_schema_registry_address() == f"http://localhost:{registry_port}"
-        registry = SchemaRegistryClient({"url": container.get_schema_registry_address()})
-        assert registry.register_schema("orders-value", Schema('"string"', "AVRO")) == 1
+        with SchemaRegistryClient({"url": container.get_schema_registry_address()}) as registry:
+            assert registry.register_schema("orders-value", Schema('"string"', "AVRO")) == 1
         with pytest.raises(OSError, match=str(port)):
             KafkaContainer().with_bind_ports(9093, port).start()
 
