@@ -220,15 +220,18 @@ class CsvReader:
     def _check_joined_lines(self, last: str) -> None:
         """Many programs write TSV without quotes. A cell that happens to begin with one would swallow rows."""
         tabs = len(self._names) - 1
-        if self._advise_on_quotes() and self._begun[0].count("\t") == last.count("\t") == tabs:
+        if self._may_lack_quotes and self._begun[0].count("\t") == last.count("\t") == tabs:
             raise UnreadableText(
                 f"line {self.line} has a quote that joins it with the next rows: "
                 "add --no-quotes if quotes are just text, or --quotes if a cell has several lines"
             )
 
+    @property
+    def _may_lack_quotes(self) -> bool:
+        return self._delimiter == "\t" and self._has_quotes is None
+
     def _advise_on_quotes(self) -> str:
-        may_lack_quotes = self._delimiter == "\t" and self._has_quotes is None
-        return ". If quotes are just text, add --no-quotes" if may_lack_quotes else ""
+        return ". If quotes are just text, add --no-quotes" if self._may_lack_quotes else ""
 
     def _take_header(self, cells: list[str]) -> None:
         names = [cell.strip() for cell in cells]
