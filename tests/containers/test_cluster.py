@@ -33,6 +33,9 @@ SETTINGS = {
 MAX_NODES = 5
 #: Every 25 records cost a rollover on three nodes. The producer never slows down, so a busy machine must keep up.
 RECORDS_PER_S = 75
+#: A node with less than 64 MB free refuses to lead. Its journal, the segments that the balancer brings, and the traffic
+#: of `PATIENCE_S` must all fit above that.
+SMALL_DISK_MB = 256
 
 
 @pytest.fixture(scope="module")
@@ -161,6 +164,8 @@ def test_no_record_is_lost_when_a_node_is(
 def test_a_node_without_a_majority_is_alive_but_not_ready(cluster: ContainerCluster) -> None:
     first, second, third = (node.get_wrapped_container() for node in cluster.nodes[:3])
     _, *health_check = first.attrs["Config"]["Healthcheck"]["Test"]
+    until(lambda: first.exec_run(health_check) == (0, b"ready\n"))  # after an earlier fault, it may be catching up
+
     with killed(second), killed(third):
         until(lambda: get(first, "/readyz")[0] == 503)
         code, output = first.exec_run(health_check)
@@ -183,7 +188,7 @@ def test_a_fourth_node_joins_and_gets_segments(cluster: ContainerCluster, promet
 def test_a_node_with_a_full_disk_loses_nothing_and_recovers_without_a_restart(
     cluster: ContainerCluster, prometheus: Container
 ) -> None:
-    node = cluster.new_node(type="tmpfs", device="tmpfs", o="size=80m,uid=10001")
+    node = cluster.new_node(type="tmpfs", device="tmpfs", o=f"size={SMALL_DISK_MB}m,uid=10001")
     small, number = node.start(PATIENCE_S).get_wrapped_container(), len(cluster.nodes)
     long_segments = {"walrus.segment.entries": "1000000"}
     with CheckedTraffic(cluster.bootstrap, "full", record_bytes=5000, configs=long_segments) as traffic:
