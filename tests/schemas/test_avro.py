@@ -223,6 +223,13 @@ def test_types_that_double_at_each_level_are_compared_once_and_never_written_out
     assert len(parse(many).problems(parse(record()))) == MAX_PROBLEMS
 
 
+@pytest.mark.parametrize("union", [["float", "long"], ["double", "long"], ["null", "float", "double", "long"]], ids=str)
+@pytest.mark.parametrize("number", [0, -5, 2**24 + 1, 2**53 + 1, -(2**53) - 1, 2**62, 2**63 - 1])
+def test_a_union_rounds_no_integer_that_one_of_its_branches_can_hold(union, number):
+    schema = parse(union)
+    assert schema.decode(schema.encode(number)) == number
+
+
 SAMPLES = {"null": None, "boolean": True, "int": -70, "long": 2**40, "float": 0.5, "double": 0.1}
 SAMPLES |= {"string": "é", "bytes": b"ab"}
 
@@ -260,7 +267,11 @@ def some_pair(seed):
 
 def some_value(rng, kind):
     if isinstance(kind, list):
-        return some_value(rng, rng.choice(kind))
+        branch = rng.choice(kind)
+        fractions = [each for each in kind if each in ("float", "double")]
+        if fractions and branch in ("int", "long"):  # fastavro's versions choose different branches for an integer
+            branch = fractions[0]
+        return some_value(rng, branch)
     if isinstance(kind, str):
         return SAMPLES.get(kind)  # A record's own name stands beside null.
     match kind["type"]:

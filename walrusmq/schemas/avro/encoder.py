@@ -19,6 +19,7 @@ BYTES_PER_STEP = 64
 """Long values use up more of the budget, because defaults and unions can cause a value to be written many times."""
 NOT_FINITE = ("NaN", "Infinity", "-Infinity")
 """JSON has no such numbers, so they are strings there."""
+SIGNIFICAND_BITS = {"float": 24, "double": 53}
 _PLAIN_TYPES = frozenset((str, int, float, bool, bytes, dict, list, Fields, type(None)))
 
 
@@ -198,7 +199,9 @@ class Encoder:
 
         if "map" in kinds and "record" in kinds:  # fastavro takes a record only if no map fits.
             order.sort(key=lambda index: kinds[index] == "record")
-        if isinstance(value, Fields):  # Two records may have the same fields.
+        if type(value) is int:
+            order.sort(key=lambda index: _would_round(kinds[index], value))
+        elif isinstance(value, Fields):  # Two records may have the same fields.
             named = [index for index in order if union.members[index].name == value.name]
             order = named or sorted(order, key=lambda index: kinds[index] != "record")
         elif type(value) not in _PLAIN_TYPES and not isinstance(value, str):  # Its text is the last resort.
@@ -224,6 +227,15 @@ def _adapted(type_: Type, value: Any) -> Any:
     if isinstance(value, Enum):
         return symbol_of(value, type_.symbols) if type_.kind == "enum" else value.value
     return as_text(value) if type_.kind == "string" and not logical.logical_type(type_) else value
+
+
+def _would_round(kind: str, number: int) -> bool:
+    """Whether ``kind`` is a floating-point type that can't hold this integer exactly."""
+    if kind not in SIGNIFICAND_BITS:
+        return False
+
+    significant_digits = f"{abs(number):b}".rstrip("0")
+    return len(significant_digits) > SIGNIFICAND_BITS[kind]
 
 
 def _named(union: Type, name: Any, content: Any) -> list[tuple[int, Any]]:
