@@ -129,10 +129,13 @@ class HolderChanges:
         await self.record_move(current, holders, answers)
 
     def is_safe(self, current: LocalSegment, holders: Sequence[int], answers: Answers) -> bool:
-        """Whether `Safety` allows these holders. A present holder that has refused doesn't count."""
+        """Whether `Safety` allows these holders. A present holder counts unless it has answered with a refusal."""
         topic = self._image.topics[current.topic_id]
         safety = Safety(self._image, topic.partitions[current.index], self._log_config(topic))
-        old = [node_id for node_id in current.segment.holders if not isinstance(answers.get(node_id), KafkaError)]
+
+        failed = {node_id for node_id, answer in answers.items() if isinstance(answer, KafkaError)}
+        refusing = {node_id for node_id in failed if not isinstance(answers[node_id], RequestTimedOut)}
+        old = [node_id for node_id in current.segment.holders if node_id not in refusing]
         return not current.segment.size_bytes or safety.allows(old, holders)
 
     async def record_move(

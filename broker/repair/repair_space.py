@@ -42,7 +42,7 @@ class RepairSpace:
 
         ``space`` describes the disk as it would be after copying.
         """
-        if space.is_full:
+        if space.is_exhausted or (space.is_full and not self._replaces_own(replica)):
             raise NotLeaderOrFollower(str(space))
         if space.has_room_for_repair(space.total_bytes) or not self._can_wait(replica):
             return
@@ -57,6 +57,13 @@ class RepairSpace:
 
         if not space.has_room_for_repair(self._held_bytes):
             raise NotLeaderOrFollower(f"{space}, which it keeps for new records: add a node, or make room")
+
+    def _replaces_own(self, replica: LocalSegment) -> bool:
+        """Whether it is a new generation of a segment that this node holds. The old one's space will then be free."""
+        current = find_sealed(self._parts.image, name_of(replica))
+        if current is None or current.segment.generation >= replica.segment.generation:
+            return False
+        return self._store.holds(current.segment)
 
     def _can_wait(self, replica: LocalSegment) -> bool:
         """Whether the transfer of a replica isn't urgent.

@@ -31,9 +31,16 @@ from support.waiting import PATIENCE_S, until
 from support.wire.producing import put_batch
 
 from walrusmq.broker.node import Node
+from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError, NotEnoughReplicas, ReplicaNotAvailable
+from walrusmq.protocol.errors import (
+    InvalidRequest,
+    KafkaStorageError,
+    NotEnoughReplicas,
+    ReplicaNotAvailable,
+    RequestTimedOut,
+)
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
 from walrusmq.segments.log.partition_folder import GAPS
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -136,6 +143,36 @@ async def test_a_new_generation_does_not_count_with_too_few_replicas(tmp_path, m
             await one.partitions.cleaner.compact_all()
         assert (sealed(one)[0].generation, holders(one)[0]) == (0, {1, 2, 3})
         await until(lambda: has_just_the_chain(one))
+
+
+@pytest.mark.parametrize(("free_mb", "kept"), [(50, {1, 2, 3}), (0, {1, 2})])
+async def test_a_holder_with_a_full_disk_keeps_its_replica_if_the_new_generation_fits(
+    tmp_path, monkeypatch, free_mb, kept
+):
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
+        one, _, three = nodes
+        await write_three_segments(nodes)
+        monkeypatch.setattr(three.store.files, "free_bytes", lambda path: free_mb << 20)
+
+        await one.partitions.cleaner.compact_all()
+        assert sealed(one)[0].generation
+        assert holders(one)[0] == kept
+
+
+async def test_compaction_waits_for_a_live_holder_that_cannot_be_reached(tmp_path, monkeypatch):
+    ask = HolderChanges._ask
+
+    async def ask_all_but_three(changes, node_id, request):
+        return RequestTimedOut("it can't be reached") if node_id == 3 else await ask(changes, node_id, request)
+
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
+        one = nodes[0]
+        await write_three_segments(nodes)
+        with monkeypatch.context() as patch:
+            patch.setattr(HolderChanges, "_ask", ask_all_but_three)
+            with pytest.raises(NotEnoughReplicas, match="it can't be reached"):
+                await one.partitions.cleaner.compact_all()
+        assert (sealed(one)[0].generation, holders(one)[0]) == (0, {1, 2, 3})
 
 
 async def test_an_offset_that_flips_into_a_gap_is_found_in_a_replica_of_the_new_generation(tmp_path):
