@@ -34,10 +34,10 @@ class PendingBalance(NamedTuple):
     vacancies: tuple[Vacancy, ...] = ()
 
     def after_join(self, index: int, node: NodeImage, nodes: Collection[NodeImage]) -> PendingBalance:
-        """A new node succeeds a dead node of its rack, or else a removed one."""
+        """A new node succeeds a removed node of its rack, or else a dead one, which may only be restarting."""
         succeeded = {succession.predecessor for succession in self.successions}
-        gone = [other.id for other in nodes if other.rack == node.rack and not other.is_live]
-        gone += [vacancy.node_id for vacancy in self.vacancies if vacancy.rack == (node.rack or "")]
+        gone = [vacancy.node_id for vacancy in self.vacancies if vacancy.rack == (node.rack or "")]
+        gone += [other.id for other in nodes if other.rack == node.rack and not other.is_live]
 
         predecessor = next((node_id for node_id in gone if node_id not in succeeded), None)
         if predecessor is None:

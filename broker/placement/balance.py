@@ -100,6 +100,7 @@ class Balance:
 
         self._roomy: set[tuple[int, int]] = set()
         """The nodes with room for a move, with the least that such a move brings."""
+        self._reporting: set[int] = set()
         self._filling: set[int] = set()
         self._shedding: set[int] = set()
         """The filling nodes that have given up whole partitions. They would otherwise get them back."""
@@ -169,11 +170,12 @@ class Balance:
         self._pending_index = 0
 
     def _follow_reports(self, image: ClusterImage, disks: Disks) -> None:
-        """Start over if a disk has gained room, or the share groups have left a partition."""
+        """Start over if a disk is first reported or has gained room, or the share groups have left a partition."""
         roomy = {(node_id, least) for node_id in image.nodes for least in (0, 1) if disks.has_room(node_id, least)}
-        if roomy - self._roomy:
+        if roomy - self._roomy or disks.by_node.keys() - self._reporting:
             self.start_over()
         self._roomy = roomy
+        self._reporting = set(disks.by_node)
 
         if disks.shared is not None and not self._kept_leaders <= disks.shared:
             self._kept_leaders.intersection_update(disks.shared)

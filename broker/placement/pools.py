@@ -84,6 +84,7 @@ def collect_pools(
 
             if pool != ROTATING:
                 assignment.is_stuck |= leader != partition.open.leader or not willing.issuperset(nodes)
+                assignment.is_stuck |= disks.open_bytes is not None and leader not in disks.by_node  # size unknown
                 _measure(assignment, partition, willing)
     return pools
 

@@ -70,16 +70,17 @@ def _move_sealed(
 def plan_inheritance(image: ClusterImage, pools: Pools, disks: Disks, heir: int) -> Steps[list[ReplicaMove] | None]:
     """Bring a replacement node level with the others in its rack, which have taken its predecessor's segments.
 
+    If it is alone in its rack, all other nodes have taken them.
+
     Returns None while repair is still at work, since that gives the emptiest node what is missing.
     """
     held = yield from _count_sealed_bytes(image, pools)
     if held is None or heir not in image.nodes:
         return None
 
-    rack = image.nodes[heir].rack
-    peers = [node.id for node in image.live_nodes if node.rack == rack and node.id != heir and not node.is_leaving]
-    sizes = [held[node_id] for node_id in peers]
-    level = min([*sizes, (sum(sizes) + held[heir]) // (len(peers) + 1)])
+    others = [node.id for node in image.live_nodes if node.id != heir and not node.is_leaving]
+    peers = [node_id for node_id in others if image.nodes[node_id].rack == image.nodes[heir].rack] or others
+    level = sum(held[node_id] for node_id in (heir, *peers)) // (len(peers) + 1)
 
     moves: list[ReplicaMove] = []
     for partition, segment in _sealed_segments(image, pools):
@@ -91,7 +92,9 @@ def plan_inheritance(image: ClusterImage, pools: Pools, disks: Disks, heir: int)
         source = max(set(segment.holders).intersection(peers), key=held.__getitem__, default=None)
         if source is None or not held[heir] + size_bytes <= level <= held[source] - size_bytes // 2:
             continue
-        if not disks.has_room(heir, size_bytes):
+
+        holders = [heir if node_id == source else node_id for node_id in segment.holders]
+        if not (pools.layout.keeps_racks(segment.holders, holders) and disks.has_room(heir, size_bytes)):
             continue
 
         disks.move([source], [heir], size_bytes)

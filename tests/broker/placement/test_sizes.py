@@ -1,6 +1,7 @@
 """A plan knows what each node holds, and what each move costs. Any controller can finish it."""
 
 from collections import Counter
+from itertools import pairwise
 from random import Random
 
 import pytest
@@ -74,6 +75,51 @@ def test_a_replacement_that_comes_after_the_repair_gets_its_share_too(racks, is_
     assert cluster.held()[added] == 0
 
 
+def without_nodes(racks, *gone, replicas=3):
+    """A cluster that has repaired the loss of some nodes, and what the first of them held."""
+    cluster = PlannedCluster(racks)
+    cluster.create("orders", 4 * len(racks), replicas=replicas, sealed_bytes=4 * MB)
+    cluster.settle()
+    share = cluster.held()[gone[0]]
+
+    for node_id in gone:
+        cluster.kill(node_id)
+        cluster.remove(node_id)
+        cluster.settle()
+    return cluster, share
+
+
+@pytest.mark.parametrize(("racks", "gone"), [("------", (2, 5)), ("abcabcabc", (3, 6)), ("-----", (3,))])
+def test_a_replacement_gets_its_share_beside_another_empty_node(racks, gone):
+    cluster, share = without_nodes(racks, *gone)
+    rack = racks[gone[0] - 1]
+    new = cluster.join(rack)
+    cluster.join(rack)
+    cluster.settle()
+
+    assert cluster.held()[new] == pytest.approx(share, rel=0.2)
+
+
+@pytest.mark.parametrize(("racks", "replicas"), [("abcd", 3), ("abcde", 3), ("abc", 2)])
+def test_the_replacement_of_a_racks_only_node_gets_its_share_from_the_other_racks(racks, replicas):
+    cluster, share = without_nodes(racks, 3, replicas=replicas)
+    new = cluster.join("c")
+    cluster.settle()
+
+    assert cluster.held()[new] == pytest.approx(share, rel=0.1)
+
+
+def test_a_replacement_that_joins_while_another_node_restarts_gets_its_share():
+    cluster, share = without_nodes("------", 3)
+    cluster.kill(5)
+    new = cluster.join("-")
+    cluster.apply(register(5))
+    cluster.fail_over()
+    cluster.settle()
+
+    assert cluster.held()[new] == pytest.approx(share, rel=0.1)
+
+
 def test_a_node_that_joins_while_another_restarts_gets_no_old_segments():
     cluster = PlannedCluster("abcabc")
     cluster.create("orders", 12, sealed_bytes=4 * MB)
@@ -135,6 +181,21 @@ def test_moves_keep_to_the_limits_on_bytes_under_way_and_on_a_disk(where):
 
     assert 0 < max(under_way) <= MAX_MOVING_BYTES
     assert 0.6 * 3 * GB <= cluster.held()[6] <= 0.7 * 3 * GB
+
+
+def test_a_partition_waits_until_its_leader_has_reported_its_size():
+    cluster = PlannedCluster("abc")
+    partitions = cluster.create("table", 24, open_bytes=300 * MB, **COMPACT)
+    cluster.join("abc")
+    cluster.silent.add(2)
+
+    copied = [0]
+    cluster.settle(lambda: copied.append(cluster.copied.total()))
+    assert 0 < max(after - before for before, after in pairwise(copied)) <= MAX_MOVING_BYTES
+
+    cluster.silent.clear()
+    cluster.settle()
+    assert led(cluster, partitions) == [4] * 6
 
 
 def test_the_bytes_to_move_include_the_partitions_that_wait_but_not_those_of_a_dead_node():

@@ -40,6 +40,8 @@ class PlannedCluster(Applied):
         super().__init__(register(1, rack=racks[0].strip("-") or None), SetFeatureLevel(level=FEATURE_LEVEL))
         self.balance = Balance()
         self.open_bytes: Counter[tuple[bytes, int]] = Counter()
+        self.silent: set[int] = set()
+        """The nodes that have never reported their disks."""
         self.shared: set[tuple[bytes, int]] = set()
         self.disk_bytes: dict[int, int] = {}
         self.copied: Counter[str] = Counter()
@@ -181,7 +183,14 @@ class PlannedCluster(Applied):
         for node_id, held_bytes in self.held().items():
             total_bytes = self.disk_bytes.get(node_id, HUGE_BYTES)
             by_node[node_id] = Disk(DiskSpace(total_bytes - held_bytes, total_bytes), held_bytes)
-        return Disks(by_node, self.open_bytes, set(self.shared))
+
+        for node_id in self.silent:
+            del by_node[node_id]
+        unreported = {
+            (topic.id, index) for topic, index, each in self.image.partitions() if each.open.leader in self.silent
+        }
+        open_bytes = {key: size for key, size in self.open_bytes.items() if key not in unreported}
+        return Disks(by_node, open_bytes, set(self.shared))
 
     def _holdings(self) -> Holdings:
         holdings = Holdings(SETTINGS, self._disks())
