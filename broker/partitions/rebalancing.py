@@ -65,7 +65,7 @@ class Rebalancing:
         self._reports: DiskReports | None = None
         self._tasks = Tasks(logger)
 
-        self.progress = BalanceProgress()
+        self._progress = BalanceProgress()
         self._nodes: object = None
         self._led_counts: object = None
         """As of the last check."""
@@ -93,6 +93,16 @@ class Rebalancing:
         await self._tasks.end()
 
     @property
+    def progress(self) -> BalanceProgress:
+        """The counts of checks begin again as soon as the nodes change, and not only at the next check."""
+        if self._list_node_states() != self._nodes:
+            return BalanceProgress(planned_bytes=self._progress.planned_bytes)
+        return self._progress
+
+    def _list_node_states(self) -> list[tuple[int, bool, bool]]:
+        return [(node.incarnation, node.is_live, node.is_leaving) for node in self._image.nodes.values()]
+
+    @property
     def _is_in_charge(self) -> bool:
         """A removed controller keeps its role until another node takes over, but no longer balances."""
         log = self._proposer.log
@@ -102,7 +112,7 @@ class Rebalancing:
         if not self._is_in_charge:
             self._balance = None
             self._metrics.partitions_to_move = 0
-            self.progress = BalanceProgress()
+            self._progress = BalanceProgress()
             self._nodes = None
             return
 
@@ -134,10 +144,10 @@ class Rebalancing:
 
     def _note_progress(self, plan: Plan) -> None:
         """A move that succeeds resets the counts too. One that keeps failing doesn't."""
-        progress = self.progress
+        progress = self._progress
         progress.planned_bytes = plan.later_bytes
 
-        nodes = [(node.incarnation, node.is_live, node.is_leaving) for node in self._image.nodes.values()]
+        nodes = self._list_node_states()
         is_calm = nodes == self._nodes and not (plan.has_data_moved or plan.replica_moves or self._replica_moves)
         is_idle = is_calm and self._image.led_counts == self._led_counts
         self._nodes = nodes
@@ -243,7 +253,7 @@ class Rebalancing:
                 if isinstance(error, PolicyViolation):
                     balance.keep_leader(topic_id, partition)
             else:
-                self.progress.calm_checks = self.progress.idle_checks = 0
+                self._progress.calm_checks = self._progress.idle_checks = 0
 
             self._is_paused = False
             self._metrics.partitions_to_move -= 1

@@ -174,7 +174,7 @@ def replicas(cluster: DescribeClusterResponse) -> list[Finding]:
 
     if what := shortage(copies):
         if states(cluster):
-            advice = "start or replace the nodes that are down"
+            advice = "start or replace the nodes that are down, and remove each one that you have replaced"
         elif broken_links(cluster):
             advice = "repair the network between the nodes"
         else:

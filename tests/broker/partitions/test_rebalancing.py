@@ -23,6 +23,7 @@ from walrusmq.broker.partitions import rebalancing, rollovers
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
 from walrusmq.broker.placement.balance import Plan
 from walrusmq.consensus.transport.errors import NotSent
+from walrusmq.findings.placement import PATIENT_CHECKS
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -236,4 +237,20 @@ async def test_leaders_that_a_share_group_keeps_are_reported_and_move_when_it_ha
             for partition in partitions:
                 partition.remove_share_group()
             await until(lambda: led(one) == [4, 4])
+            assert not [finding for finding in await complaints(one) if "uneven" in finding.what]
+
+
+async def test_doctor_does_not_call_a_node_uneven_that_the_balancer_has_yet_to_see(tmp_path: Path) -> None:
+    by_hand = {"monitor_check_ms": 600_000}
+    async with (
+        running_node(tmp_path / "1", **by_hand) as one,
+        running_node(tmp_path / "2", join=join(one), **by_hand),
+        await Wire.to(one) as wire,
+    ):
+        await create_topic(wire, "table", 24, cleanup_policy="compact")
+        balancer = one.partitions._rebalancing
+        while balancer.progress.calm_checks < PATIENT_CHECKS:
+            await balancer._rebalance()
+
+        async with running_node(tmp_path / "3", join=join(one), **by_hand):
             assert not [finding for finding in await complaints(one) if "uneven" in finding.what]
