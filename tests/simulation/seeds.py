@@ -18,8 +18,8 @@ BATCH_SEEDS = 25
 """Seeds that a process runs before it reports."""
 HASH_SEED = {"PYTHONHASHSEED": "0"}
 """Whole nodes keep sets of names and ids, whose order depends on this variable."""
-MAX_CPU_S = 100.0
-"""The limit for a seed, or for each minute of a long one. Most seeds take a few seconds."""
+MAX_CPU_S = 300.0
+"""The limit for a seed, or for each minute of a long one. Most take seconds, and a few on slow disks two minutes."""
 
 
 class Spinning(SystemExit):

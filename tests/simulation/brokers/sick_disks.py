@@ -27,6 +27,8 @@ STAYS = "while the syncs of a majority hang, no session ends"
 FRACTION = 0.4
 """The fraction of the seeds with replication that begin with a disk that stays sick."""
 DISK_TIMEOUT_MS = 1_500
+SYNCS_FOR_A_QUEUED_RECORD = 4
+"""On slow disks, a share group falls behind: after every few acknowledgements, it waits for a rollover of its state."""
 
 
 class SickDisks:
@@ -133,7 +135,11 @@ class SickDisks:
         backlog = set(world.queue.backlog())
         tasks = {what: world.spawn(each) for what, each in work.items()}
         world.run_until(lambda: [what for what, task in tasks.items() if not task.done()], GOES_ON)
-        world.run_until(lambda: [record for record in world.queue.backlog() if record in backlog], GOES_ON)
+
+        working_us = len(backlog) * SYNCS_FOR_A_QUEUED_RECORD * world.plan.slow_sync_us
+        world.run_until(
+            lambda: [record for record in world.queue.backlog() if record in backlog], GOES_ON, more_us=working_us
+        )
 
     async def _write_and_read(self, where: tuple[str, int]) -> None:
         producer = Producer(self._world, f"patient {where[0]}/{where[1]}", where)

@@ -242,12 +242,13 @@ class BrokerWorld:
         if checks.found is not None:
             raise checks.found
 
-    def run_until(self, lacking: Callable[[], object], check: str, step_us: int = STEP_US) -> None:
+    def run_until(self, lacking: Callable[[], object], check: str, step_us: int = STEP_US, more_us: int = 0) -> None:
         """Run until ``lacking`` returns a false value. If that takes too long, ``check`` fails with the last value."""
-        until_us = self.events.now_us + self.plan.patience_us
+        patience_us = self.plan.patience_us + more_us
+        until_us = self.events.now_us + patience_us
         while what := lacking():
             if self.events.now_us > until_us:
-                raise Violation(check, f"after {self.plan.patience_us // US_PER_S} s: {what}")
+                raise Violation(check, f"after {patience_us // US_PER_S} s: {what}")
             self.run_for(step_us)
 
     def _found_cluster(self) -> None:
