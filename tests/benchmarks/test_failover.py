@@ -9,6 +9,7 @@ from benchmarks.local_cluster import local_cluster
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 def test_a_row_has_the_pauses_of_both_kinds_of_partitions(capsys: pytest.CaptureFixture[str]) -> None:
     failover.main(["--runs", "1", "--only", "a node is killed"])
     (row,) = re.findall(r"\| (.*) is killed \| (\d+) \(.*\| (\d+) \(", capsys.readouterr().out)

@@ -93,8 +93,9 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
     assert terminal.run("walrusmq consume logs") == "before\n"
 
 
+WHOLE_NODES = ("--growth", "--merges", "--brokers", "--store")
 SIMULATIONS = [
-    pytest.param(command, marks=pytest.mark.soak if command.endswith(("--growth", "--merges", "--brokers")) else ())
+    pytest.param(command, marks=pytest.mark.soak if command.endswith(WHOLE_NODES) else ())
     for command in commands("".join(snippets("tests/simulation/README.md")))
 ]
 

@@ -25,7 +25,7 @@ CONNECT = Client("Kafka Connect", lambda: "as in build.sh", "connect", "connect"
 INTERNAL = ("connect-configs", "connect-offsets", "connect-status")
 CONNECTOR = "connectors/lines"
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(800)]
+pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.timeout(800)]
 
 
 @pytest.fixture
@@ -107,7 +107,7 @@ def wait_for(is_so: Callable[[], object], folder: Path) -> None:
         time.sleep(POLL_S)
 
 
-@pytest.mark.parametrize("exactly_once", ["disabled", pytest.param("enabled", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("exactly_once", ["disabled", "enabled"])
 def test_a_killed_worker_resumes_where_it_left_off(
     start_broker: StartBroker, command: list[str], tmp_path: Path, exactly_once: str
 ) -> None:

@@ -16,6 +16,7 @@ from simulation.brokers.scenarios import PLANS
 from simulation.brokers.scene import Script
 from simulation.brokers.world import BrokerWorld, digest
 from simulation.seeds import HASH_SEED, run_seeds
+from support.seeds import every
 
 SEEDS = (0, 3, 4)
 """Short seeds with random faults. The soak test runs many more."""
@@ -70,15 +71,7 @@ def test_the_broker_keeps_its_promises_in_a_scenario(process: Executor, script: 
     assert not check, text
 
 
-def one_for_each_check() -> Iterator[object]:
-    """A soak run plants the other mistakes."""
-    covered = set()
-    for mistake in MISTAKES:
-        yield pytest.param(mistake, id=mistake.name, marks=pytest.mark.soak if mistake.check in covered else ())
-        covered.add(mistake.check)
-
-
-@pytest.mark.parametrize("mistake", list(one_for_each_check()))
+@pytest.mark.parametrize("mistake", every(10, MISTAKES), ids=lambda mistake: mistake.name)
 def test_a_planted_mistake_is_caught_by_the_expected_check(process: Executor, mistake: Mistake) -> None:
     for seed in range(ATTEMPTS):  # some mistakes need bad timing, which any change to the broker may shift
         check, text = process.submit(play, mistake.script, mistake.edits, seed=seed).result()

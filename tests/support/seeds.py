@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 import pytest
@@ -19,3 +20,8 @@ def seeds(quick: int, soak: int, *known: int) -> list[Any]:
 def soak_only(*values: object) -> list[Any]:
     """Values of one parameter that only ``pytest -m soak`` runs."""
     return [pytest.param(value, marks=pytest.mark.soak) for value in values]
+
+
+def every(step: int, values: Sequence[object]) -> list[Any]:
+    """Every ``step``-th of these values for each run, and all of them for soak runs."""
+    return [soak_only(value)[0] if index % step else pytest.param(value) for index, value in enumerate(values)]
