@@ -275,6 +275,20 @@ def test_a_bad_file_stores_nothing(run, walrus, monkeypatch) -> None:
     assert run("consume orders").out == ""
 
 
+@pytest.mark.parametrize(
+    "last",
+    [{"value": "a" * 49_960}, {"value": "a" * 49_500, "headers": {f"{number:03}": "" for number in range(100)}}],
+    ids=["value", "headers"],
+)
+def test_a_record_just_over_the_limit_is_found_after_one_just_under_it(run, walrus, last: dict[str, object]) -> None:
+    with Admin(walrus.bootstrap_servers) as admin:
+        admin.create_topic("orders", configs={"max.message.bytes": "50000"})
+    Path("dump").write_text(f"{json.dumps({'value': 'a' * 49_900})}\n{json.dumps(last)}\n")
+
+    assert "line 2 takes" in run("produce orders --json -i dump --compression none", code=1).err
+    assert run("consume orders").out == ""
+
+
 SCHEMAS = {
     "o.avsc": '{"type": "record", "name": "O", "fields": [{"name": "id", "type": "string"}, '
     '{"name": "n", "type": "int"}, {"name": "paid", "type": "boolean"}, '

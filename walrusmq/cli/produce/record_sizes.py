@@ -15,6 +15,10 @@ SMALL_BYTES = 512
 """A record up to this size isn't measured. Files of such records need no request for the limit."""
 LARGE_BYTES = 32 << 10
 """Below this size, only a record that is longer than all before it is measured. Limits are rarely so low."""
+RECORD_OVERHEAD_BYTES = 84
+"""The most that a batch of one record takes besides its key, value and headers."""
+HEADER_OVERHEAD_BYTES = 10
+"""The most that the lengths of a header's name and value take."""
 
 
 class LargestRecord:
@@ -30,8 +34,10 @@ class LargestRecord:
         """Consider a record, such as line 7."""
         size_bytes = len(sent.key or b"") + len(sent.value or b"")
         for name, value in sent.headers:
-            size_bytes += len(name) + len(value or b"")
-        if size_bytes <= max(SMALL_BYTES, self._batch_bytes, min(self._longest_bytes, LARGE_BYTES)):
+            size_bytes += len(name.encode(errors="replace")) + len(value or b"") + HEADER_OVERHEAD_BYTES
+
+        cannot_be_largest = size_bytes + RECORD_OVERHEAD_BYTES <= self._batch_bytes
+        if cannot_be_largest or size_bytes <= max(SMALL_BYTES, min(self._longest_bytes, LARGE_BYTES)):
             return
         self._longest_bytes = max(self._longest_bytes, size_bytes)
 
