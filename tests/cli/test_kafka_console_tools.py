@@ -19,7 +19,7 @@ from walrusmq.blocking import Admin
 from walrusmq.certificates import make_certificates
 from walrusmq.cli import main
 from walrusmq.cli.kafka_tools import NAMES
-from walrusmq.cli.kafka_tools.record_formats import RecordFormatter
+from walrusmq.cli.kafka_tools.record_formats import LineParser, RecordFormatter
 from walrusmq.client import Consumer, Record, TopicPartition
 from walrusmq.testing import Broker
 
@@ -129,6 +129,7 @@ def test_an_empty_value_doesnt_swallow_the_address(broker: Broker) -> None:
         ("kafka-console-consumer --topic a --formatter io.Mine", "--formatter io.Mine isn't supported"),
         ("kafka-console-consumer --topic a --value-deserializer io.Mine", "io.Mine isn't supported"),
         ("kafka-console-consumer --topic a --group ''", "a group's name"),
+        ("kafka-console-consumer --topic a --command-property group.instance.id=\udcff", "id must be valid UTF-8"),
         ("kafka-console-consumer --topic a --isolation-level some", "some"),
         ("kafka-console-consumer --topic a --consumer.config /missing", "can't read /missing"),
         ("kafka-consumer-groups --delete --group g --dry-run", "--dry-run can't be used with --delete"),
@@ -222,6 +223,12 @@ def test_a_tool_waits_for_a_broker_that_starts_later() -> None:
         assert "Trying again" in tool.stderr.readline()
         with Broker(port=port):
             assert tool.communicate()[0] == "Created topic early.\n"
+
+
+@pytest.mark.parametrize("separator", ["[,;]", "(,|;)", "(,)|(;)"])
+def test_groups_in_the_separator_of_headers_are_no_headers(separator: str) -> None:
+    parser = LineParser({"parse.headers": "true", "ignore.error": "true", "headers.separator": separator})
+    assert parser.parse(b"a:1;b:2,c:3\tv") == (None, b"v", [("a", b"1"), ("b", b"2"), ("c", b"3")])
 
 
 def test_a_terminal_gets_no_control_characters() -> None:

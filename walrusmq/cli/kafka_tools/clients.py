@@ -41,7 +41,12 @@ class Properties:
 
     def take(self, name: str) -> str | None:
         """The value of a property."""
-        return self._left.pop(name, None)
+        text = self._left.pop(name, None)
+        try:
+            (text or "").encode()
+        except UnicodeEncodeError:
+            raise Refused(f"{name} must be valid UTF-8") from None
+        return text
 
     def take_number(self, name: str, least: int = 1, most: int = MAX_INT) -> int | None:
         """The value of a property that is a whole number."""

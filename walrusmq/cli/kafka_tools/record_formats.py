@@ -92,7 +92,8 @@ class LineParser:
         raise ToolError(f"has no {os.fsdecode(separator)!r} after {what}")
 
     def _parse_headers(self, text: bytes) -> list[Header]:
-        pairs = self._between_headers.split(text.decode(errors="surrogateescape"))
+        parts = self._between_headers.split(text.decode(errors="surrogateescape"))
+        pairs = parts[:: self._between_headers.groups + 1]  # unlike Java, Python also returns the groups' text
         while text and pairs and not pairs[-1]:  # Java drops empty parts at the end
             pairs.pop()
 
