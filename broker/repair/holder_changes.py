@@ -18,7 +18,7 @@ from walrusmq.broker.metadata.transaction_facts import command_aborts
 from walrusmq.broker.placement.safety import Safety
 from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import KafkaError, ReplicaNotAvailable, RequestTimedOut
+from walrusmq.protocol.errors import BrokerNotAvailable, KafkaError, ReplicaNotAvailable, RequestTimedOut
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 
@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 Answers = dict[int, "Confirmation | KafkaError"]
 """Each node's confirmation or refusal, by node id."""
+TRANSIENT_ERRORS = (RequestTimedOut, BrokerNotAvailable, ReplicaNotAvailable)
+"""The node is unreachable, isn't ready, or can't reach its source. That says nothing about its replica or its disk."""
 
 
 class HolderChanges:
@@ -129,12 +131,12 @@ class HolderChanges:
         await self.record_move(current, holders, answers)
 
     def is_safe(self, current: LocalSegment, holders: Sequence[int], answers: Answers) -> bool:
-        """Whether `Safety` allows these holders. A present holder counts unless it has answered with a refusal."""
+        """Whether `Safety` allows these holders. A present holder counts unless it has refused for a lasting reason."""
         topic = self._image.topics[current.topic_id]
         safety = Safety(self._image, topic.partitions[current.index], self._log_config(topic))
 
         failed = {node_id for node_id, answer in answers.items() if isinstance(answer, KafkaError)}
-        refusing = {node_id for node_id in failed if not isinstance(answers[node_id], RequestTimedOut)}
+        refusing = {node_id for node_id in failed if not isinstance(answers[node_id], TRANSIENT_ERRORS)}
         old = [node_id for node_id in current.segment.holders if node_id not in refusing]
         return not current.segment.size_bytes or safety.allows(old, holders)
 

@@ -175,6 +175,29 @@ async def test_compaction_waits_for_a_live_holder_that_cannot_be_reached(tmp_pat
         assert (sealed(one)[0].generation, holders(one)[0]) == (0, {1, 2, 3})
 
 
+@pytest.mark.parametrize("reason", ["it is starting", "no node can be reached"])
+async def test_compaction_waits_for_a_holder_that_cannot_copy_just_now(tmp_path, monkeypatch, reason):
+    async def fail(*arguments, **keywords):
+        raise TransportError("the link is broken")
+
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
+        one, _, three = nodes
+        await write_three_segments(nodes)
+        transfers = three.partitions.repair().transfers
+        with monkeypatch.context() as patch:
+            if reason == "it is starting":
+                patch.setattr(transfers, "is_serving", False)
+            else:
+                patch.setattr(transfers._replica_reads, "_call_peer", fail)
+            with pytest.raises(NotEnoughReplicas, match=reason):
+                await one.partitions.cleaner.compact_all()
+        assert (sealed(one)[0].generation, holders(one)[0]) == (0, {1, 2, 3})
+
+        await one.partitions.cleaner.compact_all()
+        assert sealed(one)[0].generation
+        assert holders(one)[0] == {1, 2, 3}
+
+
 async def test_an_offset_that_flips_into_a_gap_is_found_in_a_replica_of_the_new_generation(tmp_path):
     async with three_nodes(tmp_path, scrub_bytes_per_second=1 << 35, **BY_HAND) as nodes:
         one, two, _ = nodes
