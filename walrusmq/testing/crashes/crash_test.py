@@ -70,6 +70,7 @@ class CrashTest:
         self._supervisor = supervisor.methods
         self._options = options
         self._inputs = Inputs()
+        self._partition_count = 0
         self._kills: list[Kill] = []
         self._results_error: Exception | None = None
         """The error of the latest call of ``results``."""
@@ -84,7 +85,8 @@ class CrashTest:
     def run(self) -> None:
         """Carry out all kills. Raises AssertionError."""
         try:
-            self._inputs.unread_partitions = set(range(self._supervisor.open()))
+            self._partition_count = self._supervisor.open()
+            self._inputs.unread_partitions = set(range(self._partition_count))
             self._read_results()
             self._crash_at_each_moment()
         except Failure as failure:
@@ -342,6 +344,8 @@ class CrashTest:
             self._refresh_status()
 
         self._wait_for_group()
+        if self._status.behaviour.is_share_group:
+            self._wait_for_share_partitions()
         self._inputs.begin_run(perf_counter())
 
     def _wait_for_group(self) -> None:
@@ -351,6 +355,16 @@ class CrashTest:
         while (groups := self._status.behaviour.groups) and group not in groups:
             if perf_counter() > ends_s:
                 raise NoVerdict(f"the service reads as the group {min(groups)!r}, not {group!r}")
+            sleep(POLL_S)
+            self._refresh_status()
+
+    def _wait_for_share_partitions(self) -> None:
+        """A share group skips what a partition gets before its first fetch, and a key may choose any partition."""
+        needed = self._partition_count if self._options.key else 1
+        ends_s = perf_counter() + self._options.timeout_s
+        while not self._status.start_offsets or len(self._supervisor.committed_offsets()) < needed:
+            if perf_counter() > ends_s:
+                raise self._timed_out(f"didn't read all partitions of {self._options.topic!r}")
             sleep(POLL_S)
             self._refresh_status()
 
