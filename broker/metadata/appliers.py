@@ -118,9 +118,9 @@ def _register_node(image: ImageState, index: int, command: RegisterNode) -> int:
     if image.supports(Feature.SIZED_BALANCING):
         pending = image.pending_balance
         if before is None:
-            image.pending_balance = pending.after_join(index, node, image.nodes.values())
+            image.pending_balance = pending.after_join(index, node, image.nodes)
         else:
-            image.pending_balance = pending.after_restart(index, before, node)
+            image.pending_balance = pending.after_restart(index, before, image.nodes)
     return index
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container
+from collections.abc import Container, Mapping
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.image_parts import NodeImage
@@ -33,23 +33,22 @@ class PendingBalance(NamedTuple):
     successions: tuple[Succession, ...] = ()
     vacancies: tuple[Vacancy, ...] = ()
 
-    def after_join(self, index: int, node: NodeImage, nodes: Collection[NodeImage]) -> PendingBalance:
-        """A new node succeeds a removed node of its rack, or else a dead one, which may only be restarting."""
-        succeeded = {succession.predecessor for succession in self.successions}
-        gone = [vacancy.node_id for vacancy in self.vacancies if vacancy.rack == (node.rack or "")]
-        gone += [other.id for other in nodes if other.rack == node.rack and not other.is_live]
+    def after_join(self, index: int, node: NodeImage, nodes: Mapping[int, NodeImage]) -> PendingBalance:
+        """A new node may be a replacement."""
+        return self._replace(since_index=index)._add_heir(node, nodes)
 
-        predecessor = next((node_id for node_id in gone if node_id not in succeeded), None)
-        if predecessor is None:
-            return self._replace(since_index=index)
+    def after_restart(self, index: int, before: NodeImage, nodes: Mapping[int, NodeImage]) -> PendingBalance:
+        """A node that is back needs no heir, which may succeed another. That or a new rack calls for balancing."""
+        successions = tuple(succession for succession in self.successions if succession.predecessor != before.id)
+        pending = self._replace(successions=successions)
 
-        vacancies = tuple(vacancy for vacancy in self.vacancies if vacancy.node_id != predecessor)
-        return PendingBalance(index, (*self.successions, Succession(node.id, predecessor)), vacancies)
+        for succession in self.successions:
+            if succession.predecessor == before.id:
+                pending = pending._add_heir(nodes[succession.heir], nodes)
 
-    def after_restart(self, index: int, before: NodeImage, node: NodeImage) -> PendingBalance:
-        """A node that is back needs no heir. Only a change of its rack calls for balancing."""
-        successions = tuple(succession for succession in self.successions if succession.predecessor != node.id)
-        return PendingBalance(self.since_index if node.rack == before.rack else index, successions, self.vacancies)
+        if pending.successions != successions or nodes[before.id].rack != before.rack:
+            return pending._replace(since_index=index)
+        return pending
 
     def after_removal(self, index: int, node: NodeImage) -> PendingBalance:
         """A removed node leaves a vacancy, unless it has an heir."""
@@ -67,3 +66,16 @@ class PendingBalance(NamedTuple):
     def heirs(self, removed: Container[int]) -> list[int]:
         """The nodes that are due their predecessor's share."""
         return [succession.heir for succession in self.successions if succession.predecessor in removed]
+
+    def _add_heir(self, heir: NodeImage, nodes: Mapping[int, NodeImage]) -> PendingBalance:
+        """Let a node succeed a removed node of its rack, or else a dead one, which may only be restarting."""
+        excluded = {heir.id, *(succession.predecessor for succession in self.successions)}
+        gone = [vacancy.node_id for vacancy in self.vacancies if vacancy.rack == (heir.rack or "")]
+        gone += sorted(other.id for other in nodes.values() if other.rack == heir.rack and not other.is_live)
+
+        predecessor = next((node_id for node_id in gone if node_id not in excluded), None)
+        if predecessor is None:
+            return self
+
+        vacancies = tuple(vacancy for vacancy in self.vacancies if vacancy.node_id != predecessor)
+        return self._replace(successions=(*self.successions, Succession(heir.id, predecessor)), vacancies=vacancies)

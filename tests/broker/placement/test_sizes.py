@@ -1,7 +1,7 @@
 """A plan knows what each node holds, and what each move costs. Any controller can finish it."""
 
 from collections import Counter
-from itertools import pairwise
+from itertools import pairwise, permutations
 from random import Random
 
 import pytest
@@ -109,15 +109,35 @@ def test_the_replacement_of_a_racks_only_node_gets_its_share_from_the_other_rack
     assert cluster.held()[new] == pytest.approx(share, rel=0.1)
 
 
-def test_a_replacement_that_joins_while_another_node_restarts_gets_its_share():
-    cluster, share = without_nodes("------", 3)
+STEPS = ("join", "remove", "stop another", "start it")
+
+
+@pytest.mark.parametrize(
+    "steps", [each for each in permutations(STEPS) if each.index("stop another") < each.index("start it")], ids=str
+)
+def test_a_replacement_gets_its_share_whenever_another_node_restarts(steps):
+    cluster = PlannedCluster("------")
+    cluster.create("orders", 24, sealed_bytes=4 * MB)
+    cluster.settle()
+    share = cluster.held()[5]
     cluster.kill(5)
-    new = cluster.join("-")
-    cluster.apply(register(5))
     cluster.fail_over()
     cluster.settle()
 
-    assert cluster.held()[new] == pytest.approx(share, rel=0.1)
+    actions = {
+        "join": lambda: cluster.join("-"),
+        "remove": lambda: cluster.remove(5),
+        "stop another": lambda: cluster.kill(2),
+        "start it": lambda: cluster.apply(register(2)),
+    }
+    for step in steps:
+        actions[step]()
+    cluster.fail_over()
+    cluster.settle()
+
+    # Here, a removal also repairs the stopped node's replicas, so five nodes hold everything.
+    holding = 5 if steps.index("stop another") < steps.index("remove") < steps.index("start it") else 6
+    assert 0.9 * share <= cluster.held()[7] <= 1.1 * share * 6 / holding
 
 
 def test_a_node_that_joins_while_another_restarts_gets_no_old_segments():
