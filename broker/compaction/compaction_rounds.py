@@ -441,7 +441,9 @@ class CompactionRounds:
         holders = [node_id for node_id, answer in answers.items() if isinstance(answer, Confirmation)]
         if partition.is_gone or find_sealed(image, name_of(current)) != current:
             raise StaleMove("the segment has changed")
-        if len(holders) < self._count_needed_holders(partition) or not changes.is_safe(current, holders, answers):
+
+        has_enough = len(holders) >= self._count_needed_holders(partition)
+        if not has_enough or not changes.is_safe(current, holders, answers, merged):
             # Raise the segment's version, so that all nodes discard their replicas of the new generation.
             await changes.record(current, current.segment.holders)
             raise NotEnoughReplicas(f"too few nodes have copied the compacted segment {new.id}: {refusals(answers)}")

@@ -130,15 +130,20 @@ class HolderChanges:
             raise ReplicaNotAvailable(reasons)
         await self.record_move(current, holders, answers)
 
-    def is_safe(self, current: LocalSegment, holders: Sequence[int], answers: Answers) -> bool:
-        """Whether `Safety` allows these holders. A present holder counts unless it has refused for a lasting reason."""
+    def is_safe(
+        self, current: LocalSegment, holders: Sequence[int], answers: Answers, merged: Sequence[SealedSegment] = ()
+    ) -> bool:
+        """Whether `Safety` allows these holders, for the segment and for each that is ``merged`` into it.
+
+        A present holder counts unless it has refused for a lasting reason.
+        """
         topic = self._image.topics[current.topic_id]
         safety = Safety(self._image, topic.partitions[current.index], self._log_config(topic))
 
         failed = {node_id for node_id, answer in answers.items() if isinstance(answer, KafkaError)}
         refusing = {node_id for node_id in failed if not isinstance(answers[node_id], TRANSIENT_ERRORS)}
-        old = [node_id for node_id in current.segment.holders if node_id not in refusing]
-        return not current.segment.size_bytes or safety.allows(old, holders)
+        pieces = [piece for piece in (*merged, current.segment) if piece.size_bytes]
+        return all(safety.allows(set(piece.holders) - refusing, holders) for piece in pieces)
 
     async def record_move(
         self,
@@ -154,7 +159,7 @@ class HolderChanges:
 
         Raises ReplicaNotAvailable if the segment would be less safe, as when a node has died during the copy.
         """
-        if not self.is_safe(current, holders, answers):
+        if not self.is_safe(current, holders, answers, merged):
             raise ReplicaNotAvailable(f"on the nodes {list(holders)} it would have fewer replicas or racks than now")
 
         is_compaction = new is not None

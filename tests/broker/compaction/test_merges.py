@@ -17,7 +17,7 @@ from support.wire.producing import put_batch
 from walrusmq.broker.cluster.outvoted import _is_known
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.errors import ErrorCode, NotEnoughReplicas
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch, offset_for_timestamp
@@ -123,6 +123,21 @@ async def test_a_segment_whose_epoch_was_renumbered_is_not_merged(tmp_path):
             log.write(bytes(4))
         await merge(nodes)
         assert await merge(nodes) == [(1, 0, 1), (2, 1, 2), (5, 2, 5), (6, 5, 6)]
+
+
+async def test_a_merge_costs_no_piece_a_replica_that_the_last_piece_lacks(tmp_path, monkeypatch):
+    async with replicated_topic(tmp_path, 3, **BY_HAND) as nodes:
+        await nodes.create(1, 2, 3, cleanup_policy="compact")
+        await seal_each(nodes, b"abcde")
+        await until(lambda: all(len(each.holders) == 3 for each in nodes.partition().sealed))
+        last = find_sealed(nodes[1].image, SegmentName(nodes[1].image.topics_by_name["t"].id, 0, 4))
+
+        monkeypatch.setattr(nodes[3].partitions.repair().transfers, "is_serving", False)
+        await nodes[1].partitions.repair().changes.record(last, [1, 2])
+        with pytest.raises(NotEnoughReplicas, match="it is starting"):
+            await merge(nodes)
+
+        assert [len(each.holders) for each in nodes.partition().sealed] == [3, 3, 3, 2, 3]
 
 
 async def test_a_merge_is_refused_if_a_piece_has_changed_and_no_replica_is_left_over(tmp_path, monkeypatch):
