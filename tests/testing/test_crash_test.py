@@ -7,7 +7,6 @@ import subprocess
 import sys
 from collections import Counter
 from contextlib import nullcontext, suppress
-from unittest.mock import Mock
 
 import psutil
 import pytest
@@ -20,7 +19,7 @@ from walrusmq.testing.at_least_once.fixes import early_commit_fix, library_of
 from walrusmq.testing.crashes.crash_test import CrashTest
 from walrusmq.testing.crashes.inputs import MIN_BACKLOG, Inputs
 from walrusmq.testing.crashes.random_moments import Schedule, find_delay_s
-from walrusmq.testing.crashes.status import SIGNAL_NAMES, Behaviour, Position
+from walrusmq.testing.crashes.status import SIGNAL_NAMES, Position
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -270,21 +269,9 @@ with Broker() as broker:
     wait_for_end_of_service(tmp_path)
 
 
-def test_inputs_with_keys_wait_until_a_share_group_has_begun_in_every_partition():
-    begun = {}
-
-    def begin_next_partition():
-        begun[len(begun)] = 0
-        behaviour = Behaviour(groups={"billing"}, is_share_group=True)
-        return Mock(exit_status=None, is_killed=False, start_offsets=begun.copy(), behaviour=behaviour)
-
-    supervisor = Mock(open=lambda: 3, status=begin_next_partition, committed_offsets=begun.copy)
-    supervisor.send.side_effect = InterruptedError
-    options = Mock(group="billing", key=str, read_results=list, seed=0, timeout_s=45, grace_s=30)
-
-    with pytest.raises(InterruptedError):
-        CrashTest(Mock(methods=supervisor), options).run()
-    assert begun.keys() >= {0, 1, 2}
+def test_inputs_with_keys_wait_until_a_share_group_has_begun_in_every_partition(monkeypatch):
+    monkeypatch.setattr(CrashTest, "_crash_at_each_moment", CrashTest._crash_before_first_commit)
+    assert verdict(service("in_share_group"), new_broker=Cluster, key=str) is None
 
 
 def test_only_a_newer_result_in_its_own_partition_overtakes_an_input():
