@@ -289,6 +289,16 @@ def test_a_record_just_over_the_limit_is_found_after_one_just_under_it(run, walr
     assert run("consume orders").out == ""
 
 
+def test_a_file_with_a_keyless_record_stores_nothing_in_a_compacted_topic(run, walrus) -> None:
+    with Admin(walrus.bootstrap_servers) as admin:
+        admin.create_topic("table", configs={"cleanup.policy": "compact"})
+    Path("dump").write_text('{"key": "a", "value": "1"}\n' * 500 + '{"value": "2"}\n')
+
+    assert "line 501 has no key, but table is compacted" in run("produce table --json -i dump", code=1).err
+    assert run("consume table").out == ""
+    assert "sent 501 records" in run("produce table --key b --format jsonl -i dump").out
+
+
 SCHEMAS = {
     "o.avsc": '{"type": "record", "name": "O", "fields": [{"name": "id", "type": "string"}, '
     '{"name": "n", "type": "int"}, {"name": "paid", "type": "boolean"}, '

@@ -21,7 +21,7 @@ from walrusmq.cli.produce.named_files import open_named_dump, warn_of_named_file
 from walrusmq.cli.produce.record_dumps import MAX_RECORD_BYTES, Headers, InputRecord
 from walrusmq.cli.produce.record_formats import FORMATS, RecordReader, Syntax, format_of
 from walrusmq.cli.produce.record_input import PAUSE_S, RECORDS_PER_STEP, Input
-from walrusmq.cli.produce.record_sizes import LargestRecord
+from walrusmq.cli.produce.topic_fit import TopicFit
 from walrusmq.cli.records.record_schemas import json_encoder
 from walrusmq.findings import wording
 
@@ -198,7 +198,7 @@ async def produce(
             await target.prepare(0)
             await deliveries.send(number, target.placed(sent))
         if not given:
-            await _send_input(records, syntax, target, deliveries, LargestRecord(compression))
+            await _send_input(records, syntax, target, deliveries, TopicFit(compression, defaults.key))
 
     show_result(
         as_json, {"topic": topic, "records": deliveries.count}, f"sent {count(deliveries.count, 'record')} to {topic}"
@@ -235,7 +235,7 @@ async def _whole(file: BinaryIO) -> bytes:
 
 
 async def _send_input(
-    file: BinaryIO | None, syntax: Syntax, target: Target, deliveries: Deliveries, largest: LargestRecord
+    file: BinaryIO | None, syntax: Syntax, target: Target, deliveries: Deliveries, fit: TopicFit
 ) -> None:
     stream = file or sys.stdin
     if stream is None:
@@ -245,7 +245,7 @@ async def _send_input(
 
     source = Input(stream.fileno())
     is_plain = not (file or syntax.as_json or syntax.separator or syntax.encode or syntax.format != "lines")
-    needed = 0 if is_plain and not source.is_gzip_file() else await source.check(syntax, largest)
+    needed = 0 if is_plain and not source.is_gzip_file() else await source.check(syntax, fit)
 
     reader = RecordReader(syntax, note=lambda text: tell(text, err=True))
     records = 0
@@ -262,7 +262,7 @@ async def _send_input(
                 needed = max(needed, its_need)
                 await target.prepare(needed)
                 if not records:
-                    await largest.check(target.admin, syntax.topic)
+                    await fit.check(target.admin, syntax.topic)
             await deliveries.send(number, target.placed(sent))
             records += 1
             if records % RECORDS_PER_STEP == 0:

@@ -11,7 +11,7 @@ from collections import deque
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.produce.gzip_input import GZIP
 from walrusmq.cli.produce.record_formats import RecordReader, Syntax
-from walrusmq.cli.produce.record_sizes import LargestRecord
+from walrusmq.cli.produce.topic_fit import TopicFit
 from walrusmq.runtime.streams import thread_reader
 
 CHUNK_BYTES = 256 << 10
@@ -59,10 +59,10 @@ class Input:
     def is_gzip_file(self) -> bool:
         return self.peek().startswith(GZIP)
 
-    async def check(self, syntax: Syntax, largest: LargestRecord | None = None) -> int:
+    async def check(self, syntax: Syntax, fit: TopicFit | None = None) -> int:
         """Check all of a file, or the start of a pipe, and leave it to be read again. Raises BadInput.
 
-        ``largest`` measures each record. Returns the number of partitions that the checked records need.
+        ``fit`` measures each record. Returns the number of partitions that the checked records need.
         """
         reader = RecordReader(syntax)
         partitions = 0
@@ -71,8 +71,8 @@ class Input:
         async def check_chunk(chunk: bytes) -> None:
             nonlocal partitions, records
             for number, sent in reader.feed(chunk):
-                if largest is not None:
-                    largest.measure(reader.unit, number, sent)
+                if fit is not None:
+                    fit.measure(reader.unit, number, sent)
                 partitions = max(partitions, 0 if sent.partition is None else sent.partition + 1)
                 records += 1
                 if records % RECORDS_PER_STEP == 0:

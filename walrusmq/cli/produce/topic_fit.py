@@ -1,4 +1,4 @@
-"""Finds a file's largest record, so that a file which the topic would refuse halfway isn't begun."""
+"""Checks a file's records against the topic's settings, so that a file which it would refuse halfway isn't begun."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 LIMIT = "max.message.bytes"
 SMALL_BYTES = 512
-"""A record up to this size isn't measured. Files of such records need no request for the limit."""
+"""A record up to this size isn't measured."""
 LARGE_BYTES = 32 << 10
 """Below this size, only a record that is longer than all before it is measured. Limits are rarely so low."""
 RECORD_OVERHEAD_BYTES = 84
@@ -21,18 +21,24 @@ HEADER_OVERHEAD_BYTES = 10
 """The most that the lengths of a header's name and value take."""
 
 
-class LargestRecord:
-    """The record that makes the largest batch by itself, after compression."""
+class TopicFit:
+    """The records that a topic may refuse: the largest after compression, and the first without a key."""
 
-    def __init__(self, compression: str) -> None:
+    def __init__(self, compression: str, default_key: bytes | None) -> None:
         self._compression = compression
-        self._place = ""
+        self._default_key = default_key
+        self._keyless_place = ""
+        self._largest_place = ""
         self._batch_bytes = 0
         self._longest_bytes = 0
 
     def measure(self, unit: str, number: int, sent: InputRecord) -> None:
         """Consider a record, such as line 7."""
-        size_bytes = len(sent.key or b"") + len(sent.value or b"")
+        key = self._default_key if sent.key is None else sent.key
+        if key is None and not self._keyless_place:
+            self._keyless_place = f"{unit} {number}"
+
+        size_bytes = len(key or b"") + len(sent.value or b"")
         for name, value in sent.headers:
             size_bytes += len(name.encode(errors="replace")) + len(value or b"") + HEADER_OVERHEAD_BYTES
 
@@ -44,27 +50,33 @@ class LargestRecord:
         from walrusmq.protocol.records.batch import Record, encode_batch
         from walrusmq.protocol.records.compression import Codec
 
-        record = Record(0, 0, sent.key, sent.value, sent.headers)
+        record = Record(0, 0, key, sent.value, sent.headers)
         codecs = {Codec.NONE, Codec[self._compression.upper()]}
         batch_bytes = min(len(encode_batch([record], codec=codec)) for codec in codecs)
         if batch_bytes > self._batch_bytes:
-            self._place = f"{unit} {number}"
+            self._largest_place = f"{unit} {number}"
             self._batch_bytes = batch_bytes
 
     async def check(self, admin: Admin, topic: str) -> None:
-        """Raise BadInput if the topic would refuse it. If the user may not read the limit, the broker decides later."""
-        if not self._batch_bytes:
+        """Raise BadInput if the topic would refuse one. If the user may not read its settings, the broker decides."""
+        if not self._batch_bytes and not self._keyless_place:
             return
 
-        from walrusmq.cli.topics.setting_effects import readable_configs
+        from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
         from walrusmq.client import BrokerError
 
         try:
-            limit = (await readable_configs(admin, topic)).get(LIMIT)
+            configs = await readable_configs(admin, topic)
         except BrokerError as error:
             if not error.is_retriable:  # a node may not know a new topic yet
                 raise
             return
 
+        if self._keyless_place and is_compacted(configs):
+            raise BadInput(f"{self._keyless_place} has no key, but {topic} is compacted, so each record needs one")
+
+        limit = configs.get(LIMIT)
         if limit is not None and self._batch_bytes > int(limit):
-            raise BadInput(f"{self._place} takes {self._batch_bytes:,} bytes, but {LIMIT} of {topic} is {int(limit):,}")
+            raise BadInput(
+                f"{self._largest_place} takes {self._batch_bytes:,} bytes, but {LIMIT} of {topic} is {int(limit):,}"
+            )
