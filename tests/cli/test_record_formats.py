@@ -84,7 +84,7 @@ def test_decimal_commas_are_no_delimiter() -> None:
 @pytest.mark.parametrize(
     ("syntax", "data", "cause"),
     [
-        (CSV, b"id,a\n1,2\n3\n4,5\n", "line 3 has 1 cells"),
+        (CSV, b"id,a\n1,2\n3\n4,5\n", "line 3 has 1 cell,"),
         (CSV, b"Orders, May\nid,a,b\n1,2,3\n", "--header-line"),
         (CSV._replace(key_field=None), b"tags\na|b\nc|d\ne|f\n", "line 1 could be a title, or the header"),
         (CSV, b"1,tea\n2,milk\n", "looks like data"),
@@ -103,6 +103,9 @@ def test_decimal_commas_are_no_delimiter() -> None:
         (CSV, b"Our orders,,\nSaved,2024-01-31,\nid,a,b\n1,2,3\n", "line 2 looks like a title: add --header-line 3"),
         (CSV, b"Orders, May\nby Ann\nid,a,b\n1,2,3\n", "if line 1 is a title, add --header-line 3"),
         (CSV, b"Report,Orders\nid,a\n1,x\n2,y\n", "--header-line 2 if it is the header"),
+        (CSV, b"Report,Orders\n,\nid,a\n1,x\n", "--header-line 3 if it is the header"),
+        (CSV, b"Account:,Checking\n,\nid,a\nx,y\nu,v\n", "line 1 looks like a title"),
+        (CSV, b"id,\nann,vip\nbob,\n", "line 1 could be a title, .*name each column"),
         (CSV, b"id,a\n,kg\n1,2\n2,3\n", "line 2 has text above a column of numbers, as units"),
         (CSV, b'id\ta\n1\t"big\n2\t5"\n', "line 2 has a quote that joins .*--no-quotes"),
         (JSON, b'{"a": 1}\n{"a":\n{"a": 3}\n{"a": 4}\n', "line 2 begins a value that is cut off"),
@@ -268,7 +271,7 @@ def test_a_bad_file_stores_nothing(run, walrus, monkeypatch) -> None:
     Path("large.csv").write_text(f"id,name\n1,tea\n2,{random.Random(1).randbytes(3000).hex()}\n")
     Path("cut.gz").write_bytes(gzip.compress(b"tea\nmilk\n", mtime=0)[:-1])
 
-    assert "line 1002 has 1 cells" in run("produce orders -i short.csv", code=1).err
+    assert "line 1002 has 1 cell," in run("produce orders -i short.csv", code=1).err
     assert shown[0].startswith("checking")
     assert "line 3 takes" in run("produce orders -i large.csv", code=1).err
     assert "cut off" in run("produce orders -i cut.gz", code=1).err

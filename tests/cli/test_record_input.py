@@ -96,7 +96,7 @@ def test_the_user_says_what_a_missing_value_of_rpks_is(word: str, value: bytes |
         parse_lines(b'{"key": "k"}', syntax)
 
 
-STORE = "use `walrusmq produce t` without --json"
+STORE = "To store each line as it is, leave out --json"
 
 
 @pytest.mark.parametrize(

@@ -210,7 +210,7 @@ def _check_format(syntax: Syntax, *, has_input: bool, has_key: bool) -> None:
     if syntax.is_chosen and not has_input:
         raise click.UsageError("--format is for --input or standard input")
     if syntax.key_field is not None and (has_key or syntax.as_json or syntax.format == "lines"):
-        raise click.UsageError("--key-field needs --format json, jsonl or csv, and can't be combined with --key")
+        raise click.UsageError("--key-field needs --format json, jsonl or csv, and can't go with --key or --json")
     if (syntax.delimiter or syntax.header_line or syntax.has_quotes is not None) and syntax.format != "csv":
         raise click.UsageError("--delimiter, --header-line and --quotes need --format csv")
 

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import NoReturn
 
+from walrusmq.cli.parsing.commands import count
 from walrusmq.cli.produce.csv_layout import (
     DELIMITERS,
     Footers,
@@ -150,11 +151,14 @@ class CsvReader:
             if may_be_header:
                 below = self._start.find_names_below(self._names_line) or "N"
                 advice = f"if line {self._names_line} is a title, add --header-line {below}"
-            raise UnreadableText(f"line {self.line} has {len(cells)} cells, but the header has {width}: {advice}")
+            found = count(len(cells), "cell")
+            raise UnreadableText(f"line {self.line} has {found}, but the header has {width}: {advice}")
 
         if cells[0].strip("\ufeff ") == self._names[0] and [cell.strip() for cell in cells[1:width]] == self._names[1:]:
             raise UnreadableText(f"line {self.line} repeats the header: remove it")
-        if may_be_header and self._start.count_numbered(self.line) > 1:
+
+        needed_numbers = 1 if self._follows_gap else 2  # a gap is a hint itself
+        if may_be_header and self._start.count_numbered(self.line) >= needed_numbers:
             raise UnreadableText(
                 f"line {self.line} has text above a column of numbers, as units or a header have: remove it, "
                 f"or add --header-line {self.line} if it is the header, "
@@ -250,7 +254,7 @@ class CsvReader:
             raise UnreadableText(
                 f"line {self._title_line} could be a title, or the header of one column whose cells contain "
                 f"{self._delimiter!r}: add --header-line {self._start.find_names_below(self.line) or self.line}, "
-                "or a --delimiter that the cells don't contain"
+                "or a --delimiter that the cells don't contain. If it is the header of several, name each column"
             )
         if self._header_line is None:
             self._check_is_header(names)
@@ -259,7 +263,7 @@ class CsvReader:
         self._names = names
         self._names_line = self.line
         if self._title_line:
-            self._note(f"Line {self.line} is the header. The text above it isn't sent.")
+            self._note(f"Line {self.line} is the header ({shown(names[0])}, ...). The text above it isn't sent.")
 
     def _may_title_be_header(self) -> bool:
         """Whether the line above could name the only column, so that this one would be a row."""
@@ -285,6 +289,8 @@ class CsvReader:
         below = self._start.find_names_below(self.line)
         if below and (datum or "" in names):
             raise UnreadableText(f"{place} looks like a title: add --header-line {below} if that line is the header")
+        if names[0].endswith(":") and not names[-1].endswith(":"):
+            raise UnreadableText(f"{place} looks like a title: add --header-line {below or 'N'}. {anyway}")
         if datum:
             advice = "add a first line that names the columns, or send each line as it is with --format lines"
             raise UnreadableText(f"{place} looks like data, since it has {shown(datum)}: {advice}. {anyway}")

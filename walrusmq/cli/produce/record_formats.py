@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.cli.produce.gzip_input import Unpacker
@@ -13,7 +12,6 @@ from walrusmq.cli.produce.json_values import JsonSplitter, on_one_line
 from walrusmq.cli.produce.record_dumps import PLACE, BadRecord, DumpReader, InputRecord, OtherJson, fields_of
 from walrusmq.cli.produce.tool_exports import tool_of
 from walrusmq.runtime.saved_text import LineSplitter, UnreadableText
-from walrusmq.runtime.shell_commands import UnsafeWord, command_line
 
 if TYPE_CHECKING:
     from walrusmq.cli.produce.csv_rows import CsvReader, Row
@@ -216,11 +214,7 @@ class RecordReader:
     def _advice(self) -> str:
         if self._values is not None or self._lines.count > self._first_line:
             return ". --json reads dumps of topics. To store each value whole, use --format json"
-
-        command = "produce"
-        with suppress(UnsafeWord):  # no topic has such a name
-            command = f"`{command_line('produce', [self._syntax.topic])}`"
-        return f". --json reads dumps of topics. To store each line as it is, use {command} without --json"
+        return ". --json reads dumps of topics. To store each line as it is, leave out --json"
 
 
 def is_dumped(text: str) -> bool:
