@@ -18,7 +18,7 @@ from walrusmq.testing import Cluster
 from walrusmq.testing.at_least_once.fixes import early_commit_fix, library_of
 from walrusmq.testing.crashes.crash_test import CrashTest
 from walrusmq.testing.crashes.inputs import MIN_BACKLOG, Inputs
-from walrusmq.testing.crashes.random_moments import Schedule, find_delay_s
+from walrusmq.testing.crashes.random_schedule import Schedule, find_delay_s
 from walrusmq.testing.crashes.status import SIGNAL_NAMES, Position
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]

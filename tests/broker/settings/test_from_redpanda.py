@@ -10,7 +10,7 @@ from support.processes.broker_process import free_port
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import SettingError, Settings
-from walrusmq.kafka_images.settings import image, redpanda
+from walrusmq.kafka_images.settings import image, redpanda_start
 
 COMPOSE_FILE = Path(__file__).parents[2] / "data" / "from_kafka" / "redpanda.yaml"
 
@@ -21,12 +21,12 @@ def mounted(tmp_path, monkeypatch):
     monkeypatch.setattr(image, "DATA_FOLDER", f"{tmp_path}/data")
     monkeypatch.setattr(image, "KAFKA_FOLDERS", ())
     monkeypatch.setattr(image, "KAFKA_FILES", ())
-    monkeypatch.setattr(redpanda, "FILES", (f"{tmp_path}/redpanda.yaml",))
+    monkeypatch.setattr(redpanda_start, "FILES", (f"{tmp_path}/redpanda.yaml",))
     return tmp_path / "redpanda.yaml"
 
 
 def started(arguments="", **variables):
-    return Settings.load({}, {"WALRUS_IN_IMAGE": "true", redpanda.VARIABLE: arguments, **variables})
+    return Settings.load({}, {"WALRUS_IN_IMAGE": "true", redpanda_start.VARIABLE: arguments, **variables})
 
 
 def ports(settings):
@@ -96,7 +96,7 @@ def test_of_nodes_that_all_list_all_seeds_only_one_may_found_the_cluster():
     assert nodes[0].text("join") == "b:33145,c:33145"
 
 
-@pytest.mark.parametrize("name", [name for name, setting in redpanda.PROPERTIES.items() if setting])
+@pytest.mark.parametrize("name", [name for name, setting in redpanda_start.PROPERTIES.items() if setting])
 def test_each_property_becomes_a_setting(name, tmp_path):
     values = {
         "auto_create_topics_enabled": "false",

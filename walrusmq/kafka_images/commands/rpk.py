@@ -39,7 +39,7 @@ def redpanda() -> None:
 @click.argument("words", nargs=-1, type=click.UNPROCESSED, metavar="[FLAG]...")
 def start(words: tuple[str, ...]) -> int:
     """Run a broker with Redpanda's flags. This is WalrusMQ: see docs/from-kafka.md."""
-    from walrusmq.kafka_images.settings.redpanda import VARIABLE
+    from walrusmq.kafka_images.settings.redpanda_start import VARIABLE
 
     return serve_with(VARIABLE, " ".join(words))
 

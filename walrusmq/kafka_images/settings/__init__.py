@@ -4,7 +4,8 @@
 - ``start_line`` adds the arguments of ``kafka-server-start``. ``older_images`` reads a few legacy variables.
 - ``ports`` translates the listeners, ``protection`` translates TLS and users, and ``quorum`` translates the controller
   quorum. ``jaas`` parses the lists of users.
-- ``redpanda`` reads a set-up for Redpanda, and ``zookeeper`` finds the other brokers of a set-up with ZooKeeper.
+- ``redpanda_start`` reads a set-up for Redpanda.
+- ``zookeeper`` finds the other brokers of a set-up with ZooKeeper.
 - ``awaited_lines`` has the log lines that tools wait for.
 - ``image`` has the defaults of our own container image, and finds the user's volume.
 - ``translation`` runs these steps in order.

@@ -11,7 +11,7 @@ from walrusmq.broker.settings.listeners import OVERRIDE
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, SWITCH_VARIABLE, Setting, SettingError, Source
 from walrusmq.broker.settings.value_types import LOOPBACK
 from walrusmq.broker.settings.without_effect import SETTINGS_WITHOUT_EFFECT
-from walrusmq.kafka_images.settings import awaited_lines, image, redpanda, start_line
+from walrusmq.kafka_images.settings import awaited_lines, image, redpanda_start, start_line
 from walrusmq.kafka_images.settings.given import MAX_NAMED, Entry, KafkaSetup, Outcome, kafka_variables
 from walrusmq.kafka_images.settings.older_images import ListedTopic, imply_advertised_listener, listed_topics
 from walrusmq.kafka_images.settings.ports import imply_controller_listener, imply_listeners, name_advertised_hosts
@@ -76,9 +76,9 @@ def translate(
     ``wished_folder`` is the value of ``WALRUS_LOG_DIRS``. As with ``log.dirs``, the image may choose another folder.
     """
     setup = KafkaSetup(own, lambda name: name in known or name in KAFKAS_NAMES or name in SETTINGS_WITHOUT_EFFECT)
-    if is_in_image and environ is not None and redpanda.is_meant(environ):
+    if is_in_image and environ is not None and redpanda_start.is_meant(environ):
         _read(setup, file, None, known, is_in_image=True)  # Redpanda doesn't read Kafka's variables
-        more_registry_addresses = redpanda.read_setup(setup, environ)
+        more_registry_addresses = redpanda_start.read_setup(setup, environ)
         awaited: tuple[str, ...] = awaited_lines.REDPANDAS
     else:
         _read(setup, file, environ, known, is_in_image=is_in_image)

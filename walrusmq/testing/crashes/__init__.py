@@ -4,7 +4,7 @@ In the test's process, which has the test's functions:
 
 - ``crash_test`` has the sequence of kills. Begin there.
 - ``inputs`` knows which inputs have results, and how many more keep the service busy.
-- ``random_moments`` chooses the random moments.
+- ``random_schedule`` chooses the random moments.
 - ``options`` checks the arguments, ``failures`` words the verdicts, and ``progress`` logs the steps.
 
 In the brokers' process, where a request's handler can kill without delay:

@@ -19,7 +19,7 @@ from walrusmq.testing.crashes.failures import Failure, Kill, NoVerdict, listed
 from walrusmq.testing.crashes.inputs import BATCH_RECORDS, Inputs, whole_batches
 from walrusmq.testing.crashes.options import Options, input_number
 from walrusmq.testing.crashes.progress import report_pass, report_step
-from walrusmq.testing.crashes.random_moments import Schedule, find_delay_s
+from walrusmq.testing.crashes.random_schedule import Schedule, find_delay_s
 from walrusmq.testing.crashes.status import SIGNAL_NAMES, Moment, Status
 from walrusmq.testing.errors import Unreachable, shown
 from walrusmq.testing.process.handles import Handle

@@ -63,20 +63,20 @@ def _variables_of_command(command: str) -> dict[str, str]:
 def _variables_of_redpanda(arguments: str) -> dict[str, str]:
     """Translate the arguments of ``redpanda start`` as our image does. Raises NeedsDocker."""
     from walrusmq.broker.settings import SettingError
-    from walrusmq.kafka_images.settings import redpanda
+    from walrusmq.kafka_images.settings import redpanda_start
     from walrusmq.kafka_images.settings.given import KafkaSetup
 
     # The broker advertises its local ports, so it doesn't matter if these flags need a shell's variables.
     words = re.sub(r"--advertise-[\w-]{1,40}+[= ]++\S+", "", arguments).split()
     setup = KafkaSetup({}, is_known=lambda _: True)
     try:
-        unknown = redpanda.read_command(setup, words, {}).unknown_properties
+        unknown = redpanda_start.read_command(setup, words, {}).unknown_properties
     except SettingError as error:
         raise needs_docker("run this command for Redpanda", str(error)) from None
     if unknown:
         raise needs_docker(f"use {unknown[0]} from the start script", "give its setting to with_env, and remove it")
 
-    variables = {"KAFKA_NODE_ID": "0", "KAFKA_LISTENERS": f"PLAINTEXT://:{redpanda.CLIENT_PORT}"}
+    variables = {"KAFKA_NODE_ID": "0", "KAFKA_LISTENERS": f"PLAINTEXT://:{redpanda_start.CLIENT_PORT}"}
     if registry := setup.consume("schema.registry.listen"):
         variables["WALRUS_SCHEMA_REGISTRY_LISTEN"] = registry.text.rpartition(":")[2]
     return variables | {f"KAFKA_{name.upper().replace('.', '_')}": setup.text(name) for name in setup.entries}
