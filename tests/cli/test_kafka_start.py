@@ -228,10 +228,25 @@ async def test_the_first_start_has_the_formatted_users_and_listed_topics_and_no_
             await node.stop()
 
 
-def test_variables_of_other_images_are_understood() -> None:
-    def load(**variables: str) -> Settings:
-        return Settings.load({}, {"WALRUS_KAFKA_VARIABLES": "true", **variables})
+def load(**variables: str) -> Settings:
+    return Settings.load({}, {"WALRUS_KAFKA_VARIABLES": "true", **variables})
 
+
+def test_the_advertised_host_of_older_images_applies_to_the_plaintext_listener() -> None:
+    given = {"KAFKA_ADVERTISED_HOST_NAME": "kafka", "KAFKA_LISTENERS": "PLAINTEXT://:9093"}
+    assert str(load(**given).client_listeners[0].advertised) == "kafka:9093"
+    assert str(load(**given, KAFKA_ADVERTISED_PORT="1").client_listeners[0].advertised) == "kafka:1"
+    assert str(load(**given, KAFKA_ADVERTISED_LISTENERS="PLAINTEXT://a:2").client_listeners[0].advertised) == "a:2"
+
+
+def test_misspelt_listeners_stop_the_start_only_if_they_keep_clients_out() -> None:
+    assert load(KAFKA_LISTNERS="IN://kafka:1,OUT://0.0.0.0:2").client_listeners
+    for closed in ("IN://kafka:1", "IN://kafka:1,CONTROLLER://:2", "SSL://:1,OUT://:2", "IN://localhost:1,OUT://:2"):
+        with pytest.raises(SettingError, match="let more clients in"):
+            load(KAFKA_LISTNERS=closed)
+
+
+def test_variables_of_other_images_are_understood() -> None:
     assert str(load(KAFKA_ADVERTISED_HOST_NAME="kafka").advertised_listener) == "kafka:9092"
     listeners = "PLAINTEXT://127.0.0.1:1,CONTROLLER://127.0.0.1:2"
     settings = load(KAFKA_LISTENERS=listeners, KAFKA_CONTROLLER_QUORUM_VOTERS="1@127.0.0.1:2")

@@ -13,12 +13,12 @@ from collections.abc import Sequence
 
 import click
 
+from walrusmq.kafka_images.bitnami import BITNAMI_VARIABLES
+
 STAND_IN = "/opt/kafka/bin/stand-in"
 #: This variable preserves the service's command. A shell execs its last program, so the process list may no longer show
 #: the original command.
 COMMAND_VARIABLE = "_WALRUS_SERVICE_COMMAND"
-BITNAMI_FILE = "/opt/bitnami/kafka/config/server.properties"
-BITNAMI_VARIABLES = {"KAFKA_CONF_FILE": BITNAMI_FILE, "KAFKA_CONF_DIR": os.path.dirname(BITNAMI_FILE)}
 
 
 def run_program(words: Sequence[str]) -> None:

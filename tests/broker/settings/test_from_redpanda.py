@@ -10,6 +10,7 @@ from support.processes.broker_process import free_port
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import SettingError, Settings
+from walrusmq.kafka_images.bitnami import BITNAMI_VARIABLES
 from walrusmq.kafka_images.settings import image, redpanda_start
 
 COMPOSE_FILE = Path(__file__).parents[2] / "data" / "from_kafka" / "redpanda.yaml"
@@ -195,3 +196,28 @@ def test_a_node_with_logins_gets_no_secret_that_anybody_can_compute(logins):
 
 def test_a_property_that_is_set_to_null_keeps_its_default():
     assert started("--set redpanda.retention_bytes=null").log_retention_bytes == -1
+
+
+def test_a_protection_is_not_lost_without_a_command(mounted):
+    with pytest.raises(SettingError, match="asks for authentication"):
+        Settings.load({}, {"WALRUS_IN_IMAGE": "true", "RP_BOOTSTRAP_USER": "admin:secret"})
+
+    mounted.write_text("redpanda:\n  enable_sasl: true\n")
+    with pytest.raises(SettingError, match="asks for authentication"):
+        Settings.load({}, {"WALRUS_IN_IMAGE": "true"})
+
+
+def test_only_the_users_own_kafka_variables_get_a_warning():
+    assert "KAFKA_*" not in said(started("--smp 1", **BITNAMI_VARIABLES))
+    assert "KAFKA_*" in said(started("--smp 1", KAFKA_NUM_PARTITIONS="3", **BITNAMI_VARIABLES))
+
+
+def test_a_property_without_a_value_is_named_as_ignored():
+    assert "unknown, and ignored: --set redpanda.log_retention_ms" in said(
+        started("--set redpanda.log_retention_ms -1")
+    )
+
+
+def test_a_node_that_is_its_only_seed_joins_nobody():
+    assert not started("--seeds localhost:33145").join
+    assert started("--seeds localhost:33146").join

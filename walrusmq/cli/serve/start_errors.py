@@ -35,6 +35,8 @@ def _explain_address(settings: Settings) -> str | None:
     for name, address in addresses:
         if address is None:
             continue
+        if named.get(address.port) == name:
+            return f"can't listen on {address}: the setting {name} has that port twice"
         if address.port in named:
             return f"can't listen on {address}: the settings {named[address.port]} and {name} name the same port"
         if address.port:

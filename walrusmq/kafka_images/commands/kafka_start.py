@@ -27,8 +27,9 @@ from typing import TYPE_CHECKING
 import click
 
 from walrusmq.cli.parsing.commands import Failed, command, tell
+from walrusmq.kafka_images.bitnami import BITNAMI_FILE, BITNAMI_VARIABLES
 from walrusmq.kafka_images.commands.stand_in import IdleOption, StandInGroup
-from walrusmq.kafka_images.service_command import BITNAMI_FILE, BITNAMI_VARIABLES, COMMAND_VARIABLE, STAND_IN
+from walrusmq.kafka_images.service_command import COMMAND_VARIABLE, STAND_IN
 
 if TYPE_CHECKING:
     from walrusmq.protocol.scram import Credential

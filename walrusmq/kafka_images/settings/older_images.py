@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from walrusmq.broker.settings.listeners import PLAINTEXT
 from walrusmq.kafka_images.settings.given import KafkaSetup
+from walrusmq.kafka_images.settings.ports import ports_in
 from walrusmq.runtime.saved_text import unquoted
 
 #: This bounds the startup time, since each topic is a separate write to the metadata log.
@@ -23,12 +25,24 @@ class ListedTopic(NamedTuple):
 
 
 def imply_advertised_listener(setup: KafkaSetup) -> None:
-    """``advertised.host.name`` and ``advertised.port`` count only without listeners, as in Kafka before 3.0."""
-    if any(map(setup.has, ("listeners", "advertised.listeners", "advertised.listener"))):
+    """As in Kafka before 3.0, ``advertised.host.name`` and ``advertised.port`` are those of the listener PLAINTEXT."""
+    plain = next((port for port in ports_in(setup) if port.name == PLAINTEXT), None)
+    is_advertised = setup.has("advertised.listeners") or setup.has("advertised.listener")
+    if is_advertised or (setup.has("listeners") and plain is None):
         setup.drop("advertised.host.name", "advertised.port")
-    elif host := setup.consume("advertised.host.name"):
-        port = setup.consume("advertised.port")
-        setup.imply("advertised.listener", f"{unquoted(host.text)}:{unquoted(port.text) if port else 9092}", host)
+        return
+
+    host = setup.consume("advertised.host.name")
+    if host is None:
+        return
+
+    port = setup.consume("advertised.port")
+    default_port = plain.address.port if plain else 9092
+    address = f"{unquoted(host.text)}:{unquoted(port.text) if port else default_port}"
+    if plain is None:
+        setup.imply("advertised.listener", address, host)
+    else:
+        setup.imply("advertised.listeners", f"{PLAINTEXT}://{address}", host)
 
 
 def listed_topics(setup: KafkaSetup) -> list[ListedTopic]:

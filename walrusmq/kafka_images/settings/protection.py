@@ -13,6 +13,7 @@ from walrusmq.broker.settings.listeners import OVERRIDE, PLAINTEXT, PROTOCOL_MAP
 from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechanisms_in
 from walrusmq.broker.settings.protection import maps_to_protection
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, OWN_USERS, SettingError, Source, quote_text
+from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import PROTOCOLS
 from walrusmq.broker.settings.without_effect import KEYSTORE_ADVICE, TRUSTSTORE_ADVICE
 from walrusmq.kafka_images.settings import jaas
@@ -140,13 +141,25 @@ def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> 
             meant = difflib.get_close_matches(ending, [CLIENT_AUTH], cutoff=MISSPELT_LIKENESS)
 
         is_mapped = meant == ["listeners"] and maps_to_protection(setup.in_force(PROTOCOL_MAP))
-        is_restrictive = meant and RESTRICTING[meant[0]].search(unquoted(entry.text))
+        text = unquoted(entry.text)
+        is_open = meant == ["listeners"] and _admits_everybody(text)
+        is_restrictive = meant and RESTRICTING[meant[0]].search(text) and not is_open
         if not is_mapped and not is_restrictive:
             continue
 
         variable = "WALRUS_" + name.upper().replace(".", "_")
         advice = f"it is read as {variable}" if name == meant[0] else f"did you mean {meant[0]}?"
         raise setup.refusal(entry, f"would be ignored, and let more clients in: {advice}")
+
+
+def _admits_everybody(listeners: str) -> bool:
+    """Whether a plain listener for clients is on all interfaces, and the others name no more than their service."""
+    if re.search(r"(?i)SSL|SASL|localhost", listeners):
+        return False
+
+    named = re.findall(r"(?<![\w-])([\w-]++)://([^,:]*+)", listeners)
+    hosts = {host or ALL_INTERFACES for name, host in named if name.upper() != "CONTROLLER"}
+    return ALL_INTERFACES in hosts and all(re.fullmatch(r"[\w-]+", host) for host in hosts - {ALL_INTERFACES})
 
 
 def translate_protection(setup: KafkaSetup, *, is_cluster: bool) -> dict[str, str]:

@@ -91,11 +91,13 @@ def _is_mine(address: Address, listener: Port | None, setup: KafkaSetup) -> bool
         return False
 
     named = {port.address.host for port in (*ports_in(setup), *ports_in(setup, "advertised.listeners"))}
-    if is_loopback(address.host) or address.host in named:
-        return True
+    return is_loopback(address.host) or address.host in named or is_own_host(address.host)
 
+
+def is_own_host(host: str) -> bool:
+    """Whether a name or an address is this machine's."""
     try:
-        socket.create_server((address.host, 0)).close()
+        socket.create_server((host, 0)).close()
     except (OSError, UnicodeError):  # the name is unknown, or another machine's
         return False
     return True

@@ -14,15 +14,17 @@ from typing import NamedTuple
 from walrusmq.broker.settings.listeners import PLAINTEXT, PROTOCOL_MAP
 from walrusmq.broker.settings.sources import Source
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
+from walrusmq.kafka_images.bitnami import BITNAMI_VARIABLES
 from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, Outcome, kafka_variables, unreadable
 from walrusmq.kafka_images.settings.image import mounted_file
 from walrusmq.kafka_images.settings.ports import has_protected_port
-from walrusmq.kafka_images.settings.quorum import imply_secret
+from walrusmq.kafka_images.settings.quorum import imply_secret, is_own_host
 from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT, Address, is_loopback
 from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
 
 #: Our replacement for ``redpanda start`` passes its arguments in this variable, separated by spaces.
 VARIABLE = "_WALRUS_REDPANDA_START"
+FIRST_USER = "RP_BOOTSTRAP_USER"
 CLIENT_PORT = 9092
 RPC_PORT = 33145
 #: Where Redpanda looks for the settings of its node, and for the first settings of its cluster.
@@ -106,19 +108,22 @@ class Command(NamedTuple):
 
 
 def is_meant(environ: Mapping[str, str]) -> bool:
-    """Whether a container was set up for Redpanda. Its image needs no command if variables give the addresses."""
+    """Whether a container was set up for Redpanda. Its image needs no command if variables or files set it up."""
     if VARIABLE in environ:
         return True
-    return any(map(environ.get, ADDRESS_FLAGS.values())) and not kafka_variables(environ) and mounted_file() is None
+
+    has_variable = any(map(environ.get, (*ADDRESS_FLAGS.values(), FIRST_USER)))
+    has_file = any(map(os.path.exists, FILES))
+    return (has_variable or has_file) and not kafka_variables(environ) and mounted_file() is None
 
 
 def read_setup(setup: KafkaSetup, environ: Mapping[str, str]) -> list[Address]:
     """Add all that Redpanda would have read. Returns the schema registry's further addresses. Raises SettingError."""
     setup.product = "Redpanda"
-    if environ.get("RP_BOOTSTRAP_USER"):
-        raise setup.refusal(_variable("RP_BOOTSTRAP_USER", environ), PROTECTS)
+    if environ.get(FIRST_USER):
+        raise setup.refusal(_variable(FIRST_USER, environ), PROTECTS)
 
-    if kafka_variables(environ):
+    if kafka_variables(environ).keys() - BITNAMI_VARIABLES.keys():
         setup.warnings.append("like Redpanda, this node doesn't read KAFKA_* variables: use WALRUS_* variables")
 
     command = read_command(setup, environ.get(VARIABLE, "").split(), environ)
@@ -198,7 +203,7 @@ def _add_property(setup: KafkaSetup, entry: Entry, addresses: Mapping[str, Entry
         _refuse_unread(setup, entry, name, text, addresses)
 
     name = path.removeprefix("redpanda.")
-    if name not in PROPERTIES:
+    if name not in PROPERTIES or not entry.text:
         setup.record_outcome(entry, Outcome.UNKNOWN)
     elif (setting := PROPERTIES[name]) and entry.text != "null":
         setup.add(setting, entry)
@@ -303,7 +308,11 @@ def _join_seeds(setup: KafkaSetup, addresses: Mapping[str, Entry]) -> None:
     own_address = bound[0] if bound else Address(ALL_INTERFACES, RPC_PORT)
     setup.imply("internal.listen", str(own_address), cause)
 
-    if peers := [seed for seed in seeds if seed not in (*bound, *advertised)]:
+    own_seeds = [*bound, *advertised]
+    if not advertised and own_address.host == ALL_INTERFACES:
+        own_seeds += [seed for seed in seeds if seed.port == own_address.port and is_own_host(seed.host)]
+
+    if peers := [seed for seed in seeds if seed not in own_seeds]:
         setup.imply("join", ",".join(map(str, peers)), cause)
         if min(seeds) not in peers:
             setup.imply("join.or.found", "true", cause)
