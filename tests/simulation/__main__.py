@@ -53,13 +53,13 @@ def main() -> int:
         if arguments.seed is not None:
             return run_one(arguments.seed, world, arguments.minutes, with_trace=arguments.trace)
         if arguments.mistake:
-            return run_until_caught(seeds, arguments.mistake)
+            return run_until_caught(seeds, world, arguments.mistake)
     return run_many(seeds, arguments.processes, world, arguments.minutes)
 
 
-def run_until_caught(seeds: range, mistake: str) -> int:
+def run_until_caught(seeds: range, world: type[World], mistake: str) -> int:
     """Run seeds until one fails. Return 1 if one does."""
-    failure = first_caught(seeds, None, BrokerWorld)
+    failure = first_caught(seeds, None, world)
     print(f"no seed catches it of {len(seeds)}" if failure is None else f"{failure} --mistake {shlex.quote(mistake)}")
     return 0 if failure is None else 1
 
