@@ -11,6 +11,7 @@ from collections.abc import Iterator, Set
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.placement.disks import Disks
 from walrusmq.broker.placement.pools import ROTATING, Pools
 from walrusmq.broker.placement.replica_loads import Assignment
@@ -112,9 +113,14 @@ def _count_sealed_bytes(image: ClusterImage, pools: Pools) -> Steps[Counter[int]
     for partition in pools.by_name[ROTATING]:
         yield
         topic = image.topics.get(partition.topic_id)
-        for tally in topic.partitions[partition.index].summary.tallies if topic else ():
+        if topic is None:
+            continue
+
+        known = topic.partitions[partition.index]
+        replicas = possible_replicas(image, known.copies)
+        for tally in known.summary.tallies:
             live = sum(map(image.is_live, tally.holders))
-            if tally.size_bytes and not tally.is_stored and 0 < live < len(partition.present):
+            if tally.size_bytes and not tally.is_stored and 0 < live < replicas:
                 return None
             held.update(dict.fromkeys(tally.holders, tally.size_bytes))
     return held

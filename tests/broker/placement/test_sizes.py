@@ -109,6 +109,13 @@ def test_the_replacement_of_a_racks_only_node_gets_its_share_from_the_other_rack
     assert cluster.held()[new] == pytest.approx(share, rel=0.1)
 
 
+def test_a_replacement_takes_no_replica_of_a_segment_that_still_lacks_one():
+    cluster, _ = without_nodes("---", 3)
+    cluster.join("-")
+
+    assert [cluster.check().replica_moves for _ in range(5)] == [[]] * 5
+
+
 STEPS = ("join", "remove", "stop another", "start it")
 
 
