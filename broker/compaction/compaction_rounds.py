@@ -402,7 +402,7 @@ class CompactionRounds:
             try:
                 new = await self._read(partition, pieces, partial(write, pieces, generation))
             finally:
-                if new is None:  # there is no file, so the next attempt needs no command to get another number
+                if new is None:  # no other node knows the number, so the next attempt may use it again
                     self._changes.transfers.abandon(name, generation)
             if new is None:
                 return None

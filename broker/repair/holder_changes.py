@@ -185,6 +185,8 @@ class HolderChanges:
             raise StaleMove(f"segment {name.segment_id} has changed")
         generation = max(last + 1, image.applied_index if image.supports(Feature.REPLICATION) else 0)
         self.transfers.keep(current, generation)
+
+        await self.transfers.run(name, lambda: None)  # an abandoned log with this number may be being removed
         return current, generation
 
     async def record(

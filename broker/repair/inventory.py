@@ -93,6 +93,7 @@ class Inventory:
         self._image = parts.image
         self._store = store
         self._transfers = changes.transfers
+        self._transfers.on_abandoned = self._check_abandoned
         self._log_config = log_config
         self.replica_repair = ReplicaRepair(parts, store, changes, replica_reads)
 
@@ -216,6 +217,12 @@ class Inventory:
     async def _check_kept(self) -> None:
         async for name in self._parts.slicer.each(self._transfers.kept_segments()):
             self._add(name, ())
+
+    def _check_abandoned(self, name: SegmentName, generation: int) -> None:
+        findings = self._findings.setdefault(name, _Findings())
+        findings.unneeded_since_s.setdefault(generation, None)
+        if name not in self._checks:  # a repair that has failed keeps its backoff
+            self._checks.add(name, USUAL)
 
     def _add(self, name: SegmentName, generations: Iterable[int], rank: int = USUAL) -> None:
         findings = self._findings.setdefault(name, _Findings())

@@ -149,6 +149,8 @@ class Transfers:
         self._throttle = Throttle(lambda: parts.settings.segment_copy_bytes_per_second)
         self.in_progress: dict[LogName, Transfer] = {}
         self.stored: StoredLogs | None = None
+        self.on_abandoned: Callable[[SegmentName, int], None] | None = None
+        """Hears of each abandoned generation. A failing disk may have kept its writer from removing it."""
         self.is_serving = False
         """Whether this node accepts requests to copy segments. False during startup recovery, and after `stop`."""
 
@@ -178,6 +180,8 @@ class Transfers:
     def abandon(self, name: SegmentName, generation: int) -> None:
         """Stop keeping a log that was never written, or that no other node has heard of."""
         self._kept.get(name, {}).pop(generation, None)
+        if self.on_abandoned is not None:
+            self.on_abandoned(name, generation)
 
     def kept_generations(self, name: SegmentName) -> set[int]:
         """Return the generations (versions) of a segment's log that are still kept, and forget the outdated marks."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import shutil
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, nullcontext
@@ -42,7 +43,7 @@ from walrusmq.protocol.errors import (
     RequestTimedOut,
 )
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
-from walrusmq.segments.log.partition_folder import GAPS
+from walrusmq.segments.log.partition_folder import GAPS, PartitionFolder
 from walrusmq.segments.rollover_reason import RolloverReason
 
 BY_HAND = {**SETTINGS, **PATIENT, "log_cleaner_backoff_ms": 600_000}
@@ -196,6 +197,30 @@ async def test_compaction_waits_for_a_holder_that_cannot_copy_just_now(tmp_path,
         await one.partitions.cleaner.compact_all()
         assert sealed(one)[0].generation
         assert holders(one)[0] == {1, 2, 3}
+
+
+async def test_the_log_that_a_failing_disk_left_of_a_compaction_is_removed_later(tmp_path, monkeypatch):
+    def fail(*arguments):
+        raise OSError(errno.EIO, "the disk fails")
+
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
+        one = nodes[0]
+        await create(nodes, cleanup_policy="compact")
+        await write_keys(nodes, b"aab")
+        await write_keys(nodes, b"c")
+        await copied(nodes, 2)
+        assert has_just_the_chain(one)
+
+        with monkeypatch.context() as patch:
+            patch.setattr("walrusmq.segments.sealed.compacted_files.write_whole", fail)
+            patch.setattr(PartitionFolder, "remove_log", fail)
+            with pytest.raises(OSError, match="the disk fails"):
+                await one.partitions.cleaner.compact_all()
+            assert not has_just_the_chain(one)
+
+        await until(lambda: has_just_the_chain(one))
+        await one.partitions.cleaner.compact_all()
+        assert sealed(one)[0].generation
 
 
 async def test_an_offset_that_flips_into_a_gap_is_found_in_a_replica_of_the_new_generation(tmp_path):
