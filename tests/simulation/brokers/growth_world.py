@@ -173,8 +173,14 @@ class GrowthWorld(BrokerWorld):
         self._on_move = kill_newcomer
         while len(self.machines) < len(self._layout):
             self.add_machine().start()
-        self._settle()
+        self.run_until(self._not_serving, STARTS)
+        self._moved_us = self.events.now_us
+        self._await_rest()
+
+        # The kill may come with the last move, and a node that is down has no share.
         self._on_move = None
+        self.run_until(self._not_serving, STARTS)
+        self._settle()
 
     def _grow_onto_small_disk(self) -> None:
         """The last node has room for few partitions of the table, whose records are all in open segments."""
