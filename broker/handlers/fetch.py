@@ -50,6 +50,8 @@ from walrusmq.segments.reads.readable_partition import ReadablePartition
 MAX_WAIT_MS = 300_000
 #: A fetch that needs more steps continues in slices. A partition that has changed takes about four.
 SHORT_STEPS = 400
+#: How long a follower holds a response back for a leader's high watermark. It then sends the consumer to that leader.
+WATERMARKS_WAIT_S = 0.5
 
 Answer = FetchResponse | Coroutine[Any, Any, FetchResponse]
 """A response, or a coroutine that gets it from other nodes or builds it in slices."""
@@ -139,7 +141,7 @@ class Fetch:
     and no files, and an append only updates a count of bytes.
     """
 
-    __slots__ = ("_context", "_is_over", "_is_woken", "_reader", "_request", "_resume", "_timer")
+    __slots__ = ("_context", "_hold", "_is_over", "_is_woken", "_reader", "_request", "_resume", "_timer")
 
     def __init__(self, request: FetchRequest, context: Context) -> None:
         self._request = request
@@ -148,6 +150,8 @@ class Fetch:
         """Set for as long as this fetch is attached to its subscription."""
         self._timer: asyncio.TimerHandle | None = None
         """Ends the waiting. It is set when the first wait begins."""
+        self._hold: asyncio.TimerHandle | None = None
+        """Set while a response that is due waits for a leader's high watermark."""
         self._resume: Callable[[], None] | None = None
         """Starts the next attempt. It is only set during a wait."""
         self._is_woken = False
@@ -172,7 +176,8 @@ class Fetch:
                 assert self._reader is not None, "a waiting fetch is attached"
                 # Between two slices, records may have arrived, or the waiting may have been ended.
                 has_ended = self._is_over or self._context.node.fetches.is_ending_waits
-                if not (has_ended or self._is_woken or self._reader.has_enough_arrived):
+                is_due = self._hold is None and (has_ended or self._reader.has_enough_arrived)
+                if not (is_due or self._is_woken):
                     woken = asyncio.Event()
                     self._resume = woken.set
                     await woken.wait()
@@ -235,9 +240,11 @@ class Fetch:
             answer = FetchResponse()  # it is never sent
         elif reader.must_forward:
             answer = self._forward(reader.plan)
-        elif reader.is_enough or self._is_over or context.node.fetches.is_ending_waits or not reader.plan.subscription:
+        elif self._is_due(reader) and not reader.lacks_watermarks:
             answer = yield from build_response(reader, context)
         else:
+            if self._hold is None and self._is_due(reader):
+                self._hold = asyncio.get_running_loop().call_later(WATERMARKS_WAIT_S, self._end_hold, reader)
             if reader.found:
                 yield from reader.release_in_steps()
             self._wait(reader.errors)
@@ -245,6 +252,15 @@ class Fetch:
 
         self._finish()
         return answer
+
+    def _is_due(self, reader: FetchReader) -> bool:
+        has_ended = self._is_over or self._context.node.fetches.is_ending_waits
+        return reader.is_enough or has_ended or not reader.plan.subscription
+
+    def _end_hold(self, reader: FetchReader) -> None:
+        reader.awaits_watermarks = False
+        self._is_woken = True
+        self.end()
 
     def _wait(self, errors: FetchErrors | None) -> None:
         """Arrange for the waiting to end: after ``max_wait_ms``, or sooner if errors may not be held back that long."""
@@ -293,6 +309,8 @@ class Fetch:
         node = self._context.node
         connection = self._context.connection
         reader.release()
+        if self._hold is not None:
+            self._hold.cancel()
         if self._timer is not None:
             self._timer.cancel()
             node.fetches.waiting.discard(self)

@@ -59,10 +59,12 @@ class FetchReader:
         "_max_bytes",
         "_min_bytes",
         "_rack",
+        "awaits_watermarks",
         "errors",
         "found",
         "found_bytes",
         "is_enough",
+        "lacks_watermarks",
         "must_forward",
         "plan",
         "rack_kind",
@@ -77,6 +79,13 @@ class FetchReader:
         """Whether the last read found a reason to respond without waiting."""
         self.must_forward = False
         """Whether the last read stopped at a partition that has to be fetched from its new leader."""
+        self.lacks_watermarks = False
+        """Whether the last read met a followed partition whose leader has yet to tell the high watermark.
+
+        No response goes out then. A slow consumer finds its partitions closed at each fetch, and would never get them.
+        """
+        self.awaits_watermarks = True
+        """If not, the consumer of such a partition is sent to the leader."""
         self._context = context
         self._min_bytes = request.min_bytes
         self._max_bytes = min(request.max_bytes, context.node.settings.fetch_max_bytes)
@@ -93,7 +102,7 @@ class FetchReader:
         """Read each partition that is due. It either becomes idle, or gets an entry in `found`."""
         assert not self.found, "the records of the last read were released"
         self.found_bytes = self._arrived_bytes = 0
-        self.is_enough = False
+        self.is_enough = self.lacks_watermarks = False
         if self.errors is not None:
             self.errors.read_again()
 
@@ -171,6 +180,9 @@ class FetchReader:
         end = data.last_stable_offset if self._is_committed_only else data.high_watermark
         if data.error_code or not 0 <= data.log_start_offset <= end <= wanted.fetch_offset <= data.high_watermark:
             return False
+        if data.preferred_read_replica >= 0:
+            return False
+
         assert wanted.watched is not None, "a partition that was read is watched"
         epochs = -1, wanted.watched.leader_epoch
         if wanted.current_leader_epoch not in epochs or wanted.last_fetched_epoch not in epochs:
@@ -204,12 +216,13 @@ class FetchReader:
     def _read_in_rack(self, wanted: WantedPartition) -> PartitionData | None:
         """Serve the consumer as a follower, or refer it to another node. Returns None if neither applies."""
         partition = find_followed(wanted, self._rack, self._context)
-        if partition is not None and not partition.is_told:
+        if partition is not None and not partition.is_told and self.awaits_watermarks:
+            self.lacks_watermarks = True
             self.plan.subscription.watch(wanted, partition)
             wanted.segment_id = -1
             return _without_records(wanted)
 
-        if partition is not None:
+        if partition is not None and partition.is_told:
             data = self._read_from(partition, wanted)
             if data.error_code not in LEFT_TO_LEADER and data.diverging_epoch.epoch < 0:
                 return data
@@ -221,6 +234,8 @@ class FetchReader:
         self.plan.subscription.watch(wanted, None)
         data = _without_records(wanted)
         data.preferred_read_replica = preferred
+        if (led := self._context.node.led.get(wanted.topic, wanted.index)) is not None:
+            _report_offsets(led, data)
         return data
 
     def _read_from(self, partition: ReadablePartition, wanted: WantedPartition) -> PartitionData:
@@ -319,9 +334,7 @@ class FetchReader:
         if epoch >= wanted.last_fetched_epoch and end_offset >= wanted.fetch_offset:
             return False
         data.diverging_epoch = EpochEndOffset(epoch=epoch, end_offset=end_offset)
-        data.high_watermark = partition.high_watermark
-        data.last_stable_offset = partition.last_stable_offset
-        data.log_start_offset = partition.log_start_offset
+        _report_offsets(partition, data)
         return True
 
     def _is_forwarded(self, wanted: WantedPartition) -> bool:
@@ -338,6 +351,12 @@ class FetchReader:
 
 def _without_records(wanted: WantedPartition) -> PartitionData:
     return PartitionData(partition_index=wanted.index, high_watermark=-1, records=b"", aborted_transactions=None)
+
+
+def _report_offsets(partition: ReadablePartition, data: PartitionData) -> None:
+    data.high_watermark = partition.high_watermark
+    data.last_stable_offset = partition.last_stable_offset
+    data.log_start_offset = partition.log_start_offset
 
 
 def encode_partition(data: PartitionData, version: int) -> EncodedElement:

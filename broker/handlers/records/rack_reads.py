@@ -12,8 +12,10 @@ from __future__ import annotations
 from walrusmq.broker.handlers.cluster_view.addresses import address_of
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.referral_backoff import Referrals
+from walrusmq.broker.handlers.records.stale_clients import epoch_to_check
 from walrusmq.broker.handlers.records.subscription import WantedPartition
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
+from walrusmq.broker.partitions.led_partitions import NO_EPOCH
 from walrusmq.protocol.features import Feature
 from walrusmq.segments.follower.consumer_reads import FollowedPartition
 
@@ -60,6 +62,8 @@ def refer(wanted: WantedPartition, rack: str, context: Context) -> int:
     led = node.led.get(topic.id, wanted.index)
     if led is not None and not led.log_start_offset <= wanted.fetch_offset <= led.log_end_offset:
         return NO_REPLICA  # only the leader says that an offset is out of range
+    if led is not None and not _has_usable_epoch(wanted, led.leader_epoch, context):
+        return NO_REPLICA
 
     preferred = _choose_replica(topic.partitions[wanted.index], wanted.index, rack, context)
     if preferred in (NO_REPLICA, node.me.node_id):
@@ -70,6 +74,12 @@ def refer(wanted: WantedPartition, rack: str, context: Context) -> int:
         context.referrals = Referrals()
     is_due = context.referrals.admit((topic.id, wanted.index), wanted.fetch_offset, preferred, node.clock.monotonic())
     return preferred if is_due else NO_REPLICA
+
+
+def _has_usable_epoch(wanted: WantedPartition, leader_epoch: int, context: Context) -> bool:
+    """As in Kafka, a consumer with a wrong epoch gets that error in place of a referral."""
+    epoch = wanted.current_leader_epoch
+    return epoch < 0 or epoch_to_check(context, wanted.topic, wanted.index, epoch) in (NO_EPOCH, leader_epoch)
 
 
 def _choose_replica(partition: PartitionImage, index: int, rack: str, context: Context) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from copy import copy
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from support.segments.transactional_log import READ_COMMITTED, abort, commit, fi
 from support.waiting import PATIENCE_S, until
 from support.wire.reading import found_in, only_partition
 
+from walrusmq.broker.handlers import fetch as fetch_handler
 from walrusmq.broker.handlers.records import referral_backoff
 from walrusmq.broker.handlers.records.referral_backoff import Referrals
 from walrusmq.broker.metadata.commands import MoveLogStart
@@ -77,6 +79,54 @@ async def test_each_node_names_the_replica_in_the_consumers_rack_which_serves_it
     size = len(data.records)
     assert nodes[LEADER].metrics.bytes_fetched == {"same": size, "other": size, "unknown": size}
     assert nodes[NEAR].metrics.bytes_fetched == {"same": size, "other": 0, "unknown": 0}
+
+
+@pytest.mark.parametrize("isolation_level", [0, READ_COMMITTED])
+async def test_a_referral_has_the_leaders_offsets_and_a_follower_answers_like_the_leader(
+    nodes: Nodes, monkeypatch: pytest.MonkeyPatch, isolation_level: int
+) -> None:
+    monkeypatch.setattr(fetch_handler, "WATERMARKS_WAIT_S", PATIENCE_S)
+    leader = nodes.leader.led.find("t", 0, -1)
+    write(leader, 1, b"aborted")
+    abort(leader, 1)
+    write(leader, 2, b"open")
+    await until(lambda: leader.high_watermark == 4)
+
+    for offset in 0, 4:
+        data = await ask(nodes, LEADER, offset, isolation_level=isolation_level)
+        assert referral_of(data) == NEAR
+        assert (data.log_start_offset, data.last_stable_offset, data.high_watermark) == (0, 3, 4)
+        assert data.aborted_transactions is None
+
+    for offset in range(5):
+        how = {"isolation_level": isolation_level, "max_wait_ms": 0}
+        assert await ask(nodes, NEAR, offset, **how) == await ask(nodes, LEADER, offset, rack_id="", **how)
+    for node_id in LEADER, NEAR:
+        assert (await ask(nodes, node_id, 0, epoch=99)).error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
+
+
+@pytest.mark.parametrize("short_steps", [0, fetch_handler.SHORT_STEPS])
+@pytest.mark.parametrize("hurry", [{}, {"max_wait_ms": 0}, {"min_bytes": 0}, {"session_epoch": 0}])
+async def test_a_fetch_in_a_hurry_gets_the_records_of_a_partition_that_the_follower_has_to_open(
+    nodes: Nodes, monkeypatch: pytest.MonkeyPatch, hurry: dict[str, int], short_steps: int
+) -> None:
+    monkeypatch.setattr(fetch_handler, "WATERMARKS_WAIT_S", PATIENCE_S)
+    monkeypatch.setattr(fetch_handler, "SHORT_STEPS", short_steps)
+    request = fetch_in_rack(0, **hurry)
+    unknown = copy(request.topics[0].partitions[0])  # like records, its error is a reason to answer at once
+    unknown.partition = 1
+    request.topics[0].partitions.append(unknown)
+
+    async with await Wire.to(nodes[NEAR]) as wire:
+        data = (await wire.ask(request, 12)).responses[0].partitions[0]
+    assert (found_in(data), data.high_watermark) == ([(0, b"first")], 1)
+
+
+async def test_a_fetch_in_a_hurry_is_sent_to_a_leader_that_is_slow_to_tell_its_watermarks(
+    nodes: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(followed_partitions.FollowedPartitions, "_ask_soon", lambda *_: None)
+    assert referral_of(await ask(nodes, NEAR, 0, max_wait_ms=0)) == LEADER
 
 
 async def test_a_follower_shows_nothing_that_another_member_lacks(nodes: Nodes) -> None:
