@@ -52,6 +52,9 @@ class Feature(Enum):
     SIZED_BALANCING = 8, "balancing by size"
     """Nodes report the sizes of their open segments, and the metadata says what is still to be balanced."""
 
+    CLUSTER_SETTINGS = 9, "cluster settings"
+    """The metadata has each node's profile, and one value of each cluster setting."""
+
     def __init__(self, level: int, label: str) -> None:
         self.level = level
         self.label = label

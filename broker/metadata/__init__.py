@@ -15,5 +15,6 @@ nodes that keep a sealed segment are its *holders*. Each registration of a node 
   (after a restore).
 - ``members`` and ``holders`` count replicas. Subscribers get ``changes``.
 - ``chain_summary`` has the totals of a chain. ``offset_gaps`` finds the offsets that lie in no segment.
+- The nodes' ``profiles`` decide the ``cluster_values`` of settings. ``capabilities`` compares them for a new node.
 - ``pending_balance`` is what the balancer still has to do.
 """

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.acls import ChangeAcls, change_acls
+from walrusmq.broker.metadata.capabilities import check_protections, missing_to_lead, release_capable_nodes
+from walrusmq.broker.metadata.cluster_values import next_values, statements_of
 from walrusmq.broker.metadata.command_checks import (
     FIRST_EPOCH,
     HIGHEST_FIRST_EPOCH,
@@ -42,6 +44,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.image_parts import DISTRUSTED, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.node_removal import check_registration, forget_node, remove_node
+from walrusmq.broker.metadata.profiles import SetProfile
 from walrusmq.broker.metadata.quotas import SetQuotas, set_quotas
 from walrusmq.broker.metadata.refusals import (
     FeatureLevelRefused,
@@ -97,6 +100,10 @@ def _register_node(image: ImageState, index: int, command: RegisterNode) -> int:
         )
 
     before = image.nodes.get(command.node_id)
+    if before is None and command.profile is not None:
+        check_protections(image, command.profile.absent_protections)
+
+    statements = statements_of(image.nodes)
     node = image.nodes[command.node_id] = NodeImage(
         id=command.node_id,
         incarnation=index,
@@ -115,6 +122,10 @@ def _register_node(image: ImageState, index: int, command: RegisterNode) -> int:
         for lost in command.lost_segments:
             _distrust(image, command.node_id, lost)
 
+    if image.supports(Feature.CLUSTER_SETTINGS):
+        _register_profile(image, index, before, command)
+        image.cluster_values = next_values(image.cluster_values, statements, statements_of(image.nodes))
+
     if image.supports(Feature.SIZED_BALANCING):
         pending = image.pending_balance
         if before is None:
@@ -122,6 +133,27 @@ def _register_node(image: ImageState, index: int, command: RegisterNode) -> int:
         else:
             image.pending_balance = pending.after_restart(index, before, image.nodes)
     return index
+
+
+def _register_profile(image: ImageState, index: int, before: NodeImage | None, command: RegisterNode) -> None:
+    node = image.nodes[command.node_id]
+    if before is None:
+        node.profile = command.profile
+        node.awaited = missing_to_lead(image, node)
+        return
+
+    node.profile = command.profile or before.profile
+    node.awaited = before.awaited
+    if any(each.awaited for each in image.nodes.values()):
+        release_capable_nodes(image)
+        _call_for_balancing(image, index)
+
+
+def _set_profile(image: ImageState, index: int, command: SetProfile) -> None:
+    check_incarnation(image, command.node_id, command.incarnation)
+    statements = statements_of(image.nodes)
+    image.nodes[command.node_id].profile = command.profile
+    image.cluster_values = next_values(image.cluster_values, statements, statements_of(image.nodes))
 
 
 def _distrust(image: ImageState, node_id: int, lost: LostSegment) -> None:
@@ -422,6 +454,7 @@ APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     CreateTopic: _create_topic,
     DeleteTopic: _delete_topic,
     CreatePartitions: _create_partitions,
+    SetProfile: _set_profile,
     SetConfigs: _set_configs,
     AllocateProducerIds: _allocate_producer_ids,
     SetFeatureLevel: _set_feature_level,

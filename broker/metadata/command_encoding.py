@@ -39,6 +39,7 @@ from walrusmq.broker.metadata.commands import (
     SetHolders,
     UnregisterNode,
 )
+from walrusmq.broker.metadata.profiles import SetProfile
 from walrusmq.broker.metadata.quotas import SetQuotas
 from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
@@ -102,6 +103,7 @@ COMMAND_TYPES = (
     CommandType(36, MarkCleaned, (6,)),
     CommandType(40, MarkAutomatic, (7,)),
     CommandType(41, MarkBalanced, (8,)),
+    CommandType(50, SetProfile, (9,)),
 )
 """A command's number is never reused."""
 

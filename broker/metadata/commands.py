@@ -16,6 +16,7 @@ from enum import IntEnum
 
 from walrusmq._pickling import PicklableError
 from walrusmq.broker.metadata.acls import ChangeAcls
+from walrusmq.broker.metadata.profiles import NodeProfile, SetProfile
 from walrusmq.broker.metadata.quotas import SetQuotas
 from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
@@ -188,6 +189,8 @@ class RegisterNode:
     loss: int = field(Int8, "0+", tag=2)
     lost_segments: list[LostSegment] = field(Array(LostSegment), "0+", tag=3)
     """A loss in only these segments. It takes effect with `Feature.SEGMENT_LOSSES`."""
+    profile: NodeProfile | None = field(NodeProfile, "0+", nullable="0+", tag=4, default=None)
+    """It takes effect with `Feature.CLUSTER_SETTINGS`. Null keeps the node's last profile."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -521,6 +524,7 @@ Command = (
     | RolloverSegment
     | MoveLogStart
     | SetConfigs
+    | SetProfile
     | AllocateProducerIds
     | SetFeatureLevel
     | CompactSegment

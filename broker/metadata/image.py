@@ -13,6 +13,7 @@ from typing import Any
 
 from walrusmq.broker.metadata.appliers import APPLIERS
 from walrusmq.broker.metadata.changes import ImageReplaced, MetadataChange, Subscriber
+from walrusmq.broker.metadata.cluster_values import Values
 from walrusmq.broker.metadata.command_encoding import (
     UnreadableCommand,
     decode_command,
@@ -20,15 +21,20 @@ from walrusmq.broker.metadata.command_encoding import (
     is_long,
 )
 from walrusmq.broker.metadata.commands import (
+    ALL_NODES,
     BATCHED,
     FEATURE_LEVEL,
     MAX_BATCHED,
     Command,
     CommandBatch,
+    NamedValue,
     NewerFeatureLevel,
+    ResourceType,
+    SetConfigs,
 )
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, RolledOver, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState, TopicKey
+from walrusmq.broker.metadata.profiles import SetProfile
 from walrusmq.broker.metadata.refusals import (
     FeatureLevelRefused,
     NodeInUse,
@@ -126,6 +132,7 @@ class ClusterImage(ImageState):
     def _applying(self, index: int, command: Command) -> Steps[Any]:
         """An applier may work in steps, as long as only its last one changes the image."""
         assert index > self.applied_index, "commands are applied once, in their order"
+        old_values = self.cluster_values
         try:
             if isinstance(command, CommandBatch):
                 return self._apply_batch(index, command)
@@ -138,7 +145,15 @@ class ClusterImage(ImageState):
 
         self.applied_index = index
         self._notify(index, command, result)
+        if self.cluster_values != old_values or isinstance(command, SetProfile):
+            self._notify_of_settings(index, old_values)
         return result
+
+    def _notify_of_settings(self, index: int, old_values: Values) -> None:
+        """To subscribers, new cluster values are a change of all nodes' configs. They read the values elsewhere."""
+        names = sorted(old_values.keys() | self.cluster_values.keys())
+        configs = [NamedValue(name=name, value=None) for name in names]
+        self._notify(index, SetConfigs(resource_type=ResourceType.BROKER, name=ALL_NODES, configs=configs), None)
 
     def _apply_batch(self, index: int, batch: CommandBatch) -> list[Any]:
         """Subscribers see the commands of a batch, and never the batch."""
@@ -218,6 +233,7 @@ class ClusterImage(ImageState):
         self.topics = {topic.id: topic for topic in decoded.topics}
         self.topics_by_name = {topic.name: topic for topic in decoded.topics}
         self.node_configs = decoded.node_configs
+        self.cluster_values = decoded.cluster_values
         self.group_configs = decoded.group_configs
         self.metrics_configs = decoded.metrics_configs
         self.users = decoded.users

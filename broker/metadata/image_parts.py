@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.metadata.chain_summary import ChainSummary, summarize
 from walrusmq.broker.metadata.commands import DERIVED_EPOCH, CompactSegment, Loss, RolloverSegment, SetHolders
+from walrusmq.broker.metadata.profiles import NodeProfile
 from walrusmq.broker.metadata.tails import Tail, still_needed
 from walrusmq.broker.metadata.transaction_facts import image_aborts, image_transactions, pass_on_aborts
 from walrusmq.protocol.primitives import ZERO_UUID
@@ -46,6 +47,10 @@ class NodeImage:
     """The random id of the node's last start. It is zero if the node started before `Feature.REPLICATION`."""
     losses: tuple[int, ...] = NO_LOSSES
     """Two incarnations: the last that reported a data `Loss` of either kind, and the last that reported `Loss.ANY`."""
+    profile: NodeProfile | None = None
+    """None until the node has sent it at a level with `Feature.CLUSTER_SETTINGS`."""
+    awaited: tuple[str, ...] = ()
+    """The capabilities that a new node needs before it gets partitions to lead."""
 
     def has_lost(self, loss: Loss, incarnation: int) -> bool:
         """Whether the node has had this loss, or a worse one, since that incarnation began."""

@@ -16,6 +16,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.pending_balance import PendingBalance
+from walrusmq.broker.metadata.profiles import StatedValue
 from walrusmq.broker.metadata.quotas import Quotas
 from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
 from walrusmq.broker.metadata.users import Users
@@ -59,6 +60,8 @@ class ImageState:
         """
         self.node_configs: dict[str, dict[str, str]] = {}
         """Configs by node id as a string. The key "" holds those for all nodes."""
+        self.cluster_values: dict[str, StatedValue] = {}
+        """The cluster's value of each setting, or none for the built-in default. It is replaced, and never changed."""
         self.group_configs: dict[str, dict[str, str]] = {}
         """Configs by group id. They can be set before the group exists, and stay after it is deleted."""
         self.metrics_configs: dict[str, dict[str, str]] = {}

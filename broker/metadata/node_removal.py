@@ -7,6 +7,8 @@ from dataclasses import replace
 from itertools import cycle
 from typing import NamedTuple
 
+from walrusmq.broker.metadata.capabilities import release_capable_nodes
+from walrusmq.broker.metadata.cluster_values import next_values, statements_of
 from walrusmq.broker.metadata.command_checks import check_incarnation, incarnations_of, node_set
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
@@ -80,9 +82,13 @@ def check_registration(image: ImageState, node_id: int, incarnation: int) -> Non
 
 def forget_node(image: ImageState, index: int, node_id: int) -> None:
     """Drop the node's registration, for good."""
+    statements = statements_of(image.nodes)
     node = image.nodes.pop(node_id, None)
     if node is not None and image.supports(Feature.SIZED_BALANCING):
         image.pending_balance = image.pending_balance.after_removal(index, node)
+
+    image.cluster_values = next_values(image.cluster_values, statements, statements_of(image.nodes))
+    release_capable_nodes(image)
 
     image.node_configs.pop(str(node_id), None)
     image.removed_nodes.add(node_id)

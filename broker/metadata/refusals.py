@@ -51,3 +51,9 @@ class FeatureLevelRefused(KafkaError):
     """The feature level would decrease, or is higher than some node supports."""
 
     code = ErrorCode.FEATURE_UPDATE_FAILED
+
+
+class ProtectionMissing(KafkaError):
+    """A new node would let in clients that all members keep out."""
+
+    code = ErrorCode.INVALID_CONFIG

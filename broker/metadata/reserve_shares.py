@@ -26,6 +26,7 @@ from walrusmq.broker.metadata.commands import (
     UnregisterNode,
 )
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.profiles import SetProfile
 from walrusmq.broker.metadata.store_claim import BeginTurn
 from walrusmq.consensus.errors import ProposalRefused
 from walrusmq.consensus.reserve import Reserve
@@ -33,7 +34,7 @@ from walrusmq.runtime.lifecycle import Lifecycle
 
 ENTRY_BYTES = 64
 """What an entry takes in the log besides its command, rounded up."""
-ESSENTIAL = (DeleteTopic, RegisterNode, UnregisterNode, EndSession, MarkLeaving, RemoveNode)
+ESSENTIAL = (DeleteTopic, RegisterNode, SetProfile, UnregisterNode, EndSession, MarkLeaving, RemoveNode)
 
 
 class Share(IntEnum):

@@ -20,6 +20,7 @@ from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NO_LOSSES, NOT_CLEANED, Cleaned, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.pending_balance import PendingBalance, Succession, Vacancy
+from walrusmq.broker.metadata.profiles import NodeProfile, StatedValue
 from walrusmq.broker.metadata.quotas import Quotas, SavedQuotas, loaded_quotas, saved_quotas
 from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
 from walrusmq.broker.metadata.tails import image_tail
@@ -67,6 +68,8 @@ class SavedNode:
     is_leaving: bool = field(Bool, "6+", ignorable=True)
     run_id: bytes = field(Uuid, "6+", default=ZERO_UUID, ignorable=True)
     losses: list[int] = field(Array(Int64), "6+", ignorable=True)
+    profile: NodeProfile | None = field(NodeProfile, "8+", nullable="8+", tag=10, default=None, ignorable=True)
+    awaited: list[str] = field(Array(String), "8+", tag=11, ignorable=True)
 
 
 @declared_struct
@@ -227,6 +230,7 @@ class SavedImage:
     unbalanced_since: int = field(Int64, "8+", tag=10, ignorable=True)
     successions: list[SavedSuccession] = field(Array(SavedSuccession), "8+", tag=11, ignorable=True)
     vacancies: list[SavedVacancy] = field(Array(SavedVacancy), "8+", tag=12, ignorable=True)
+    cluster_values: list[StatedValue] = field(Array(StatedValue), "8+", tag=20, ignorable=True)
 
 
 class DecodedImage(NamedTuple):
@@ -240,6 +244,7 @@ class DecodedImage(NamedTuple):
     nodes: list[NodeImage]
     topics: list[TopicImage]
     node_configs: dict[str, dict[str, str]]
+    cluster_values: dict[str, StatedValue]
     group_configs: dict[str, dict[str, str]]
     metrics_configs: dict[str, dict[str, str]]
     removed_nodes: list[int]
@@ -293,6 +298,7 @@ def _saved_image(image: ImageState) -> Steps[SavedImage]:
         node_configs=[
             SavedConfigs(name=name, configs=_saved_configs(configs)) for name, configs in image.node_configs.items()
         ],
+        cluster_values=list(image.cluster_values.values()),
         group_configs=group_configs,
         metrics_configs=[
             SavedConfigs(name=name, configs=_saved_configs(configs)) for name, configs in image.metrics_configs.items()
@@ -407,6 +413,7 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
         nodes=[_node(node) for node in saved.nodes],
         topics=topics,
         node_configs={resource.name: _configs(resource.configs) for resource in saved.node_configs},
+        cluster_values={value.name: value for value in saved.cluster_values},
         group_configs=group_configs,
         metrics_configs={resource.name: _configs(resource.configs) for resource in saved.metrics_configs},
         removed_nodes=saved.removed_nodes,
@@ -443,6 +450,8 @@ def _saved_node(node: NodeImage) -> SavedNode:
         is_leaving=node.is_leaving,
         run_id=node.run_id,
         losses=list(node.losses),
+        profile=node.profile,
+        awaited=list(node.awaited),
     )
 
 
@@ -458,6 +467,8 @@ def _node(saved: SavedNode) -> NodeImage:
         is_leaving=saved.is_leaving,
         run_id=saved.run_id,
         losses=tuple(saved.losses) or NO_LOSSES,
+        profile=saved.profile,
+        awaited=tuple(saved.awaited),
     )
 
 

@@ -54,6 +54,8 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
         facts["store_line"] = image.store_lineage
     if image.supports(Feature.SIZED_BALANCING):
         facts["pending_balance"] = image.pending_balance
+    facts |= {f"value of {name}": value.text for name, value in image.cluster_values.items()}
+    facts |= {f"node {node.id} awaits": node.awaited for node in image.nodes.values() if node.awaited}
     if image.store.snapshot_index:
         facts["store_snapshot_index"] = image.store.snapshot_index
     for topic in image.topics.values():

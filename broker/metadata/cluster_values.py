@@ -1,0 +1,90 @@
+"""Decides the cluster's value of each setting from the values that its members state. No I/O.
+
+These rules are part of applying commands, so they must never change. None stands for a setting's built-in default.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from walrusmq.broker.metadata.image_parts import NodeImage
+from walrusmq.broker.metadata.profiles import StatedValue
+from walrusmq.broker.settings.scopes import keeps_as_much
+
+Values = dict[str, StatedValue]
+"""By the setting's name."""
+Statements = dict[int, Values | None]
+"""What each member states, dead or live, the oldest first. None if the image has no profile of it yet."""
+
+
+def statements_of(nodes: Mapping[int, NodeImage]) -> Statements:
+    """Collect the settings in the members' profiles."""
+    return {
+        node.id: None if node.profile is None else {value.name: value for value in node.profile.settings}
+        for node in nodes.values()
+    }
+
+
+def next_values(values: Values, before: Statements, after: Statements) -> Values:
+    """The cluster's values after one member has joined, left, or stated something else."""
+    names = set(values).union(*(stated or () for stated in after.values()))
+    decided = {name: _next_value(name, values.get(name), before, after) for name in sorted(names)}
+    return {name: value for name, value in decided.items() if value is not None}
+
+
+def keeps_all_of(value: StatedValue | None, other: StatedValue | None) -> bool:
+    """Whether ``value`` deletes nothing that ``other`` keeps."""
+    if value is None:
+        return other is None or keeps_as_much(other.default_keeps, other.keeps)
+    return keeps_as_much(value.keeps, value.default_keeps if other is None else other.keeps)
+
+
+def _next_value(name: str, value: StatedValue | None, before: Statements, after: Statements) -> StatedValue | None:
+    for node_id, stated in after.items():
+        if stated is not None and node_id in before and before[node_id] is None:
+            value = _after_upgrade(value, stated.get(name), node_id, before)
+
+    # Only a change in what is stated lets a value keep less. A restored cluster relies on that.
+    old = _stated_values(name, before)
+    new = _stated_values(name, after)
+    agreed = _agreed_meaning(new, len(after))
+    if agreed is not None and agreed != _agreed_meaning(old, len(before)):
+        return new[0]
+    if old and not new and keeps_all_of(None, value):
+        return None
+
+    for candidate in new:
+        if candidate.keeps and keeps_all_of(candidate, value):
+            value = candidate
+    return value
+
+
+def _after_upgrade(
+    value: StatedValue | None, own: StatedValue | None, node_id: int, before: Statements
+) -> StatedValue | None:
+    """Add the value of a member that has used its ``own`` until now. Its silence counts as the built-in default."""
+    either = own or value
+    if either is None or not either.keeps:
+        is_oldest = node_id == next(iter(before))
+        return own if is_oldest else value
+
+    is_first = all(stated is None for stated in before.values())
+    if is_first or keeps_all_of(own, value):
+        return own
+    if keeps_all_of(value, own):
+        return value
+
+    # Of the cleanup policies delete and compact, each removes records that the other keeps. The empty one keeps both.
+    both = (either.default_keeps if each is None else each.keeps for each in (own, value))
+    keeps = [max(numbers) for numbers in zip(*both, strict=False)]
+    return StatedValue(name=either.name, text="", keeps=keeps, default_keeps=either.default_keeps)
+
+
+def _stated_values(name: str, statements: Statements) -> list[StatedValue]:
+    return [stated[name] for stated in statements.values() if stated is not None and name in stated]
+
+
+def _agreed_meaning(values: Sequence[StatedValue], member_count: int) -> object:
+    """What all members state, however they spell it. None if they don't agree."""
+    meanings = {tuple(value.keeps) or value.text for value in values}
+    return meanings.pop() if len(values) == member_count and len(meanings) == 1 else None
